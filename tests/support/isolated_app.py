@@ -9,13 +9,15 @@ import multiprocessing
 import os
 import resource
 import signal
+import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from fencepost import around_task, task
+from fencepost import around_task, detached, task
 
 SETUP_RAN_FIRST = "SETUP_RAN" in os.environ
 if "EXIT_ON_IMPORT" in os.environ:
@@ -108,3 +110,34 @@ async def fork(run, folder: Path):
     """Return immediately, leaving `deaf` running in a forked child."""
     if os.fork() == 0:
         deaf(run, folder)
+
+
+@task("leave", isolation="process")
+def leave(run, place: Path, what: str):
+    """Return while something else keeps the interpreter from exiting."""
+    match what:
+        case "detached thread":
+            atexit.register(print, "exit handler ran")
+            with detached():
+                threading.Timer(3600, print).start()
+        case "exit handler":
+            atexit.register(deaf, run, place)
+        case "own thread":
+            threading.Thread(target=lambda: (threading.main_thread().join(), deaf(run, place))).start()
+        case "own process":
+            multiprocessing.get_context("fork").Process(target=deaf, args=(run, place)).start()
+    return "charged"
+
+
+@task("unaware", isolation="process")
+def unaware(_run, place: Path, how: str):
+    """Return early because of SIGTERM, without reading `run.cancelled`."""
+    if how == "subprocess":
+        subprocess.run(["sh", "-c", f"echo $$ > {place}/started; exec sleep 600"], check=False)
+        return
+    received = []
+    previous = signal.signal(signal.SIGTERM, lambda *_: received.append(True))
+    (place / "started").write_text(f"{os.getpid()}\n")
+    while not received:
+        time.sleep(0.01)
+    signal.signal(signal.SIGTERM, previous)

@@ -206,7 +206,8 @@ def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: An
     start(process, *args, **kwargs)
     if _called_by_application(tracker) or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
         _observe_signals()
-        tracker.add_process(process.pid, background=True)
+        is_joined = isinstance(process, BaseProcess) and not process.daemon
+        tracker.add_process(process.pid, background=True, delays_exit=is_joined)
 
 
 def _start_asyncio_process(

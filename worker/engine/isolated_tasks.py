@@ -21,7 +21,8 @@ from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdi
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import Record
 from fencepost.worker.engine.signature import BadArguments, Signature
-from fencepost.worker.engine.task_process import EXIT_SAW_STOP, REQUEST, RESULT, UNCALLED, Request, import_object
+from fencepost.worker.engine.task_exit import EXIT_SAW_STOP, RESULT, RETURNED
+from fencepost.worker.engine.task_process import REQUEST, UNCALLED, Request, import_object
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.tasks import task_outcome
 from fencepost.worker.errors import Unfit
@@ -195,8 +196,11 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
         result = Result(succeeded=False, evidence=evidence, tail=process.tail if stored is None else stored.tail)
         return task_outcome(result, Ending.NOT_STARTED, cause, process.ended_ms)
     if stored is None:
+        has_returned = os.access(folder / RETURNED, os.F_OK)
+        if has_returned and record.exit_code != 0:
+            notes.insert(0, "the function returned, but its tracked work had not finished")
         observed = replace(process, reason="exit", evidence="; ".join(filter(None, notes)))
-        return apply_verdict(observed, "task", *_classify_exit(record.exit_code, cause))
+        return apply_verdict(observed, "task", *_classify_exit(record.exit_code, cause, has_returned=has_returned))
     if record.stopped_mono_s is not None and stored.finished_mono_s < record.stopped_mono_s:
         cause = None
     result = Result(stored.succeeded, "; ".join(filter(None, (stored.evidence, *notes))), stored.tail)
@@ -233,9 +237,11 @@ def _classify_result(stored: _StoredResult, cause: StopCause | None) -> tuple[En
     return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED, cause
 
 
-def _classify_exit(exit_code: int | None, cause: StopCause | None) -> tuple[Ending, StopCause | None]:
-    """Return the ending and stop cause of a process that left no result, from its exit status alone."""
-    if exit_code == EXIT_SAW_STOP or (exit_code == 0 and cause is not None):
+def _classify_exit(
+    exit_code: int | None, cause: StopCause | None, *, has_returned: bool
+) -> tuple[Ending, StopCause | None]:
+    """Return the ending and stop cause of a process that left no result file."""
+    if exit_code == EXIT_SAW_STOP or (cause is not None and (exit_code == 0 or has_returned)):
         return Ending.SUCCESS_AFTER_STOP, cause or StopCause.SHUTDOWN
     return Ending.COMPLETED if exit_code == 0 else Ending.FAILED, cause
 

@@ -1,10 +1,10 @@
 """The process of one isolated task: imports the application, calls the function and records the result.
 
-The worker writes `REQUEST` to the attempt's output folder and this process writes `RESULT` there. The exit status alone
-also tells success from failure. The two sides may be different versions, so these files may only gain optional fields.
+The worker writes `REQUEST` to the attempt's output folder and this process writes its result there (`task_exit`).
+The two sides may be different versions, so these files may only gain optional fields.
 """
 
-import atexit
+import asyncio
 import faulthandler
 import fcntl
 import json
@@ -12,29 +12,27 @@ import os
 import resource
 import signal
 import sys
-import time
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from datetime import UTC, datetime
 from functools import partial
 from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
 from threading import Event
-from typing import Final, NoReturn, TypedDict
+from typing import Final, NamedTuple, NoReturn, TypedDict
 
-from fencepost.worker.engine import forks, task_result
+from fencepost.worker.engine import forks, instrumentation, task_result
 from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.task_exit import TaskExit
 from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.task import Function, Hook, Run, registered, registered_hooks, stop_request
+from fencepost.worker.engine.tracking import Tracker
+from fencepost.worker.task import CURRENT_TRACKER, Function, Hook, Run, registered, registered_hooks, stop_request
 
 REQUEST: Final = "request.json"
-RESULT: Final = "result.json"
 UNCALLED: Final = "uncalled"
 """A marker file that the worker creates and this process deletes just before the call. It holds the boot ID."""
-EXIT_SAW_STOP: Final = 117
-"""The exit status of a task that saw a stop request and returned. It counts only if `RESULT` cannot be written."""
 IN_TASK_PROCESS: Final = Event()
 """Set in an isolated process, where importing the application must not start another worker."""
 
@@ -57,23 +55,32 @@ class Request(TypedDict):
     lock: str | None
 
 
+class _Call(NamedTuple):
+    function: Callable[[], object]
+    is_async: bool
+    hooks: list[Hook]
+    tracker: Tracker
+
+
 def main(folder: str) -> NoReturn:
-    """Run the task requested in a folder, write its result there, and exit with 0 on success or else 1."""
+    """Run the task requested in a folder, write its result there, and exit."""
     IN_TASK_PROCESS.set()
     faulthandler.enable()
     forks.reset_signals_in_children()
     request: Request = json.loads(Path(folder, REQUEST).read_bytes())
     run = _build_run(request)
+    task_exit = partial(TaskExit, Path(folder), run)
     try:
-        result = _load_and_call(request, run, Path(folder, UNCALLED))
+        call = _load(request, run, Path(folder, UNCALLED))
     except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
-        result = task_result.from_exception(fault, run, exit_succeeds=False)
-    record = partial(_write_result, Path(folder, RESULT), result, run, os.getpid())
-    if result.succeeded:
-        atexit.register(record)  # runs once the task's threads and executors have finished
-    else:
-        record()
-    sys.exit(1 if not result.succeeded else EXIT_SAW_STOP if stop_request(run).was_seen else 0)
+        sys.exit(task_exit(task_result.from_exception(fault, run, exit_succeeds=False)).begin())
+    instrumentation.install()
+    CURRENT_TRACKER.set(call.tracker)
+    if not call.is_async:
+        _cancel_on_sigterm(run)
+        sys.exit(task_exit(call_blocking(call.function, run, call.hooks), call.tracker).begin())
+    with asyncio.Runner() as runner:  # closing it waits for leftover asyncio tasks, which may ignore cancellation
+        sys.exit(task_exit(_call_on_loop(runner.get_loop(), call, run), call.tracker).begin())
 
 
 def import_object(reference: str) -> Function:
@@ -97,8 +104,8 @@ def _build_run(request: Request) -> Run:
     )
 
 
-def _load_and_call(request: Request, run: Run, marker: Path) -> Result:
-    """Load and call the task. SIGTERM kills the process while it loads, and cancels the task afterwards.
+def _load(request: Request, run: Run, marker: Path) -> _Call:
+    """Import the task and prepare its call. SIGTERM kills the process meanwhile.
 
     First takes the request's shared file lock, if any, and runs its setup functions.
     """
@@ -116,10 +123,7 @@ def _load_and_call(request: Request, run: Run, marker: Path) -> Result:
     hooks.append(partial(_delete_marker, marker))
     task = signatures({run.task: registered()[run.task]})[run.task]
     function = partial(task.function, run, **task.convert_arguments(request["args"]))
-    if task.is_async:
-        return _call_on_new_loop(function, run, hooks)
-    _cancel_on_sigterm(run)
-    return call_blocking(function, run, hooks)
+    return _Call(function, task.is_async, hooks, Tracker(task.package))
 
 
 def _delete_marker(marker: Path, _run: Run) -> nullcontext[None]:
@@ -128,16 +132,12 @@ def _delete_marker(marker: Path, _run: Run) -> nullcontext[None]:
     return nullcontext()
 
 
-def _call_on_new_loop(function: Callable[[], object], run: Run, hooks: list[Hook]) -> Result:
-    """Run an async task and its hooks on a new event loop, with SIGTERM handlers that cancel it."""
-    import asyncio  # noqa: PLC0415 - slow to import, and blocking tasks do not need it
-
-    with asyncio.Runner() as runner:
-        loop = runner.get_loop()
-        body = loop.create_task(call_async(function, run, hooks))
-        loop.add_signal_handler(signal.SIGTERM, cancel_async, body, run)  # delivered through the wakeup descriptor
-        _cancel_on_sigterm(run)  # works even while the task blocks the loop
-        return loop.run_until_complete(body)
+def _call_on_loop(loop: asyncio.AbstractEventLoop, call: _Call, run: Run) -> Result:
+    """Run an async task and its hooks, with SIGTERM handlers that cancel it."""
+    body = loop.create_task(call_async(call.function, run, call.hooks))
+    loop.add_signal_handler(signal.SIGTERM, cancel_async, body, run)  # delivered through the wakeup descriptor
+    _cancel_on_sigterm(run)  # works even while the task blocks the loop
+    return loop.run_until_complete(body)
 
 
 def _cancel_on_sigterm(run: Run) -> None:
@@ -164,12 +164,3 @@ def _has_children() -> bool:
     except ChildProcessError:
         return False
     return True
-
-
-def _write_result(path: Path, result: Result, run: Run, pid: int) -> None:
-    """Write the result as JSON, ignoring I/O errors. Does nothing in a forked child of `pid`."""
-    if os.getpid() == pid:
-        request = stop_request(run)
-        stop = {"finished_mono_s": time.monotonic(), "signalled": request.is_set, "saw_stop": request.was_seen}
-        with suppress(OSError):  # on a full disk, the exit status decides
-            path.write_text(json.dumps(result._asdict() | stop), encoding="ascii")

@@ -1,4 +1,4 @@
-"""The work that one in-process attempt has handed to executors, threads, processes and asyncio tasks."""
+"""The work that one attempt of a task has handed to executors, threads, processes and asyncio tasks."""
 
 import asyncio
 import os
@@ -19,6 +19,7 @@ class _Item(NamedTuple):
     name: str
     is_running: Callable[[], bool]
     background: bool
+    delays_exit: bool = False
 
 
 class Tracker:
@@ -45,7 +46,7 @@ class Tracker:
 
     def add_future(self, future: Future[Any] | asyncio.Future[Any], name: str, *, background: bool = False) -> None:
         """Track a future until it is done."""
-        self._add(future, _Item(name, lambda: not future.done(), background))
+        self._add(future, _Item(name, lambda: not future.done(), background, delays_exit=not background))
         future.add_done_callback(self._discard)
 
     def add_task(self, task: asyncio.Task[Any], name: str, *, tracked: bool) -> None:
@@ -57,17 +58,19 @@ class Tracker:
 
     def add_thread(self, thread: threading.Thread) -> None:
         """Track a started thread as background work."""
-        self._add(id(thread), _Item(f"thread {thread.name}", thread.is_alive, background=True))
+        self._add(
+            id(thread), _Item(f"thread {thread.name}", thread.is_alive, background=True, delays_exit=not thread.daemon)
+        )
 
     def add_pool_job(self, is_running: Callable[[], bool]) -> None:
         """Track a job of a `multiprocessing` pool as background work."""
         self._add(is_running, _Item("multiprocessing pool job", is_running, background=True))
 
-    def add_process(self, pid: int, *, background: bool) -> None:
+    def add_process(self, pid: int, *, background: bool, delays_exit: bool = False) -> None:
         """Track a process through /proc, which leaves its exit status to whoever started it."""
         found = host.read_process(pid)
         key = (pid, _UNKNOWN_START) if found is None else found.key
-        self._add(key, _Item(f"process {pid}", partial(_may_be_alive, key), background))
+        self._add(key, _Item(f"process {pid}", partial(_may_be_alive, key), background, delays_exit))
 
     def add_descendants(self, pid: int | None = None) -> None:
         """Track the descendants of one tracked process, or of all, before the task kills a shell and orphans them."""
@@ -84,6 +87,12 @@ class Tracker:
             if cancellable:
                 self.children[task] = False
                 task.cancel()
+
+    def delays_exit(self) -> bool:
+        """Return whether work that the interpreter awaits at exit is running: a job, non-daemon thread or process."""
+        with self._lock:
+            self._prune()
+            return any(each.delays_exit for each in self._items.values())
 
     def close_if_idle(self, *, ignore_background: bool) -> str:
         """Close the tracker unless the attempt must keep waiting. Return the names of the work still running.

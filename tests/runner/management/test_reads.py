@@ -87,7 +87,7 @@ async def test_runs_have_exactly_the_promised_form() -> None:
             "namespace": "demo", "schedule": "tick", "schedule_id": "id-of-demo-tick", "timezone": "UTC",
             "scheduled_for": "2026-01-01T00:00:00Z", "run_id": "r0",
             "idempotency_key": "db68c1b0c77d1eb458e3968328363a37fa9a7758b0c551c9cacbd4a0f182a024", "state": "Succeeded", "reason": None,
-            "caught_up": None, "late_s": 0.0, "beside": False, "pool": "default", "endpoint": None, "attempts": [],
+            "caught_up": None, "late_s": 0.0, "beside": False, "pool": "default", "endpoint": None, "started": None, "reported_result": None, "attempts": [],
         },
         {
             "namespace": "demo", "schedule": "tick", "schedule_id": "id-of-demo-tick", "timezone": "UTC",

@@ -101,6 +101,43 @@ async def test_cancellation_stops_the_process(folder, name, grace_s, evidence):
     assert evidence in outcome.evidence
 
 
+@pytest.mark.extended  # waits for the grace period
+async def test_a_thread_that_is_not_tracked_delays_neither_the_result_nor_the_exit(folder):
+    outcome = await run(folder, "leave", place=str(folder), what="detached thread")
+    assert (outcome.succeeded, outcome.evidence) == (True, "returned 'charged'; left running: thread Thread-1")
+    assert commands.output(folder).read_text().count("exit handler ran") == 1
+
+
+@pytest.mark.parametrize(
+    ("what", "reason"),
+    [("exit handler", None), ("own thread", "possibly_complete"), ("own process", "possibly_complete")],
+)
+async def test_killing_the_process_after_the_function_returned_is_never_a_failure(folder, what, reason):
+    work = await submit(engine(folder, 0.05), "leave", folder.name, place=str(folder), what=what)
+    await started(folder)
+    await until(lambda: any(commands.output(folder).with_name(each).exists() for each in ("result.json", "returned")))
+    work.stop()
+    outcome = await work.observe()
+    assert (outcome.succeeded, outcome.reason) == (reason is None, reason)
+
+
+async def test_the_process_waits_for_the_tasks_own_thread(folder):
+    work = await submit(engine(folder), "leave", folder.name, place=str(folder), what="own thread")
+    await started(folder)
+    assert not commands.output(folder).with_name("result.json").exists()
+    (folder / "release").touch()
+    outcome = await work.observe()
+    assert (outcome.succeeded, outcome.evidence) == (True, "returned 'charged'")
+
+
+@pytest.mark.parametrize("how", ["subprocess", "signal handler"])
+async def test_a_task_that_sigterm_cut_short_in_another_way_does_not_succeed(folder, how):
+    work = await submit(engine(folder), "unaware", folder.name, place=str(folder), how=how)
+    await started(folder)
+    work.stop()
+    assert (await work.observe()).reason == "possibly_complete"
+
+
 async def test_a_timeout_stops_the_process(folder):
     for timeout_ms in (500, 2_000, 8_000, 30_000):  # on a busy host, the first may expire before the call
         work = await submit(engine(folder, 0.05), "deaf", folder.name, timeout_ms=timeout_ms, folder=str(folder))
