@@ -72,6 +72,15 @@ async def nested_thread(job):
     threading.Thread(target=lambda: threading.Thread(target=job.block).start()).start()
 
 
+async def anyio_in_thread(job):
+    """A thread does not inherit the task's context, so anyio has none to pass on."""
+
+    def start_thread():
+        threading.Thread(target=job.block).start()
+
+    threading.Thread(target=lambda: asyncio.run(run_sync(start_thread))).start()
+
+
 async def asyncio_task(job):
     job.task = asyncio.create_task(job.wait())
 
@@ -118,6 +127,7 @@ HANDOFFS = {
     for each in (
         *(process_pool, nested_executor, asyncio_subprocess, killed_shell, shell_killed_earlier, shell_killed_by_pid),
         *(terminated_thread_pool, open_multiprocessing_pool, popen, thread, nested_thread, asyncio_task),
+        anyio_in_thread,
     )
 }
 SLOW_HANDOFFS = ("process_pool", "open_multiprocessing_pool")

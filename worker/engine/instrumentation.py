@@ -186,7 +186,7 @@ async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /
     future = Future[None]()
     tracker.add_future(future, "anyio thread job")
     try:
-        return await run_sync(partial(_run_unless_cancelled, future, job), *args, **kwargs)
+        return await run_sync(partial(_run_with_tracker, tracker, _run_unless_cancelled, future, job), *args, **kwargs)
     finally:
         future.cancel()  # a job that has not started by now never will
 
