@@ -10,13 +10,15 @@ from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Rerun, SetFrozen
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.management.definitions.job import job_spec
+from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.runner.schedule_spec import OnNews, PoolSpec
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
-from tests.support.rows import endpoint, spec, webhook
-from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
+from tests.support.rows import contact, endpoint, spec, webhook
+from tests.support.runner import FakeWorker, elapsed_s, operation, running, tick, trigger_run, voter
 
 CALL = {"call": TaskTarget("charge")}
 HOOK = {"webhook": WebhookTarget("ledger")}
@@ -177,12 +179,56 @@ def test_a_schedule_gets_the_next_free_slot_every_time(schedule, target, scarce)
 
 def test_lanes_share_the_limit_of_their_endpoint():
     async def scenario():
-        async with cluster(webhook(trigger=HOURLY), places=1) as one:
+        async with cluster(webhook(trigger=HOURLY)) as one:
             await submit_jobs(one, 3, HOOK)
-            await trigger_run(one)
-            worker = worker_of(one, slots=8)
-            assert await work_off(worker, 2) == ["tick", "job"], "a denied claim would delay its run"
-            assert one.runner.owned.quarantine.is_empty
+            for n in range(3):
+                await trigger_run(one, f"t{n}")
+            worker = worker_of(one, slots=4)
+            await worker.claim()
+            await asyncio.sleep(1)
+            claims = (await worker.poll()).claims
+            assert sorted(each.schedule[:4] for each in claims) == ["job:", "tick"], "half of the worker's slots"
+
+    simulate(scenario)
+
+
+def test_a_notification_that_keeps_failing_does_not_keep_a_circuit_breaker_open():
+    async def scenario():
+        async with cluster(rule("webhook")) as one:
+            await submit_jobs(one, 1, prefix="fails")
+            await submit_jobs(one, 3, HOOK)
+            worker, sent = worker_of(one, slots=1), []
+            await finish(worker, await worker.launched(), succeeded=False)
+            while one.states().count("Succeeded") < 3:
+                for claim in (await worker.poll(5.0)).claims:
+                    await worker.permit(claim)
+                    is_open = queries.endpoint(one.log.db, "demo", "ledger").rests_until_ms is not None
+                    sent.append(is_open)
+                    is_accepted = any(sent) and not claim.binding.is_notification
+                    await worker.report(worker.http_result(claim, 200 if is_accepted else 503))
+                assert elapsed_s() < 600
+
+    simulate(scenario)
+
+
+def test_the_cost_of_a_turn_does_not_depend_on_the_backlog():
+    async def steps_with(jobs):
+        async with cluster(rule("command"), replace(rule("webhook"), name="chat", schedule_id="chat"), limit=1) as one:
+            await submit_jobs(one, jobs)
+            await submit_jobs(one, jobs, HOOK, "h")
+            for name in ("on-call", "chat"):
+                await trigger_run(one, name, name)
+            workers = (contact(slots=1, reserve=4, tasks={"charge": TaskForm("charge")}),)
+            query = TurnQuery(one.clock.wall_ms(), frozenset(), False, (), workers, 0.0, 5.0, {}, cluster_version=3)
+            steps = []
+            one.log.db.set_progress_handler(lambda: steps.append(1), 1)
+            view = read_view(one.log.db, query, one.log.machine)
+            one.log.db.set_progress_handler(None, 1)
+            assert sorted(run.lane for run in view.claimable) == [Lane.JOB] * 2 + [Lane.NOTIFICATION] * 2
+            return len(steps)
+
+    async def scenario():
+        assert await steps_with(200) == pytest.approx(await steps_with(5), rel=0.1)
 
     simulate(scenario)
 
