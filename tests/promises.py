@@ -20,6 +20,10 @@ voters. Each checker yields violations, prefixed with the invariant's number.
 | 18 | `check_shadow` | `simulate` |
 | 19 | `check_dependant` | `simulate` |
 | 20 | `check_slots` | `simulate` |
+| 21 | `check_completion`, `check_repeat` | `simulate` |
+| 22 | `check_notification_delay` | `simulate` |
+| 23 | `check_turn` | `simulate` |
+| 24 | `check_delivery_delay` | `simulate` |
 
 9 and 11 concern future behaviour, so each caller tests them by sending a late proposal and running to quiescence.
 """
@@ -218,6 +222,54 @@ def check_run_work(state: str, attempts: Iterable[Attempt]) -> Iterator[str]:
         yield "invariant 6: run Cancelled while its work is alive or can start"
     if state == "Skipped" and any(each.submissions and each.reason not in NEVER_RAN for each in attempts):
         yield "promise 2: Skipped although it was launched"
+
+
+def check_completion(state: str, *, completed: bool, returned: bool, warns: bool) -> Iterator[str]:
+    """Yield a violation if a final state misrepresents whether the work completed.
+
+    Args:
+        returned: the work finished without an error of its own.
+        warns: the record shows that the work has or may have completed.
+    """
+    if state == "Succeeded" and not completed:
+        yield "invariant 21: Succeeded, but the work did not complete"
+    if completed and returned and (state == "Failed" or (state == "Cancelled" and not warns)):
+        yield f"invariant 21: the work completed, but is recorded as {state}"
+
+
+def check_repeat(*, completed: bool, retry: bool, rerun: bool, overridden: bool) -> Iterator[str]:
+    """Yield a violation if work launches again without cause.
+
+    Args:
+        completed: the previous launch completed the work, and reported no error of its own.
+        retry: the retry policy, or at-least-once delivery, covers how that launch ended.
+        overridden: the rerun had `--succeeded`, or the run was shown as possibly complete.
+    """
+    if completed and not (retry or overridden):
+        yield "invariant 21: completed work was repeated without an override or a documented retry"
+    elif not (retry or rerun):
+        yield "invariant 4: launched again without a retry or a rerun"
+
+
+def check_notification_delay(waited_s: float, limit_s: float) -> Iterator[str]:
+    """Yield a violation if an event has gone unnotified for too long, although a worker can reach the receiver."""
+    if waited_s > limit_s:
+        yield "invariant 22: a notification waits for capacity"
+
+
+def check_turn(overtaken_by: int, slots: int) -> Iterator[str]:
+    """Yield a violation if too many of its namespace's jobs launched while a scheduled run was due.
+
+    Each slot may have been assigned to a job already, and the jobs may have the next turn.
+    """
+    if overtaken_by > slots + 1:
+        yield f"invariant 23: a scheduled run waited for {overtaken_by} jobs, on {slots} slots"
+
+
+def check_delivery_delay(waited_s: float, limit_s: float) -> Iterator[str]:
+    """Yield a violation if a valid delivery has waited too long for a receiver that has never failed."""
+    if waited_s > limit_s:
+        yield "invariant 24: a valid delivery waits although its receiver is healthy"
 
 
 def check_occurrences(

@@ -14,6 +14,7 @@ import msgspec
 from fencepost.cluster.entry import TABLES_INDEX, Entry
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import CommandResult
 from fencepost.worker.protocol import Claim
 from tests import promises
@@ -57,6 +58,7 @@ class Checker:
         self.submissions: dict[Key, list[str]] = defaultdict(list)  # hosts whose engine was asked
         self.granted: dict[Key, set[tuple[Any, ...]]] = defaultdict(set)
         self.pruned: set[str] = set()  # runs pruned before a restore, which may have brought them back
+        self._completed_after_cancel: set[Key] = set()
         self.stale = 0
         self.version = 1  # of the latest command
         self.beside: Counter[str] = Counter()  # launches that overlapped attested or released jobs, by reason
@@ -231,6 +233,7 @@ class Checker:
         for op, each in zip(command["ops"] if fits else (), results, strict=True):
             self.statements.check_operation(op, each)
             self._check_scope(op, each)
+            self._check_rerun(op, each)
         self.linear.record_changes(
             {name.partition(":")[2][:RUN_ID_LENGTH] for name in changed if name[:3] in {"run", "att"}}
         )
@@ -238,6 +241,17 @@ class Checker:
         self.expect(grown == (1 if fits else 0), f"the revision grows by {grown} with a command that is {result}")
         self.expect(fits or self.rows.head == before, f"a command of a stale owner changed {before}")
         self.stale += not fits
+
+    def _check_rerun(self, op: Row, result: Row) -> None:
+        """Check that work which is known to have completed is rerun only with `--succeeded`."""
+        if op["type"] == "rerun" and result["kind"] == "done" and not result.get("again"):
+            completed = any(
+                row["state"] == "Succeeded"
+                or (row["state"] == "Cancelled" and (row["run_id"], row["n"]) in self._completed_after_cancel)
+                for row in self.rows.attempts_of(op["run_id"])
+            )
+            found = promises.check_repeat(completed=completed, retry=False, rerun=True, overridden=op["succeeded"])
+            self.report_all(f"rerun of {op['run_id']}", found)
 
     def _check_scope(self, op: Row, result: Row) -> None:
         """Check that an operation changed only rows in its caller's namespaces."""
@@ -267,6 +281,14 @@ class Checker:
             self.expect(fits, f"{key} is Failed with {row['exit_code']}, its work {work}")
         elif state == "Failed" and reason in {"refused", "not_started"}:
             self.expect(work is None, f"{key} is refused and yet ran: {work}")
+        if work is not None and Feature.STOP_RESULTS.is_in(self.version):
+            warns = reason not in {"stopped_early", "not_started", "not_consumed"}
+            is_done = work.completed and work.behaviour.reception is None  # a response may be lost or late
+            self.report_all(
+                key, promises.check_completion(state, completed=work.completed, returned=is_done, warns=warns)
+            )
+            if state == "Cancelled" and is_done and work.reported and reason != "proved_quiet":
+                self._completed_after_cancel.add(key)
         self.crashes.attempt_moved(key, before, row)
         self._world.attempt_moved(state, row["worker"])
 

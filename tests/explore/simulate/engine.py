@@ -17,6 +17,7 @@ from fencepost.worker.engine.base import (
     TemporarilyRefused,
     WorkRef,
 )
+from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, FailureReason, WebhookTarget
 from tests import promises
@@ -85,6 +86,9 @@ class Work:
     exit_code: int | None = None  # None while running, or if killed with its host or worker
     ended_ms: int = 0
     stopped: bool = False
+    cause: StopCause | None = None  # of a stop request that reached it while it ran
+    completed: bool = False  # it did all its work, whereas a stopped job may exit with 0 early
+    reported: bool = False  # its worker has seen its exit
     watched: bool = True
     given_up: bool = False  # its worker has stopped observing it and freed its slot
 
@@ -124,8 +128,12 @@ class Machine:
         world.checker.report_all(self.name, promises.check_slots(slot_usage(world.plan, mine)))
         world.note("work starts", host=self.name, run=key)
         world.checker.started(key)
-        world.loop.after(behaviour.lasts_s, None, self.end, work, behaviour.exit_code)
+        world.loop.after(behaviour.lasts_s, None, self._finish, work)
         return work
+
+    def _finish(self, work: Work) -> None:
+        work.completed = work.alive and work.behaviour.exit_code == 0
+        self.end(work, work.behaviour.exit_code)
 
     def end(self, work: Work, exit_code: int | None) -> None:
         """Record a job's exit and wake its observers, unless it has already exited."""
@@ -135,10 +143,10 @@ class Machine:
             work.ended.set()
             self._world.note("work ends", host=self.name, run=work.key, exit=exit_code)
 
-    def stop(self, work: Work) -> None:
+    def stop(self, work: Work, cause: StopCause = StopCause.CANCEL) -> None:
         """On the first stop request, check its cause and schedule the job's exit, unless the job ignores stops."""
         if not work.stopped:
-            work.stopped = True
+            work.stopped, work.cause = True, cause if work.alive else None
             self._world.checker.causes.stopped(work.key)
             if work.behaviour.stop_delay_s is not None:
                 self._world.loop.after(work.behaviour.stop_delay_s, None, self.end, work, work.behaviour.stop_exit_code)
@@ -161,11 +169,12 @@ class SimulatedWork:
         self.receipt = Receipt(work.execution_id, work.started_ms)
         self._lost = asyncio.Event()
 
-    def stop(self) -> None:
-        self._machine.stop(self._work)
+    def stop(self, cause: StopCause = StopCause.CANCEL) -> None:
+        self._machine.stop(self._work, cause)
         asyncio.get_running_loop().call_later(STOP_DEADLINE_S, self._lost.set)
 
-    interrupt = stop
+    def interrupt(self) -> None:
+        self.stop(StopCause.SHUTDOWN)
 
     def release(self) -> None:
         pass
@@ -186,17 +195,23 @@ class SimulatedWork:
 
 
 def _outcome(work: Work, code: int) -> Outcome:
+    """Classify an exit as the real engines do, and let the product's table decide."""
+    work.reported = True
     if work.behaviour.reception is not None:
         status = work.behaviour.reception.status
         reason: FailureReason | None = None if code == 0 else "no_answer" if status is None else "http"
-        return Outcome(code == 0, reason, None, work.ended_ms, http_status=status)
-    return Outcome(
+        ending = {None: Ending.COMPLETED, "http": Ending.FAILED}.get(reason, Ending.NO_RESULT)
+        observed = Outcome(code == 0, reason, None, work.ended_ms, http_status=status)
+        return apply_verdict(observed, "webhook", ending, work.cause)
+    ending = Ending.FAILED if code else Ending.SUCCESS_AFTER_STOP if work.cause else Ending.COMPLETED
+    observed = Outcome(
         succeeded=code == 0,
         reason=None if code == 0 else "exit",
         exit_code=code,
         ended_ms=work.ended_ms,
         tail="" if code == 0 else "it failed",
     )
+    return apply_verdict(observed, "command", ending, work.cause)
 
 
 class SimulatedEngine:

@@ -1,4 +1,4 @@
-"""Overload scenarios: commands take virtual time per operation, and a quiet namespace must stay on time."""
+"""Overload scenarios: commands take virtual time by their size, and a quiet namespace must stay on time."""
 
 import asyncio
 import contextlib
@@ -18,8 +18,15 @@ from tests.explore.simulate.quiet import logs_silenced
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, operation, running, tick, voter
 
-OP_S = 0.0015
-"""The cost of one operation. A run takes four, so the cluster's capacity is under 167 runs a second."""
+OP_S = 0.0013
+"""The cost of one operation. A run takes four."""
+ROW_S, BYTE_S = 25e-6, 50e-9
+"""The further cost of each row that a command writes, and of each of its bytes."""
+RUNS_PER_S = 167
+"""The resulting capacity, roughly."""
+ELECTION_S = 0.45
+"""The shortest election timeout. The owner sends no heartbeat while it applies a command."""
+LARGE_APPLY = 1_000
 LOAD_S = 9
 RECOVERY_S = 10
 SLOTS = 1_000
@@ -27,12 +34,17 @@ SLOTS = 1_000
 
 @dataclass(frozen=True)
 class Load:
-    """One-second schedules spread over busy namespaces, and optionally a failover at `failover_s`."""
+    """One-second schedules spread over busy namespaces, optionally with a failover at `failover_s`.
+
+    Attributes:
+        large_applies: how many requests of `LARGE_APPLY` schedules another namespace sends at once, at the start.
+    """
 
     schedules: int = 600
     namespaces: int = 1
     slots: int = SLOTS
     failover_s: float | None = None
+    large_applies: int = 0
 
     def as_plan(self, seed=0, version=None):
         return Plan(seed, "overload", version, actions=(Action(0, "load", (asdict(self),)),))
@@ -59,6 +71,7 @@ class OverloadScenario:
         self.load = Load(**{key: value for action in plan.actions for key, value in action.args[0].items()})
         self.launched_ms = {}
         self.overloaded = []
+        self.longest_command_s = 0.0
         self.violations = []
 
     def run(self):
@@ -78,7 +91,7 @@ class OverloadScenario:
         standby = voter(self.owner.log, name="node2")
         for each in (self.owner, standby):
             each.node.cluster_version = self.plan.version or ops.VERSION
-            _charge_per_operation(each.node)
+            self._charge_for_commands(each.node)
         async with running(self.owner, standby), asyncio.TaskGroup() as group:
             pools = {"default": self.load.slots, "canary": 4}
             workers = [FakeWorker(self, name, slots=slots, pools=frozenset({name})) for name, slots in pools.items()]
@@ -95,6 +108,7 @@ class OverloadScenario:
         ]
         canary = tick("canary", namespace="vip", pool="canary", schedule_id="z-canary")
         await self.owner.apply(*specs, canary, pools=(PoolSpec("default", SLOTS), PoolSpec("canary", 4)))
+        await asyncio.gather(*map(self._apply_many, range(load.large_applies)))
         if load.failover_s is not None:
             await asyncio.sleep(load.failover_s)
             self.owner.node.depose(standby.node.name)
@@ -109,6 +123,28 @@ class OverloadScenario:
         await asyncio.sleep(RECOVERY_S)
         self.overloaded.append(set(self.owner.runner.overloaded()))
         self.violations = [*self._check_canary(stopped_ms), *self._check_shares(stopped_ms), *self._check_records()]
+        if self.longest_command_s >= ELECTION_S:
+            self.violations.append(f"stall: one command kept the owner busy for {self.longest_command_s:.2f} s")
+
+    async def _apply_many(self, request):
+        names = (f"r{request}-{n}" for n in range(LARGE_APPLY))
+        specs = [tick(name, 86_400, namespace="bulk", schedule_id=name) for name in names]
+        assert (await self.owner.apply(*specs, key=f"large {request}")).kind == "done"
+
+    def _charge_for_commands(self, node):
+        """Make a fake node's proposals take virtual time for their operations, bytes and written rows."""
+        propose, db = node.propose, node.log.db
+
+        async def propose_slowly(command, within_s, version):
+            size_s, rows_before = OP_S * len(ops.decode(command).ops) + BYTE_S * len(command), db.total_changes
+            await asyncio.sleep(size_s)
+            applied = await propose(command, within_s, version)
+            rows_s = ROW_S * (db.total_changes - rows_before)
+            self.longest_command_s = max(self.longest_command_s, size_s + rows_s)
+            await asyncio.sleep(rows_s)
+            return applied
+
+        node.propose = propose_slowly
 
     async def _poll(self, worker, group):
         """Poll until cancelled, and execute each response's claims in a task of `group`."""
@@ -151,29 +187,19 @@ class OverloadScenario:
         counts = [self._rows(finished, f"load{n}", stopped_ms)[0][0] for n in range(self.load.namespaces)]
         if min(counts) < 0.8 * max(counts):
             yield f"fairness: equally loaded namespaces finished {counts} runs"
-        capacity = (LOAD_S - 1) / (4 * OP_S)
-        if self.load.slots == SLOTS and sum(counts) < 0.6 * capacity:
+        capacity = (LOAD_S - 1) * RUNS_PER_S
+        if self.load.schedules and self.load.slots == SLOTS and sum(counts) < 0.6 * capacity:
             yield f"throughput: {sum(counts)} runs finished, of a capacity of {capacity:.0f}"
 
     def _check_records(self):
         """Yield a violation for a remaining backlog, and for each occurrence without exactly one run or skip."""
         if unfinished := self._rows("SELECT 1 FROM runs WHERE namespace != 'vip' AND ended_ms IS NULL"):
             yield f"recovery: {len(unfinished)} runs are unfinished after {RECOVERY_S} s"
-        for key, anchor_ms, watermark_ms in self._rows("SELECT schedule_id, anchor_ms, watermark_ms FROM schedules"):
+        planned = "SELECT schedule_id, anchor_ms, watermark_ms FROM schedules WHERE namespace != 'bulk'"
+        for key, anchor_ms, watermark_ms in self._rows(planned):
             runs = [at_ms for (at_ms,) in self._rows("SELECT scheduled_for_ms FROM runs WHERE schedule_id = ?", key)]
             skips = self._rows("SELECT first_ms, last_ms, count FROM skips WHERE schedule_id = ?", key)
             yield from promises.check_occurrences(list(range(anchor_ms + 1_000, watermark_ms + 1, 1_000)), runs, skips)
-
-
-def _charge_per_operation(node):
-    """Make each of a fake node's proposals take `OP_S` of virtual time per operation."""
-    propose = node.propose
-
-    async def propose_slowly(command, within_s, version):
-        await asyncio.sleep(OP_S * len(ops.decode(command).ops))
-        return await propose(command, within_s, version)
-
-    node.propose = propose_slowly
 
 
 async def _until_answered(send):

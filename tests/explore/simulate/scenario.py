@@ -8,11 +8,15 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
+from typing import Any
 
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.simulate.actions import ActionRunner
+from tests.explore.simulate.backlog.plans import draw_backlog
+from tests.explore.simulate.backlog.scenario import BacklogScenario
 from tests.explore.simulate.healing import Healing
-from tests.explore.simulate.jobs.scenario import JobScenario, draw_jobs
+from tests.explore.simulate.jobs.plans import draw_jobs
+from tests.explore.simulate.jobs.scenario import JobScenario
 from tests.explore.simulate.loop import Stuck, Task
 from tests.explore.simulate.operations.plans import draw_operations
 from tests.explore.simulate.operations.scenario import Scenario
@@ -23,8 +27,14 @@ from tests.explore.simulate.twins import find_divergence
 from tests.explore.simulate.world import CLUSTER_ID, World
 
 MEMORY = Path("/dev/shm")
-DRAW = {"operations": draw_operations, "faults": draw, "jobs": draw_jobs, "overload": draw_overload}
-_SCENARIOS = {"operations": Scenario, "jobs": JobScenario, "overload": OverloadScenario}
+DRAW = {
+    "operations": draw_operations,
+    "faults": draw,
+    "jobs": draw_jobs,
+    "backlog": draw_backlog,
+    "overload": draw_overload,
+}
+_SCENARIOS = {"operations": Scenario, "jobs": JobScenario, "backlog": BacklogScenario, "overload": OverloadScenario}
 
 
 @dataclass(frozen=True)
@@ -37,7 +47,7 @@ class ScenarioResult:
     world: World
 
 
-def run_plan(plan: Plan) -> ScenarioResult | Scenario | OverloadScenario:
+def run_plan(plan: Plan) -> Any:
     """Run a plan of any kind. All results have `plan`, `violations` and `transcript`."""
     if plan.kind != "faults":
         return _SCENARIOS[plan.kind](plan).run()

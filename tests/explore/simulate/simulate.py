@@ -10,11 +10,16 @@ from functools import partial
 from pathlib import Path
 
 from tests.explore.simulate import coverage, crash_rows
+from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import DRAW, run_plan
 
 PROGRESS_S = 20.0
 REGRESSIONS = Path(__file__).parent / "regressions"
+
+
+def saved_plan(name):
+    return Plan.from_json((REGRESSIONS / f"{name}.json").read_text(encoding="utf-8"))
 
 
 def run_one(kind, seed):

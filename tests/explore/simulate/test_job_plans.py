@@ -1,21 +1,83 @@
-"""Fixed seeds of job plans, which also kill the mutants of the at-most-once rules for jobs."""
+"""Job plans: fixed seeds pass, and invariant 21 detects the false outcomes of release 0.2.0."""
 
 from collections import Counter
+from dataclasses import replace
+from itertools import product
 
 import pytest
 
-from tests.explore.simulate.jobs.scenario import draw_jobs
+from fencepost.worker.engine import outcome_table
+from fencepost.worker.engine.outcome_table import Ending, StopCause, Verdict
+from tests.explore.simulate.jobs.oracle import OUTCOMES
+from tests.explore.simulate.jobs.plans import WORKERS, draw_jobs
+from tests.explore.simulate.jobs.work import TASKS
+from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
+from tests.explore.simulate.simulate import saved_plan
 
 
 @pytest.mark.slow
 def test_fixed_seeds():
     counts = Counter()
-    for seed in range(12):
+    for seed in range(10):
         with logs_silenced():
             result = run_plan(draw_jobs(seed))
         assert not result.violations, result.plan.to_json()
         counts += result.oracle.counts
-    reached = {"duplicate", "job_conflict", "job_outcome_unknown", "cancelled", "pruned"}
-    assert counts.keys() >= {*reached, "unfinished and due at a restore"}
+    assert counts.keys() >= {
+        *("duplicate", "job_conflict", "job_outcome_unknown", "cancelled", "pruned", "retries"),
+        *("unfinished and due at a restore", "runs with an attempt that did not start"),
+        *("reruns with --succeeded", "reruns of Quiesced", "rerun refused: has_succeeded"),
+    }
+
+
+@pytest.mark.parametrize("cause", ["cancellation", "timeout", "shutdown"])
+def test_every_behaviour_gets_its_documented_outcome(cause):
+    (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
+    settings = submit.args[1] | {"timeout_s": 12 if cause == "timeout" else None}
+    jobs = {
+        f"{kind} {behaviour}": settings | {"token": token, "kind": kind, "script": [behaviour, "quick"]}
+        for token, (kind, behaviour) in enumerate(product(("blocking", "async"), TASKS))
+    }
+    stops = {
+        "cancellation": [Action(7, "cancel", (name, False)) for name in jobs],
+        "shutdown": [Action(9, "drain", (worker,)) for worker in WORKERS],
+    }
+    submits = [Action(1, "submit", (name, job, False)) for name, job in jobs.items()]
+    reruns = [Action(60, "rerun", (name, False)) for name in jobs]
+    with logs_silenced():
+        result = run_plan(Plan(0, "jobs", actions=(*submits, *stops.get(cause, ()), *reruns)))
+    assert result.violations == []
+    assert result.oracle.counts.keys() >= {f"{cause}: {how}" for how in OUTCOMES}
+
+
+# test_product.py requires the same plans to pass under the current rules.
+@pytest.mark.parametrize(
+    ("name", "violation"),
+    [
+        ("task_gives_up_at_shutdown", "Succeeded, but the work did not complete: purge"),
+        ("task_gives_up_at_its_timeout", "Succeeded, but the work did not complete: purge"),
+        ("task_completes_after_cancel", "the work completed, but is recorded as Cancelled: charge"),
+        (
+            "task_completes_after_cancel",
+            "completed work was repeated without an override or a documented retry: charge",
+        ),
+    ],
+)
+def test_invariant_21_fails_under_the_rules_of_bd6db154(monkeypatch, name, violation):
+    """That release took any return for a success, unless the run was cancelled. Cluster version 2 drops the result."""
+    released = {
+        ("task", ending, cause): Verdict.CANCELLED if cause is StopCause.CANCEL else Verdict.SUCCEEDED
+        for ending in (Ending.COMPLETED, Ending.SUCCESS_AFTER_STOP)
+        for cause in StopCause
+    }
+    monkeypatch.setattr(outcome_table, "VERDICTS", {**outcome_table.VERDICTS, **released})
+    with logs_silenced():
+        assert f"invariant 21: {violation}" in run_plan(replace(saved_plan(name), version=2)).violations
+
+
+@pytest.mark.slow
+def test_a_plan_with_task_threads_replays_exactly():
+    with logs_silenced():
+        assert run_plan(draw_jobs(3)).transcript == run_plan(draw_jobs(3)).transcript

@@ -1,116 +1,295 @@
-"""Checks launches of one-off jobs against what callers were told. It imports no product code and reads no tables."""
+"""Checks what one-off jobs really did against what callers were told. It imports no product code and reads no tables."""
 
-from collections import Counter
+import math
+from collections import Counter, defaultdict
 from copy import copy
 from dataclasses import dataclass
 
+from tests import promises
+from tests.explore.simulate.operations.timetable import seconds
+
 KEY_KEPT_S = 7 * 86_400
+RACE_S = 1.5  # events this close may reach the worker in either order
+RESTART_S = 20  # from SIGTERM until the next process has polled
+OPEN_ATTEMPT = frozenset({"Claimed", "Admitted", "Accepted", "Cancelling", "Unknown"})
+
+OUTCOMES = {
+    # how the task ended: the attempt's state after a cancellation, and after a timeout or shutdown
+    "returned unaware": ("Succeeded", "Succeeded"),
+    "stopped": ("Cancelled", "Failed"),
+    "returned aware": ("Cancelled", "Quiesced"),
+}
+"""The documented outcomes, restated so that they do not depend on the product's table."""
 
 
 @dataclass
 class Job:
-    """An acknowledged job.
+    """An acknowledged job. A restore rolls this back.
 
     Attributes:
         token: its argument, unique to the request that created it.
+        starts_by_s: the deadline of a task's first launch, or of every request.
         ended_s: a lower bound of when it reached a final state.
-        in_doubt: a restore came after its due time, so it must not launch.
+        in_doubt: a restore came after its due time, so a task must not launch without a rerun.
+        launches: of its task, since its creation or its last rerun.
+        overridden: its last rerun was an informed decision to risk a repeat.
     """
 
     token: int
-    due_s: float
+    kind: str
+    script: list[str]
+    timeout_s: int | None
+    attempts: int
     deadline_s: int | None
     retention_s: int
-    first_try_s: float = 0
+    due_s: float
+    first_try_s: float
+    starts_by_s: float = math.inf
     cancelled: bool = False
     in_doubt: bool = False
-    ended_s: float | None = None
+    ended_s: float = math.inf
+    launches: int = 0
+    reruns: int = 0
+    overridden: bool = False
+
+    def may_be_pruned(self, now_s):
+        """Whether its retention can have ended."""
+        return now_s >= min(self.starts_by_s, self.ended_s) + self.retention_s
 
     def may_hide_another(self, token, first_try_s, restored_s):
         """Whether an earlier try of this submission can have created another job with the ID."""
         is_newer_conflict = token != self.token and first_try_s <= self.first_try_s
         return is_newer_conflict or self.first_try_s + self.retention_s <= restored_s
 
-    def may_be_pruned(self, now_s):
-        """Whether its retention can have ended."""
-        if self.ended_s is not None:
-            return now_s >= self.ended_s + self.retention_s
-        return self.deadline_s is not None and now_s >= self.due_s + self.deadline_s + self.retention_s
+    def may_have_ended(self, at_s):
+        self.ended_s = min(self.ended_s, self.starts_by_s, at_s)
+
+    def open_window(self, from_s):
+        self.starts_by_s = from_s + (self.deadline_s or math.inf)
+
+
+def shows_possible_completion(run):
+    """Return whether the API warns that a finished run has no result, and that its work may have completed."""
+    return run["state"] == "Quiesced" or run["maybe_delivered"]
 
 
 class Oracle:
-    """Tracks jobs by ID. Launches are facts, so unlike jobs they survive a restore."""
+    """Tracks jobs by ID. Executions are facts, so unlike jobs they survive a restore.
+
+    Attributes:
+        unconfirmed: finished executions whose attempt has not yet been seen in a final state.
+    """
 
     def __init__(self, now_s, report):
-        self.counts, self.jobs, self._launched = Counter(), {}, Counter()
-        self._now_s, self._report, self._restored_s = now_s, report, 0
-        self._created = set()
+        self.counts, self.jobs, self.unconfirmed, self.frozen = Counter(), {}, [], False
+        self._now_s, self._report, self._executions = now_s, report, defaultdict(list)
+        self._restored_s, self._stepped_s, self._created, self._left_s = 0, 0, set(), []
 
     def launches(self):
-        return list(self._launched.elements())
+        return [each for executions in self._executions.values() for each in executions]
 
     def require(self, holds, violation):
         """Report a violation unless the condition holds."""
         if not holds:
             self._report(violation)
 
-    def submitted(self, body, first_try_s, reply, due_s):
+    def _find(self, token):
+        """Return the ID and job of a token, or two Nones if a restore has lost it."""
+        return next(((job_id, job) for job_id, job in self.jobs.items() if job.token == token), (None, None))
+
+    # ---- accepted requests
+
+    def submitted(self, job_id, asked, first_try_s, reply, due_s):
         """Check the reply to a submission, and track the job if it is new."""
-        job_id, token = body["id"], body["call"]["args"]["token"]
-        known = self.jobs.get(job_id)
+        known, token = self.jobs.get(job_id), asked["token"]
+        is_free = known is None or known.may_be_pruned(self._now_s())
         outcome = reply.get("code") or ("created" if reply["created"] else "duplicate")
         self.counts[outcome] += 1
-        if outcome in {"created", "job_outcome_unknown"}:
-            is_doubtful = (
-                outcome != "created" and known and known.may_hide_another(token, first_try_s, self._restored_s)
-            )
-            is_free = known is None or known.may_be_pruned(self._now_s())
-            self.require(is_free or is_doubtful, f"{job_id} was forgotten too early")
-            is_stale = first_try_s < max(self._restored_s, self._now_s() - KEY_KEPT_S)
-            self.require(outcome == "created" or is_stale, f"{job_id} is unknown without cause")
+        is_stale = first_try_s < max(self._restored_s, self._now_s() - KEY_KEPT_S)
+        if outcome == "job_outcome_unknown":
+            is_doubtful = is_free or known.may_hide_another(token, first_try_s, self._restored_s)
+            self.require(is_stale and is_doubtful, f"{job_id} is unknown without cause")
+        elif outcome == "created":
+            self.require(is_free, f"{job_id} was forgotten too early")
+            settings = {key: value for key, value in asked.items() if key != "delay_s"}
+            self.jobs[job_id] = Job(**settings, due_s=due_s, first_try_s=first_try_s)
+            self._created.add((job_id, token, first_try_s))
+            self.jobs[job_id].open_window(due_s)
         else:
             expected = known and ("duplicate" if known.token == token else "job_conflict")
             self.require(outcome == expected, f"{job_id} was answered {outcome}, not {expected}")
             self.require(known is None or due_s in {None, known.due_s}, f"{job_id} changed its due time")
             is_lost = known and known.first_try_s < first_try_s and (job_id, token, first_try_s) in self._created
             self.require(not is_lost, f"{job_id} was lost, but its retry was answered with an older job")
-        if outcome == "created":
-            self.jobs[job_id] = Job(token, due_s, body["deadline_s"], body["retention_s"], first_try_s)
-            self._created.add((job_id, token, first_try_s))
 
-    def cancelled(self, job_id):
-        """Record that a job was reported Cancelled. The scripted worker never stops launched work."""
+    def cancelled(self, job_id, state):
         job = self.jobs[job_id]
+        running = [each for each in self._executions[job.token] if each.end is None]
         self.counts["cancelled"] += 1
-        self.require(not self._launched[job.token], f"{job_id} ran, but was reported Cancelled")
-        job.cancelled, job.ended_s = True, job.ended_s or self._now_s() - 1
+        self.require(
+            state != "Cancelled" or not running or job.in_doubt, f"invariant 6: {job_id} is Cancelled while it runs"
+        )
+        job.cancelled = True
+        job.may_have_ended(self._now_s() - 1)
+        for each in running:
+            each.cancelled_s = min(each.cancelled_s, self._now_s())
 
-    def launched(self, job_id, token):
-        """Check and count a launch, and return its job."""
-        job, now_s = self.jobs[job_id], self._now_s()
-        self._launched[token] += 1
-        self.require(self._launched[token] == 1, f"{job_id} launched twice")
-        self.require(token == job.token and not (job.cancelled or job.in_doubt), f"{job_id} must not launch: {job}")
-        self.require(job.due_s <= now_s <= job.due_s + (job.deadline_s or now_s) + 1, f"{job_id} launched out of time")
-        return job
+    def reran(self, job_id, shown, *, overrides):
+        """Record a rerun of the run that was `shown` just before."""
+        job = self.jobs[job_id]
+        self.counts["reruns with --succeeded" if overrides else f"reruns of {shown['state']}"] += 1
+        job.overridden = overrides or shows_possible_completion(shown) or (job.overridden and not job.launches)
+        job.cancelled, job.in_doubt, job.launches, job.reruns = False, False, 0, job.reruns + 1
+        job.ended_s, job.starts_by_s = self._now_s() - 1, math.inf
+
+    def attested(self):
+        for job in self.jobs.values():
+            job.may_have_ended(self._now_s() - 1)
+
+    def fitting_worker_left(self):
+        self._left_s.append(self._now_s())
+
+    def clock_stepped(self):
+        self._stepped_s = self._now_s()
 
     def snapshot(self):
-        """Return a copy of the jobs that a backup now holds."""
-        return {job_id: copy(job) for job_id, job in self.jobs.items()}
+        """Return a copy of what a backup now holds."""
+        return {job_id: copy(job) for job_id, job in self.jobs.items()}, self.frozen
 
-    def restored(self, snapshot):
+    def restored(self, snapshot, *, freeze):
         """Go back to a backup's jobs, of which those that are due may have run."""
-        self.jobs, self._restored_s = {job_id: copy(job) for job_id, job in snapshot.items()}, self._now_s()
+        self.jobs, self._restored_s = {job_id: copy(job) for job_id, job in snapshot[0].items()}, self._now_s()
+        self.frozen, self.unconfirmed = snapshot[1] or freeze, []
         for job in self.jobs.values():
             job.in_doubt = job.due_s <= self._restored_s
-            self.counts["unfinished and due at a restore"] += job.in_doubt and job.ended_s is None
+            self.counts["unfinished and due at a restore"] += job.in_doubt and job.ended_s == math.inf
+            if job.in_doubt and job.kind == "webhook":
+                job.may_have_ended(self._restored_s)
+                job.open_window(self._restored_s)
 
-    def check_final_state(self, job_id, state):
-        """Check a job after all are due; `state` is None if the cluster does not have it."""
-        job = self.jobs[job_id]
-        ran = self._launched[job.token]
+    # ---- executions
+
+    def launched(self, execution):
+        (job_id, job), earlier = self._find(execution.token), self._executions[execution.token][:]
+        self._executions[execution.token].append(execution)
+        if job is None:
+            self._report(f"job {execution.token} launched although the cluster has lost it")
+            return
+        self.require(not (job.cancelled or self.frozen), f"{job_id} launched although cancelled or frozen")
+        self.require(all(each.attempt != execution.attempt for each in earlier), f"invariant 2: {job_id} ran twice")
+        self.require(all(each.key == execution.key for each in earlier), f"{job_id} changed its idempotency key")
+        is_retry = job.kind != "webhook" and job.launches
+        is_late = self._now_s() > job.starts_by_s + 1 and not is_retry
+        self.require(job.due_s <= self._now_s() and not is_late, f"{job_id} launched out of time")
+        if earlier:
+            self._check_repeat(job_id, job, earlier[-1])
+        self.require(job.kind == "webhook" or not job.in_doubt, f"{job_id} launched although it may have run")
+        job.launches += 1
+
+    def _check_repeat(self, job_id, job, last):
+        if job.kind == "webhook":
+            is_retry = last.end != "returned" or last.started_s < self._restored_s
+        else:
+            is_retry = 0 < job.launches < job.attempts and last.end in {"failed", "stopped"}
+        is_rerun = job.reruns > 0 and job.launches == 0
+        self.counts["retries"] += not is_rerun
+        self.counts["repeats of completed work"] += last.completed
+        for violation in promises.check_repeat(
+            completed=last.completed and last.end != "failed",
+            retry=is_retry,
+            rerun=is_rerun,
+            overridden=is_rerun and job.overridden,
+        ):
+            self._report(f"{violation}: {job_id}")
+
+    def ended(self, execution):
+        _, job = self._find(execution.token)
+        if job is not None and execution.started_s > self._restored_s:
+            self.unconfirmed.append(execution)
+            if execution.end != "killed" or job.kind == "webhook":
+                job.may_have_ended(self._now_s())
+
+    # ---- states
+
+    def check_run(self, run_id, run):
+        """Compare a run's attempts with its unconfirmed executions. `run` is None if it has been pruned."""
+        attempts = {each["n"]: each for each in run["attempts"]} if run else {}
+        for execution in [each for each in self.unconfirmed if each.run_id == run_id]:
+            attempt, (job_id, job) = attempts.get(execution.attempt), self._find(execution.token)
+            if attempt is None or attempt["state"] not in OPEN_ATTEMPT:
+                self.unconfirmed.remove(execution)
+            if attempt is not None and job is not None:
+                self._check_attempt(job_id, job, execution, run, attempt)
+
+    def _check_attempt(self, job_id, job, execution, run, attempt):
+        state = attempt["state"]
+        for violation in promises.check_completion(
+            state,
+            completed=execution.completed,
+            returned=execution.end == "returned",
+            warns=attempt["reason"] == "possibly_complete",
+        ):
+            self._report(f"{violation}: {job_id}")
+        if job.kind != "webhook" and state not in OPEN_ATTEMPT:
+            self._check_outcome(job_id, job, execution, attempt)
+        if run["state"] == "Cancelled" and attempt is run["attempts"][-1]:
+            self._check_cancelled_fields(job_id, execution, run)
+        self.check_retries(job_id, run)
+
+    def _check_cancelled_fields(self, job_id, execution, run):
+        self.require(run["started"] is not False, f"{job_id} ran, but is Cancelled as never started")
+        reported = {"returned": "succeeded", "failed": "failed", "stopped": "failed"}.get(execution.end)
+        self.require(run["reported_result"] == reported, f"{job_id} {execution.end}: {run['reported_result']}")
+
+    def check_retries(self, job_id, run):
+        """Check that a Failed task was called as often as its policy allows: other attempts use no retry."""
+        job, reasons = self.jobs[job_id], [each["reason"] for each in run["attempts"]]
+        self.counts["runs with an attempt that did not start"] += "not_started" in reasons
+        if run["state"] != "Failed" or job.kind == "webhook" or job.cancelled or job.in_doubt:
+            return
+        if reasons[-1] == "refused":
+            at_s = seconds(run["attempts"][-1]["ended_at"])
+            had_no_other = any(
+                left_s - 1 <= at_s <= max(left_s, self._stepped_s) + RESTART_S for left_s in self._left_s
+            )
+            self.require(had_no_other, f"{job_id} was refused although a worker accepts its arguments")
+        elif job.launches or not job.reruns:  # a rerun that expires returns to the earlier result
+            self.require(job.launches == job.attempts, f"{job_id} is Failed after {job.launches} of its attempts")
+
+    def _check_outcome(self, job_id, job, execution, attempt):
+        """Check a task that exactly one stop request reached against the table of outcomes."""
+        times_s = {
+            "cancellation": execution.cancelled_s,
+            "timeout": execution.started_s + (job.timeout_s or math.inf),
+            "shutdown": execution.shutdown_s,
+        }
+        causes = [cause for cause, at_s in times_s.items() if at_s <= execution.ended_s + RACE_S]
+        if len(causes) != 1 or execution.started_s < self._stepped_s:
+            return
+        (cause,), how = causes, execution.end
+        if how == "returned":
+            how += " aware" if execution.saw_stop else " unaware"
+        if execution.saw_stop or times_s[cause] < execution.ended_s - RACE_S:
+            self.counts[f"{cause}: {how}"] += 1
+            expected = OUTCOMES[how][cause != "cancellation"] if how in OUTCOMES else attempt["state"]
+            self.require(attempt["state"] == expected, f"outcome: {cause}, {how}: {attempt['state']}: {job_id}")
+
+    def is_settled(self, job_id, shown):
+        """Return whether a job will launch no more."""
+        hangs = any(each.behaviour == "hangs" and not each.end for each in self._executions[self.jobs[job_id].token])
+        return hangs or shown.get("state") not in {"Scheduled", "Pending", "Active"}
+
+    def check_final_state(self, job_id, shown):
+        """Check a job after all are due; `shown` has no state if the cluster does not have it."""
+        job, state = self.jobs[job_id], shown.get("state")
+        executions = self._executions[job.token]
         self.counts["pruned"] += state is None
-        self.require(ran or job.cancelled or job.in_doubt or job.deadline_s, f"{job_id} never ran")
+        self.require(executions or job.cancelled or job.in_doubt or job.deadline_s or job.reruns, f"{job_id} never ran")
         self.require(state or job.may_be_pruned(self._now_s()), f"{job_id} was removed too early")
-        self.require(not (ran and state in {"Skipped", "Cancelled"}), f"{job_id} ran, but is {state}")
-        self.require(state not in {"Scheduled", "Pending"}, f"{job_id} is still {state}")
+        self.require(self.is_settled(job_id, shown), f"invariant 11: {job_id} is still {state}")
+        completed, warns = any(each.completed for each in executions), shown.get("maybe_delivered")
+        self.require(state != "Skipped" or not executions or warns, f"{job_id} ran, but is Skipped")
+        if job.kind == "webhook" and completed and not job.reruns:
+            self.require(state in {None, "Succeeded"} or warns, f"invariant 21: {job_id} was delivered, but is {state}")
+        for violation in promises.check_completion(state, completed=completed, returned=False, warns=False):
+            self._report(f"{violation}: {job_id}")

@@ -1,92 +1,65 @@
-"""Job plans: submissions, retries and cancellations under failovers, lost replies, outages and restores."""
+"""Runs a job plan through the management API, and passes replies and executions to the oracle."""
 
 import asyncio
+import json
 from datetime import datetime
-from random import Random
 
-from fencepost.worker.protocol.task_form import Parameter, TaskForm
+from tests.explore.simulate.jobs.deployment import Deployment, endpoint
 from tests.explore.simulate.jobs.oracle import Oracle
-from tests.explore.simulate.operations.cluster import TIMING, Cluster, Worker
-from tests.explore.simulate.operations.scenario import NAMESPACE, Scenario
-from tests.explore.simulate.plan import Action, Plan
+from tests.explore.simulate.jobs.plans import WORKERS
+from tests.explore.simulate.operations.scenario import NAMESPACE
 
-WEIGHTS = {"submit": 10, "retry": 6, "cancel": 3, "failover": 1, "outage": 1, "backup": 1, "restore": 1}
-LONGEST_DELAY_S = 403
+SETTLE_STEPS = 20
 
 
-def draw_jobs(seed):
-    """Return a seed's plan. It uses few IDs, so that they collide."""
-    random, actions = Random(f"{seed} jobs"), []
-    for n, kind in enumerate(random.choices(list(WEIGHTS), WEIGHTS.values(), k=60)):
-        job_id, loses_reply = f"Order-{random.randrange(10)}", random.random() < 0.15
-        timing = [random.choice(each) for each in ((0, 33, LONGEST_DELAY_S), (None, None, 20), (1, 150, 10**7))]
-        args = {
-            "submit": (job_id, n, *timing, loses_reply),
-            "retry": (random.randrange(100),),
-            "cancel": (job_id, loses_reply),
-            "outage": (random.choice((100, 500, 8 * 86_400)),),
-        }
-        actions.append(Action(20.0 * (n + 1), kind, args.get(kind, ())))
-    return Plan(seed, "jobs", actions=tuple(actions))
+class JobScenario(Deployment):
+    def _create_oracle(self):
+        return Oracle(self.cluster.now_s, self.report)
 
+    async def _set_up(self):
+        self._requests, self._backup = [], None
+        await self._require("apply", {"endpoints": [endpoint("shop")]})
+        for name in WORKERS:
+            self._add_worker(name, 30)
 
-class JobWorker(Worker):
-    """Runs each task for 25 seconds, and loses track of every fifth."""
+    async def _act(self, kind, *args):
+        await self._inspect()
+        await super()._act(kind, *args)
 
-    def __init__(self, cluster, oracle, note):
-        super().__init__(cluster, oracle, note)
-        self._client.serves = ["task"]
-        self._client.tasks = [TaskForm("charge", (Parameter("token", required=True),))]
+    async def _inspect(self):
+        """Compare finished executions with their runs, before those can be pruned."""
+        for run_id in dict.fromkeys(each.run_id for each in self.oracle.unconfirmed):
+            self.oracle.check_run(run_id, await self._run_details(run_id))
 
-    async def _execute(self, claim):
-        """Request the claim's permit and, if granted, report a launch to the oracle and its outcome to the owner."""
-        client, token = self._client, claim.target.args["token"]
-        if (await self._retried(client.permit, claim)).kind == "granted":
-            async with self._cluster.acting:
-                self._note(f"launch {claim.schedule} token {token}")
-                job = self._oracle.launched(claim.schedule.removeprefix("job:"), token)
-            await asyncio.sleep(25)
-            job.ended_s = self._cluster.now_s() if token % 5 else None
-            await self._retried(client.report, client.finish(claim) if token % 5 else client.cannot_tell(claim))
-        client.drop(claim)
-        await self._cluster.admission.poll(client.principal, client.message())
+    async def _run_details(self, run_id):
+        status, run = await self.cluster.get(f"/v1/runs/{run_id}")
+        return run if status == 200 else None
 
+    async def _job(self, job_id):
+        return (await self.cluster.get("/v1/job", namespace=NAMESPACE, id=job_id))[1]
 
-class JobScenario(Scenario):
-    """Reuses the failovers, backups and restores of operations plans."""
+    async def _finish(self):
+        """Wait until no job is left to start, and check the final states."""
+        await self._act("unfreeze")
+        waiting = list(self.oracle.jobs)
+        for _ in range(SETTLE_STEPS):
+            await asyncio.sleep(50)
+            await self._inspect()
+            waiting = [each for each in waiting if not self.oracle.is_settled(each, await self._job(each))]
+            if not waiting:
+                break
+        for job_id in self.oracle.jobs:
+            shown = await self._job(job_id)
+            self.oracle.check_final_state(job_id, shown)
+            if shown.get("run_id") and (run := await self._run_details(shown["run_id"])):
+                self.oracle.check_retries(job_id, run)
 
-    async def _run(self):
-        """Perform the plan, wait until every job is due, and check the final states."""
-        async with asyncio.TaskGroup() as self._tasks:
-            self.cluster, self._requests = Cluster(self.plan, self._tasks), []
-            self.oracle = Oracle(self.cluster.now_s, self._report)
-            await self._start()
-            for action in self.plan.actions:
-                await asyncio.sleep(action.at_s - self.cluster.clock.mono_s())
-                self._note(f"action {action.kind} {action.args}")
-                async with self.cluster.acting:
-                    if (pending := getattr(self, f"do_{action.kind}")(*action.args)) is not None:
-                        await pending
-            await asyncio.sleep(LONGEST_DELAY_S + TIMING.pulse_s)
-            for job_id in self.oracle.jobs:
-                _, reply = await self.cluster.get("/v1/job", namespace=NAMESPACE, id=job_id)
-                self.oracle.check_final_state(job_id, reply.get("state"))
-            self._working.cancel()
-            self.cluster.stop()
-
-    async def _start(self):
-        """Start an owner and a worker."""
-        await self.cluster.start()
-        self._working = self._tasks.create_task(JobWorker(self.cluster, self.oracle, self._note).run())
-
-    async def do_submit(self, job_id, token, delay_s, deadline_s, retention_s, loses_reply):
-        """Submit under a new key. Half of the submissions for a retained ID repeat its arguments."""
+    async def do_submit(self, job_id, job, loses_reply):
+        """Submit under a new key. Half of the submissions for a retained ID repeat its target."""
         known = self.oracle.jobs.get(job_id)
-        if known is not None and token % 2 and not known.may_be_pruned(self.cluster.now_s() + 1):
-            token = known.token
-        body = {"namespace": NAMESPACE, "id": job_id, "call": {"task": "charge", "args": {"token": token}}}
-        body |= {"delay_ms": delay_s * 1000, "deadline_s": deadline_s, "retention_s": retention_s}
-        self._requests.append((body, self.cluster.new_key(), self.cluster.now_s()))
+        if known is not None and job["token"] % 2 and not known.may_be_pruned(self.cluster.now_s() + 1):
+            job = job | {key: getattr(known, key) for key in ("token", "kind", "script", "timeout_s")}
+        self._requests.append((job_id, job, self.cluster.new_key(), self.cluster.now_s()))
         self.cluster.loses_reply = loses_reply
         await self._send(*self._requests[-1], is_retry=False)
 
@@ -95,23 +68,77 @@ class JobScenario(Scenario):
         if self._requests:
             await self._send(*self._requests[n % len(self._requests)], is_retry=True)
 
-    async def _send(self, body, key, first_try_s, *, is_retry):
+    async def _send(self, job_id, job, key, first_try_s, *, is_retry):
         """Post a submission, and pass its reply to the oracle unless that has seen it already."""
-        _, reply = await self.cluster.post("/v1/jobs", body, key)
-        self._note(f"reply {reply}")
+        _, reply = await self._post("jobs", job_body(job_id, job), key)
         if not (is_retry and reply["again"]):
             due_s = datetime.fromisoformat(reply["at"]).timestamp() if "at" in reply else None
-            self.oracle.submitted(body, first_try_s, reply, due_s)
+            self.oracle.submitted(job_id, job, first_try_s, reply, due_s)
 
     async def do_cancel(self, job_id, loses_reply):
-        """Cancel a job, and notify the oracle if that prevented its launch."""
         self.cluster.loses_reply = loses_reply
-        _, reply = await self.cluster.post("/v1/jobs/cancel", {"namespace": NAMESPACE, "id": job_id})
-        if reply.get("state") == "Cancelled":
-            self.oracle.cancelled(job_id)
+        accepted, reply = await self._post("jobs/cancel", {"namespace": NAMESPACE, "id": job_id})
+        if accepted:
+            self.oracle.cancelled(job_id, reply["state"])
+
+    async def do_rerun(self, job_id, overrides):
+        """Look at a job's run, then rerun or redeliver it, whatever it shows."""
+        run_id = (await self._job(job_id)).get("run_id")
+        if run_id and (shown := await self._run_details(run_id)):
+            is_webhook = self.oracle.jobs[job_id].kind == "webhook"
+            command, flag = ("redeliver", "delivered") if is_webhook else ("rerun", "succeeded")
+            accepted, reply = await self._post(command, {"run_id": run_id, flag: overrides})
+            if accepted:
+                self.oracle.reran(job_id, shown, overrides=overrides)
+            else:
+                self.oracle.counts[f"rerun refused: {reply.get('reason')}"] += 1
+
+    async def do_attest(self):
+        await super().do_attest()
+        self.oracle.attested()
+
+    def do_drain(self, worker):
+        super().do_drain(worker)
+        if worker == WORKERS[0]:
+            self.oracle.fitting_worker_left()
+
+    def do_deploy(self, release):
+        """Restart the second worker with another release. The first can always run every task."""
+        self.hosts[WORKERS[1]].release = release
+        self.hosts[WORKERS[1]].drain()
+
+    async def do_freeze(self):
+        await self._require("freeze", {})
+        self.oracle.frozen = True
+
+    async def do_unfreeze(self):
+        await self._require("unfreeze", {})
+        self.oracle.frozen = False
 
     async def do_outage(self, duration_s):
         """Advance the wall clock while there is no owner."""
         self.cluster.stop()
         self.cluster.clock.step_ms += duration_s * 1000
+        self.oracle.clock_stepped()
         await self.cluster.start()
+
+    def do_backup(self):
+        self._backup = self.cluster.log.db.serialize(), self.oracle.snapshot()
+
+    async def do_restore(self, freeze):
+        """Replace the voters. Workers and their work carry on."""
+        if self._backup is not None:
+            self.cluster.restore(self._backup[0], freeze=freeze)
+            self.oracle.restored(self._backup[1], freeze=freeze)
+            await self.cluster.start()
+
+
+def job_body(job_id, job):
+    """Return the submission of a plan's job."""
+    args = {"token": job["token"], "script": job["script"]}
+    body = {"namespace": NAMESPACE, "id": job_id, "delay_ms": job["delay_s"] * 1000}
+    body |= {"deadline_s": job["deadline_s"], "retention_s": job["retention_s"]}
+    if job["kind"] == "webhook":
+        return body | {"webhook": {"endpoint": "shop", "body": json.dumps(args)}, "retry": {"backoff_ms": 4_000}}
+    call = {"task": job["kind"], "args": args, "timeout_ms": job["timeout_s"] and job["timeout_s"] * 1000}
+    return body | {"call": call, "retry": {"attempts": job["attempts"], "backoff_ms": 4_000}}

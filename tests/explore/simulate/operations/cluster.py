@@ -36,8 +36,9 @@ class Node(FakeNode):
 class Cluster:
     """One owner at a time. A failover replaces everything but the replicated tables."""
 
-    def __init__(self, plan, tasks):
-        self.clock, self.log = VirtualClock(START_S * 1000), FakeLog()
+    def __init__(self, plan, tasks, timing=TIMING):
+        self.clock, self.log = VirtualClock(START_S * 1000, asyncio.get_running_loop()), FakeLog()
+        self._timing = timing
         self.version = plan.version or ops.VERSION
         self.loses_reply = False
         self.acting = asyncio.Lock()  # held until the oracle knows the result of an action
@@ -59,8 +60,8 @@ class Cluster:
         self._node = Node(self.log, self.clock)
         self._node.cluster_version = self.version
         shared = {"node": self._node, "memory": self.log.machine, "clock": self.clock}
-        runner = self._runner = Runner(**shared, name="node1", voters=1, timing=TIMING)
-        self.admission = Admission(**shared, runner=runner, urls=URLS, timing=TIMING)
+        runner = self._runner = Runner(**shared, name="node1", voters=1, timing=self._timing)
+        self.admission = Admission(**shared, runner=runner, urls=URLS, timing=self._timing)
         unused = {"relay": None, "timing": {}, "bearers": Authenticator([]), "join_config": JoinConfig(URLS)}
         management = Management(**shared, **unused, name="node1", owner=runner, randomness=self._random)
         self._routes = RouteTable((each.method, each.path, each) for each in management_routes(management))
@@ -79,12 +80,13 @@ class Cluster:
         self.version = self._node.cluster_version = ops.VERSION
         self.pulse_in(0)
 
-    def restore(self, image):
+    def restore(self, image, *, freeze=False):
         self.stop()
         self._generation += 1
         self.log = FakeLog()
         self.log.db.deserialize(image)
-        restore(self.log.db, Restore(self._generation, self.clock.wall_ms(), "recovery", "all gone", self.version))
+        declared = Restore(self._generation, self.clock.wall_ms(), "recovery", "all gone", self.version, freeze)
+        restore(self.log.db, declared)
 
     async def get(self, path, **query):
         return await self._request("GET", path, query, b"", {})

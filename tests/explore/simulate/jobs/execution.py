@@ -1,0 +1,34 @@
+"""The record of what one launch really did."""
+
+import math
+from dataclasses import dataclass
+
+
+@dataclass(eq=False)
+class Execution:
+    """One call of a task, or one request as its receiver saw it.
+
+    Attributes:
+        token: identifies the job.
+        body: of a request; None for a task.
+        completed: the work took full effect.
+        saw_stop: the task noticed a stop request.
+        end: "returned" (for a request, a 2xx response), "failed" (its own error), "stopped" (CancelledError),
+            "unanswered" or "killed"; None while it runs.
+        cancelled_s: when a cancellation was accepted while it ran.
+        shutdown_s: when its worker's drain period ends.
+    """
+
+    token: int | None
+    run_id: str
+    attempt: int
+    key: str
+    behaviour: str
+    started_s: float
+    body: dict | None = None
+    completed: bool = False
+    saw_stop: bool = False
+    end: str | None = None
+    ended_s: float = math.inf
+    cancelled_s: float = math.inf
+    shutdown_s: float = math.inf

@@ -1,0 +1,74 @@
+"""Draws job plans. Each submission carries its script, so a saved plan does not depend on this module."""
+
+from itertools import count
+from random import Random
+
+from tests.explore.simulate.plan import Action, Plan
+
+LENGTH_S = 600
+LONGEST_DELAY_S = 403
+WORKERS = ("w1", "w2")
+_TASKS = ("finishes", "finishes", "finishes anyway", "gives up", "raises", "hangs", "fails", "fails late")
+_RESPONSES = ("accepts", "accepts", "unavailable", "rejects", "loses reply", "too slow")
+
+
+def draw_jobs(seed):
+    """Draw interleaved workflows on job IDs that sometimes collide."""
+    random, tokens, steps = Random(f"{seed} jobs"), count(), []
+    restores = random.random() < 0.4
+    for _ in range(14):
+        at_s = random.randrange(1, LENGTH_S)
+        job_id = f"Order-{random.randrange(24)}"
+        for step in random.choice(_workflows(random, job_id, tokens, restores=restores)):
+            if step[0] != "wait":
+                steps.append((at_s, *step))
+            at_s += step[1] if step[0] == "wait" else random.randrange(1, 18)
+    actions = (Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
+    return Plan(seed, "jobs", actions=tuple(actions))
+
+
+def _workflows(random, job_id, tokens, *, restores):
+    def submit(*delays_s):
+        return "submit", job_id, _job(random, next(tokens), random.choice(delays_s)), random.random() < 0.15
+
+    now, later, again = submit(0), submit(0, 33, LONGEST_DELAY_S), submit(0, 33)
+    cancel, retry = ("cancel", job_id, random.random() < 0.15), ("retry", random.randrange(100))
+    rerun, wait = ("rerun", job_id, random.random() < 0.25), ("wait", 30)
+    drain, kill = ("drain", random.choice(WORKERS)), ("kill", random.choice(WORKERS))
+    deploy = ("deploy", random.choice(("unloadable", "without tasks")))
+    restore = ("restore", random.random() < 0.3)
+    recovery = [
+        [later, ("backup",), wait, restore, retry, ("attest",), ("unfreeze",), rerun],
+        [("backup",), now, wait, restore, retry, again, ("unfreeze",)],
+        [now, wait, ("backup",), rerun, wait, restore, ("unfreeze",), rerun],
+        [later, ("backup",), wait, ("restore", True), cancel, ("unfreeze",)],
+    ]
+    return [
+        [later, retry, again],
+        [later, cancel, again],
+        [now, wait, rerun, cancel, rerun],
+        *[[now, cancel, wait, rerun]] * 3,
+        *[[now, drain, wait, rerun]] * 3,
+        [deploy, now, again, wait, rerun, wait, ("deploy", "current")],
+        [deploy, drain, now, wait, wait, ("deploy", "current")],
+        [now, kill, ("attest",), rerun],
+        [now, random.choice((drain, ("failover",))), cancel, wait, rerun],
+        [now, ("freeze",), random.choice((again, rerun, cancel)), wait, ("unfreeze",)],
+        [later, ("outage", random.choice((100, 500, 8 * 86_400))), retry, again],
+        *(recovery if restores else ()),
+    ]
+
+
+def _job(random, token, delay_s):
+    kind = random.choice(("blocking", "blocking", "async", "webhook"))
+    script = random.choices(_RESPONSES if kind == "webhook" else _TASKS, k=random.choice((1, 2)))
+    return {
+        "token": token,
+        "kind": kind,
+        "script": [*script, "quick"],
+        "delay_s": delay_s,
+        "timeout_s": random.choice((None, None, 12)),
+        "attempts": random.choice((1, 3)),
+        "deadline_s": random.choice((None, None, 20)),
+        "retention_s": random.choice((1, 150, 10**7, 10**7)),
+    }

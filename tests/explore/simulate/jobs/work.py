@@ -1,0 +1,224 @@
+"""Application code for job plans: tasks and a webhook receiver that follow a script and record what they really did."""
+
+import asyncio
+import json
+import threading
+from dataclasses import dataclass
+from types import SimpleNamespace
+
+import aiohttp
+
+from tests.explore.simulate.jobs.execution import Execution
+from tests.explore.simulate.loop import INCARNATION
+
+STEP_S = 5
+STEPS = 4
+HANG_S = 10**6
+
+
+@dataclass(frozen=True)
+class Behaviour:
+    """A task's code.
+
+    Attributes:
+        on_stop: "continue", "return" or "raise"; None if it neither reads `run.cancelled` nor catches CancelledError.
+        fails: "early" or "late" if it raises an error before or after its effect.
+    """
+
+    on_stop: str | None = None
+    fails: str | None = None
+    step_s: float = STEP_S
+
+
+TASKS = {
+    "finishes": Behaviour(),
+    "finishes anyway": Behaviour("continue"),
+    "gives up": Behaviour("return"),
+    "raises": Behaviour("raise"),
+    "hangs": Behaviour("continue", step_s=HANG_S),
+    "fails": Behaviour(fails="early"),
+    "fails late": Behaviour(fails="late"),
+    "quick": Behaviour(step_s=0.25),
+}
+RESPONSES = {
+    # status (None: the connection breaks), whether the request takes effect, seconds to the response
+    "accepts": (200, True, 8),
+    "quick": (200, True, 0.2),
+    "unavailable": (503, False, 1),
+    "rejects": (400, False, 1),
+    "loses reply": (None, True, 2),
+    "too slow": (200, True, 60),
+}
+
+
+class Killed(BaseException):
+    """Unwinds the thread of a task whose process has died."""
+
+
+class SteppedThread:
+    """Replaces `threading.Thread` in the task engine. It runs only while the loop waits for it, so replays are exact."""
+
+    _local = threading.local()
+
+    def __init__(self, *, target, args=(), **_):
+        self._loop, self._killed = asyncio.get_running_loop(), False
+        self._may_run, self._paused = threading.Lock(), threading.Lock()
+        self._paused.acquire()
+        self._may_run.acquire()
+        self._thread = threading.Thread(target=self._main, args=(target, args), daemon=True)
+
+    @classmethod
+    def current(cls):
+        return cls._local.thread
+
+    def start(self):
+        self._thread.start()
+        self._paused.acquire()
+
+    def sleep(self, duration_s):
+        """From the thread, let the loop run for this much virtual time."""
+        self._loop.call_later(duration_s, self._resume)
+        self._paused.release()
+        self._may_run.acquire()
+        if self._killed:
+            raise Killed
+
+    def kill(self):
+        """Unwind a sleeping thread. Whatever it then schedules belongs to a dead process, and never runs."""
+        self._killed = True
+        self._resume()
+        self._thread.join()
+
+    def _resume(self):
+        self._may_run.release()
+        self._paused.acquire()
+
+    def _main(self, target, args):
+        self._local.thread = self
+        try:
+            target(*args)
+        finally:
+            self._paused.release()
+
+
+class Application:
+    """Runs work for all workers, and passes each `Execution` to `observer.launched` and `observer.ended`.
+
+    A job's arguments hold its `script`: the behaviour of each launch, of which the last one repeats.
+    """
+
+    secrets = frozenset()  # as the webhook engine's HTTP client
+
+    def __init__(self, now_s, observer):
+        self._now_s, self._observer = now_s, observer
+        self._launches, self._running = {}, {}
+
+    def tasks(self, release):
+        """Return the tasks that a release advertises, and those that it can call."""
+        current = {"blocking": self.blocking, "async": self.awaited}
+        strict = dict.fromkeys(current, _takes_text)
+        releases = {"current": (current, current), "strict": (strict, strict), "unloadable": (current, {})}
+        return releases.get(release, ({}, {}))
+
+    def blocking(self, run, token: int, script: list):
+        thread = SteppedThread.current()
+        execution = self._begin(token, script, run.id, run.attempt, run.idempotency_key, thread)
+        behaviour = TASKS[execution.behaviour]
+        for _ in range(STEPS):
+            thread.sleep(behaviour.step_s)
+            if behaviour.on_stop and run.cancelled and self._gives_up(execution, behaviour):
+                return
+        self._finish(execution, behaviour)
+
+    async def awaited(self, run, token: int, script: list):
+        execution = self._begin(token, script, run.id, run.attempt, run.idempotency_key)
+        behaviour = TASKS[execution.behaviour]
+        until_s = asyncio.get_running_loop().time() + STEPS * behaviour.step_s
+        while (left_s := until_s - asyncio.get_running_loop().time()) > 0.001:
+            try:
+                await asyncio.sleep(left_s)
+            except asyncio.CancelledError:
+                if self._gives_up(execution, behaviour):
+                    return
+        self._finish(execution, behaviour)
+
+    async def send(self, _method, request):
+        """Receive a webhook, in place of the engine's HTTP client."""
+        body, headers = json.loads(request.body), request.headers
+        identity = headers["X-Run-Id"], int(headers["X-Attempt"]), headers["X-Idempotency-Key"]
+        execution = self._begin(body.get("token"), body.get("script", ["quick"]), *identity, body=body)
+        status, execution.completed, duration_s = RESPONSES[execution.behaviour]
+        try:
+            await asyncio.sleep(duration_s)
+        except asyncio.CancelledError:
+            self._end(execution, "unanswered")
+            raise
+        self._end(execution, {200: "returned", None: "unanswered"}.get(status, "failed"))
+        if status is None:
+            raise aiohttp.ServerDisconnectedError
+        return _Response(status)
+
+    def interrupt_at(self, life, at_s):
+        """Note when a draining worker process will ask its work to stop."""
+        for execution, (its_life, _) in self._running.items():
+            if its_life is life:
+                execution.shutdown_s = at_s
+
+    def kill(self, life):
+        """Stop the work of a worker process that has died."""
+        for execution, (its_life, thread) in list(self._running.items()):
+            if its_life is life:
+                self._end(execution, "killed")
+                if thread is not None:
+                    thread.kill()
+
+    def _begin(self, token, script, run_id, attempt, key, thread=None, body=None):
+        count = self._launches[token] = self._launches.get(token, 0) + 1
+        execution = Execution(token, run_id, attempt, key, script[min(count, len(script)) - 1], self._now_s(), body)
+        self._running[execution] = INCARNATION.get(), thread
+        self._observer.launched(execution)
+        return execution
+
+    def _gives_up(self, execution, behaviour):
+        """React to a stop request: return whether the task returns now, or raise CancelledError."""
+        execution.saw_stop = True
+        if behaviour.on_stop in {"raise", None}:
+            self._end(execution, "stopped")
+            raise asyncio.CancelledError
+        if behaviour.on_stop == "return":
+            self._end(execution, "returned")
+        return behaviour.on_stop == "return"
+
+    def _finish(self, execution, behaviour):
+        execution.completed = behaviour.fails != "early"
+        self._end(execution, "failed" if behaviour.fails else "returned")
+        if behaviour.fails:
+            raise ValueError("the card was declined")
+
+    def _end(self, execution, how):
+        del self._running[execution]
+        execution.end, execution.ended_s = how, self._now_s()
+        self._observer.ended(execution)
+
+
+def _takes_text(run, token: str, script: list):
+    raise AssertionError(f"run {run.id} was called with {token!r} and {script!r}, but every token is a number")
+
+
+class _Response:
+    """An HTTP response with an empty body."""
+
+    def __init__(self, status):
+        self.status, self.headers, self.content = status, {}, SimpleNamespace(read=self._read)
+
+    async def _read(self, _size):
+        return b""
+
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, *_):
+        pass
+
+    def close(self):
+        pass

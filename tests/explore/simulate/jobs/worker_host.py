@@ -1,0 +1,155 @@
+"""The real worker, ledger, task engine and webhook engine on virtual time, calling the owner's handlers directly."""
+
+import asyncio
+import logging
+from contextlib import ExitStack, contextmanager
+from functools import partialmethod
+from random import Random
+from types import SimpleNamespace
+from unittest.mock import Mock, patch
+
+from fencepost.cluster.errors import NotApplied, OutcomeUnknown
+from fencepost.cluster.http.auth import Principal
+from fencepost.worker import lost_work
+from fencepost.worker.admission.client import ReplyLost, Unreachable
+from fencepost.worker.engine import tasks
+from fencepost.worker.engine.engines import Engines
+from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.webhook import WebhookEngine
+from fencepost.worker.ledger.ledger import Ledger
+from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.protocol import NotOwner
+from fencepost.worker.protocol.slots import Places
+from fencepost.worker.timing import Timing
+from fencepost.worker.worker import Worker
+from tests.explore.simulate.jobs.work import SteppedThread
+from tests.explore.simulate.loop import Incarnation
+
+# Idle timers dominate the cost of a plan, so they are rare.
+TIMING = Timing(poll_wait_s=600, backoff_most_s=0.5, drain_s=3, flush_s=12, prune_every_s=3_600)
+RESTART_S = 2
+
+
+@contextmanager
+def deterministic_engines():
+    """Step task threads, and leave out the parts of the task engine that act on the real process."""
+    with ExitStack() as stack:
+        replaced = {
+            "threading": SimpleNamespace(Thread=SteppedThread),
+            "LoopWatchdog": Mock(),
+            "instrumentation": Mock(),
+        }
+        stack.enter_context(patch.multiple(tasks, **replaced))
+        stack.enter_context(patch.object(tasks.TaskEngine, "has_disk_space", lambda _: True))
+        stack.enter_context(patch.object(lost_work, "CHECK_INTERVAL_S", 120))
+        stack.enter_context(patch.object(logging.getLogger("fencepost.tasks"), "disabled", new=True))
+        yield
+
+
+class DirectAdmission:
+    """Implements `client.Admission`. Handlers run outside the worker's process, so that they survive its death."""
+
+    def __init__(self, cluster, context, name):
+        self._cluster, self._context, self._principal = cluster, context, Principal(name, "worker")
+        self._polling = None
+
+    def disconnect(self):
+        if self._polling is not None:
+            self._polling.cancel()
+
+    async def poll(self, message):
+        self._polling = self._spawn("poll", message)
+        return await self._reply(self._polling)
+
+    async def _send_batch(self, method, message):
+        return (await self._reply(asyncio.shield(self._spawn(method, message)))).items
+
+    permits = partialmethod(_send_batch, "permits")
+    fences = partialmethod(_send_batch, "fences")
+    reports = partialmethod(_send_batch, "reports")
+    outputs = partialmethod(_send_batch, "outputs")
+
+    def _spawn(self, method, message):
+        return asyncio.get_running_loop().create_task(self._handle(method, message), context=self._context.copy())
+
+    async def _handle(self, method, message):
+        if method != "permits":
+            return await getattr(self._cluster.admission, method)(self._principal, message)
+        async with self._cluster.acting:  # the oracle must know of every action that precedes a launch
+            return await self._cluster.admission.permits(self._principal, message)
+
+    async def _reply(self, handling):
+        try:
+            reply = await handling
+        except (NotApplied, OutcomeUnknown) as fault:
+            raise ReplyLost(str(fault)) from None
+        if isinstance(reply, NotOwner):
+            raise Unreachable("not the owner")
+        return reply
+
+
+class WorkerHost:
+    """Keeps a worker process running on one ledger, as a service manager does.
+
+    Attributes:
+        lives: its processes, oldest first.
+        release: the application's version in the next process (`Application.tasks`).
+    """
+
+    def __init__(self, scenario, name, slots):
+        self._scenario, self._name, self._slots = scenario, name, slots
+        self._loop, self._random = asyncio.get_running_loop(), Random(f"{scenario.plan.seed} {name}")
+        self.lives, self.release = [], "current"
+        self._start()
+
+    def drain(self):
+        """Send SIGTERM."""
+        if self.lives[-1].alive and not self._is_draining:
+            self._is_draining = True
+            self._scenario.application.interrupt_at(self.lives[-1], self._scenario.cluster.now_s() + TIMING.drain_s)
+            self._loop.after(0, self.lives[-1], self._worker.drain)
+
+    def kill(self):
+        """Send SIGKILL."""
+        life = self.lives[-1]
+        if life.alive:
+            life.alive = False
+            self._admission.disconnect()
+            self._scenario.application.kill(life)
+            self._ledger.close()
+            self._loop.after(RESTART_S, self._scenario.life, self._start)
+
+    def _start(self):
+        scenario, life = self._scenario, Incarnation(self._name)
+        clock, folder = scenario.cluster.clock, scenario.home / self._name
+        self.lives.append(life)
+        self._is_draining = False
+        self._ledger = Ledger.open(folder, worker=self._name, clock=clock, randomness=self._random)
+        self._admission = DirectAdmission(scenario.cluster, scenario.life.context, self._name)
+        advertised, loadable = map(signatures, scenario.application.tasks(self.release))
+        task_engine = tasks.TaskEngine(loadable, clock, folder)
+        webhooks = WebhookEngine(SecretFiles(folder / "secrets"), networks=(), clock=clock)
+        webhooks._client = scenario.application
+        self._worker = Worker(
+            places=Places(self._slots),
+            ledger=self._ledger,
+            engine=Engines(task_engine, {"task": task_engine, "webhook": webhooks}),
+            admission=self._admission,
+            clock=clock,
+            randomness=self._random,
+            timing=TIMING,
+            serves=("task", "webhook"),
+            tasks=[each.form for each in advertised.values()],
+            host=Host(self._name, "boot 1"),
+        )
+        self._loop.spawn(life, self._run(life, self._worker))
+
+    async def _run(self, life, worker):
+        try:
+            await worker.run()
+        except Exception as fault:  # noqa: BLE001 - any error kills the process
+            if life.alive:  # otherwise this is the cleanup after the simulation
+                self._scenario.report(f"{self._name} failed: {fault!r}")
+        if life.alive:
+            self.kill()
