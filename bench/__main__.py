@@ -26,6 +26,7 @@ from bench.scenarios import (
     run_cost,
     schedules,
     soak,
+    stalls,
     submissions,
     task_starts,
     throughput,
@@ -46,6 +47,7 @@ OPTIONAL_SCENARIOS = (
     "path",
     "overload",
     "backlog",
+    "stalls",
     "tls",
     "consoles",
     "commands",
@@ -142,6 +144,9 @@ def measure(options: Namespace, folder: Path) -> None:
     if "backlog" in scenarios:
         print_line(f"\n## A schedule beside a batch of jobs, on {backlog.SLOTS} slots\n")
         backlog.run(folder, options.due)
+    if "stalls" in scenarios:
+        print_line(f"\n## Longest stall during large requests, CPU time: median (min-max) of {options.rounds} rounds\n")
+        stalls.run(folder, options.rounds)
     _measure_end_to_end(options, folder)
     _measure_components(options, folder)
 

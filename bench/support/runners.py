@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from http import HTTPStatus
-from itertools import count, cycle, islice
+from itertools import chain, count, cycle, islice
 from pathlib import Path
 from typing import Any, Final
 from uuid import UUID
@@ -26,7 +26,8 @@ POST_TRIES: Final = 200
 RETRY_S: Final = 0.1
 PORTS: Final = (0, ADMISSION_OFFSET, MANAGEMENT_OFFSET, CONSOLE_OFFSET)
 OFFSETS: Final = [offset + i for offset in PORTS for i in range(1, VOTERS + 1)]
-_RETRIED: Final = (HTTPStatus.MISDIRECTED_REQUEST, HTTPStatus.TOO_MANY_REQUESTS)
+_RETRIED: Final = (HTTPStatus.UNAUTHORIZED, HTTPStatus.MISDIRECTED_REQUEST, HTTPStatus.TOO_MANY_REQUESTS)
+"""A follower may not know a new credential yet."""
 
 
 class Runners:
@@ -38,8 +39,12 @@ class Runners:
 
     title = "fencepost"
 
-    def __init__(self, folder: Path, *, tls: bool = False, with_canary: bool = False) -> None:
-        """Run `fencepost init` in an empty directory, optionally with TLS or a second worker for `CANARY_POOL`."""
+    def __init__(self, folder: Path, *, tls: bool = False, with_canary: bool = False, probed: bool = False) -> None:
+        """Run `fencepost init` in an empty directory, optionally with TLS or a second worker for `CANARY_POOL`.
+
+        `probed` voters record their long event loop iterations in `stalls_path`.
+        """
+        self._probed = probed
         base = free_base_port(OFFSETS)
         self.cluster = folder / "cluster"
         hosts = [f"--host=node{i}=127.0.0.1" for i in range(1, VOTERS + 1)] if tls else []
@@ -59,7 +64,8 @@ class Runners:
     def start(self, name: str) -> None:
         """Spawn a voter's `fencepost runner` process without waiting for it to be ready."""
         config = str(self.cluster / f"{name}.toml")
-        self.processes.start(name, [sys.executable, "-m", "fencepost", "runner", "--config", config])
+        program = ["bench.support.probed_runner", str(self.stalls_path(name))] if self._probed else ["fencepost"]
+        self.processes.start(name, [sys.executable, "-m", *program, "runner", "--config", config])
 
     def settled(self) -> str | None:
         """Return the owner if all voters are up, fully connected and agree on it; otherwise None."""
@@ -73,19 +79,27 @@ class Runners:
         """GET JSON from a voter; None on any failure."""
         return request_json(self.ports[name], wire.request(path, b"", self._headers, method="GET"))
 
-    def post(self, path: str, body: object) -> None:
-        """Commit a change, retrying on each voter in turn under one idempotency key. Raises `Failed` if refused."""
+    def post(self, path: str, body: object, token: str | None = None) -> None:
+        """Commit a change, as the operator unless `token` is given. Raises `Failed` if it is refused."""
+        asyncio.run(self.post_async(path, body, token, next(iter(self.ports))))
+
+    async def post_async(self, path: str, body: object, token: str | None, first: str) -> None:
+        """Send a change to the voter `first`, and retry on each voter in turn under one idempotency key."""
         headers = {**self._headers, "Idempotency-Key": operation_key(time.time_ns())}
+        headers |= {} if token is None else {"Authorization": f"Bearer {token}"}
         request = wire.request(path, json.dumps(body).encode(), headers)
-        for port in islice(cycle(self.ports.values()), POST_TRIES):
+        for port in islice(chain([self.ports[first]], cycle(self.ports.values())), POST_TRIES):
             with suppress(OSError, wire.Truncated):
-                response = asyncio.run(wire.send(port, request))
+                response = await wire.send(port, request)
                 if self.accepted(response):
                     return
                 if response.status < HTTPStatus.INTERNAL_SERVER_ERROR and response.status not in _RETRIED:
                     raise Failed(f"{path}: HTTP {response.status}: {response.body.decode()}")
-            time.sleep(RETRY_S)
+            await asyncio.sleep(RETRY_S)
         raise Failed(f"{path}: no voter accepted the change in {POST_TRIES} tries")
+
+    def stalls_path(self, name: str) -> Path:
+        return self.cluster / f"{name}.stalls"
 
     def checkpoint_path(self, name: str) -> Path:
         return self.cluster / "data" / name / "checkpoint.db"
@@ -133,14 +147,14 @@ def operation_key(stamp_ns: int) -> str:
 
 @contextmanager
 def running(
-    folder: Path, *, tls: bool = False, with_canary: bool = False, rate_limit: int | None = None
+    folder: Path, *, tls: bool = False, with_canary: bool = False, rate_limit: int | None = None, probed: bool = False
 ) -> Iterator[Runners]:
     """Start three voters, and always stop them on exit. `rate_limit` overrides the operator's changes per second.
 
     The cluster is created in a new `folder` and yielded once it has an owner.
     """
     folder.mkdir()
-    runners = Runners(folder, tls=tls, with_canary=with_canary)
+    runners = Runners(folder, tls=tls, with_canary=with_canary, probed=probed)
     if rate_limit is not None:
         role = 'role = "operator"'
         for config in runners.cluster.glob("node*.toml"):
