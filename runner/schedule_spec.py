@@ -1,9 +1,12 @@
 """Schedule definitions as stored in the checkpoint: trigger, time zone, policies and target."""
 
+from itertools import chain, compress
+from operator import ne
 from types import MappingProxyType
 from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import astuple
 
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap
 from fencepost.models.params import Param
@@ -219,6 +222,9 @@ class ScheduleSpec(Struct, frozen=True):
         return self.endpoint if self.is_delivery else None
 
 
+_TARGET: Final = ScheduleSpec.__struct_fields__.index("target")
+
+
 class PoolSpec(Struct, frozen=True):
     """A pool's name and its limit on concurrent attempts."""
 
@@ -249,6 +255,13 @@ class Missed(Struct, frozen=True):
     reason: Literal["missed_window", "restored", "frozen", "dst_gap", "excluded", "shadow"]
 
 
+def at_times(trigger: TriggerSpec) -> tuple[int, ...]:
+    """Return the times of all `at` parts of a trigger."""
+    if type(trigger) is AnyOf:
+        return tuple(chain.from_iterable(map(at_times, trigger.triggers)))
+    return trigger.instants_ms if type(trigger) is At else ()
+
+
 def max_lateness_ms(spec: ScheduleSpec) -> int:
     """Return the maximum lateness, inclusive, of an occurrence's first launch.
 
@@ -264,10 +277,8 @@ def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True) ->
     Args:
         exact: compare targets as encoded. Their arguments are untyped, and in Python `1 == 1.0 == True`.
     """
-    keys = [
-        key
-        for key in new.__struct_fields__
-        if getattr(new, key) != getattr(old, key)
-        or (key == "target" and exact and target_bytes(new.target) != target_bytes(old.target))
-    ]
+    differs = list(map(ne, astuple(old), astuple(new)))
+    if exact and not differs[_TARGET]:
+        differs[_TARGET] = target_bytes(new.target) != target_bytes(old.target)
+    keys = compress(new.__struct_fields__, differs)
     return [_FILE_KEYS.get(key, key) for key in keys if key != "schedule_id"]

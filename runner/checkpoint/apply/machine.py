@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Final, get_type_hints
+from typing import Final, Literal, get_args, get_origin, get_type_hints
 
 from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
@@ -201,7 +201,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
 def _check_scope(commit: Commit, op: Op) -> OpResult | None:
     """Return the refusal of a change that reaches beyond its caller's target patterns, or None."""
     targets = UNSET if commit.operation is None else commit.operation.targets
-    return None if targets is UNSET else ScopeCheck(commit.tables, targets).check_change(op)
+    return None if targets is UNSET else ScopeCheck(commit, targets).check_change(op)
 
 
 def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
@@ -282,7 +282,7 @@ def _is_storable(value: Struct) -> bool:
             return False
     for name in others:
         member = getattr(value, name)
-        if member is not None and not _integers_in_range(member):
+        if member and not _integers_in_range(member):
             return False
     return True
 
@@ -307,6 +307,10 @@ def _integer_fields(kind: type[Struct]) -> tuple[tuple[str, ...], tuple[str, ...
     """Return the names of integer fields and of fields that may contain integers."""
     hints = get_type_hints(kind)
     numbers = tuple(name for name, hint in hints.items() if hint in _INTEGER_TYPES)
-    return numbers, tuple(
-        name for name, hint in hints.items() if hint not in _INTEGER_TYPES and hint not in _NON_INTEGER_TYPES
-    )
+    others = (name for name, hint in hints.items() if hint not in _INTEGER_TYPES and hint not in _NON_INTEGER_TYPES)
+    return numbers, tuple(name for name in others if not _is_text(hints[name]))
+
+
+def _is_text(hint: object) -> bool:
+    """Return whether a type is a choice among strings."""
+    return get_origin(hint) is Literal and all(isinstance(each, str) for each in get_args(hint))

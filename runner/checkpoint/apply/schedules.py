@@ -10,22 +10,20 @@ import msgspec
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
-from fencepost.runner.checkpoint.apply import dependencies, endpoints, notifications, overlap, quota
+from fencepost.runner.checkpoint.apply import dependencies, endpoints, notifications, quota
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
-from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_waiting_occurrences
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.overlap import Placement, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.apply.write_schedules import Edit, put_schedules
 from fencepost.runner.checkpoint.limits import MAX_JITTER_MS, MAX_TARGET_BYTES, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
-from fencepost.runner.checkpoint.states import occurrence
-from fencepost.runner.checkpoint.tables import coverage, payloads, queries
-from fencepost.runner.checkpoint.tables.payloads import delete_unused, store
-from fencepost.runner.checkpoint.tables.schema import listens_of
+from fencepost.runner.checkpoint.tables import coverage, payloads, queries, schedule_lists
+from fencepost.runner.checkpoint.tables.payloads import store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
@@ -43,10 +41,6 @@ _TOMBSTONE: Final = (
     " definition_revision = ?, revision = ? WHERE schedule_id = ?"
 )
 _KEEP_DIGEST: Final = "UPDATE schedules SET deleted_digest = ?, resume_ms = NULL WHERE schedule_id = ?"
-_PUT_COVERAGE: Final = (
-    "UPDATE schedules SET created_ms = ?, retimed_ms = ?, served_until_ms = ?,"
-    " paused_ms = IIF(enabled, NULL, paused_ms), deleted_digest = NULL WHERE schedule_id = ?"
-)
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
@@ -57,21 +51,6 @@ ALREADY_RAN: Final = "already_ran"
 RUNS_AFTER: Final = "runs_after"
 
 _PUT_POOL: Final = "INSERT OR REPLACE INTO pools (name, capacity, revision) VALUES (?, ?, ?)"
-_INSERT_SCHEDULE: Final = (
-    "INSERT INTO schedules (schedule_id, namespace, name, spec, digest,"
-    " beside_limit, listens, well_ms, overdue_ms, definition_revision, watermark_ms, anchor_ms, defined_ms, revision,"
-    " enabled) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, 1)"
-)
-# Notify ongoing failures again, because a new rule has not seen them.
-_NOTIFY_AGAIN: Final = "UPDATE schedules SET troubled_by = 'untold' WHERE namespace = ? AND troubled_by = 'failed'"
-_UPDATE_SCHEDULE: Final = (
-    "UPDATE schedules SET spec = ?, digest = ?, beside_limit = ?, listens = ?, well_ms = ?, overdue_ms = ?, definition_revision = ?,"
-    " watermark_ms = ?, anchor_ms = ?, defined_ms = ?, revision = ?, tail_skip_ms = NULL,"
-    # A revived schedule is enabled and restarts its `max_runs` count.
-    " planned_runs = CASE WHEN deleted_ms IS NULL THEN planned_runs ELSE 0 END,"
-    " troubled_by = CASE WHEN deleted_ms IS NULL THEN troubled_by END,"
-    " enabled = enabled OR deleted_ms IS NOT NULL, deleted_ms = NULL WHERE schedule_id = ?"
-)
 
 
 def delete(commit: Commit, op: Delete) -> OpResult:
@@ -102,23 +81,6 @@ def delete(commit: Commit, op: Delete) -> OpResult:
         )
     open_runs = queries.count_open_runs(commit.tables, schedule_id)
     return OpResult("done", detail={"schedule_id": schedule_id, "open_runs": open_runs, "unchanged": is_deleted})
-
-
-@dataclass(frozen=True, slots=True)
-class Edit:
-    """A definition with its stored row, its encoded target and the keys in which it differs from that row."""
-
-    spec: ScheduleSpec
-    stored: Schedule | None
-    target: bytes
-    keys: list[str]
-
-    @property
-    def outcome(self) -> str:
-        """One of "created", "revived", "changed" and "unchanged"."""
-        if self.stored is None:
-            return "created"
-        return "revived" if self.stored.deleted_ms is not None else "changed" if self.keys else "unchanged"
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,7 +130,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     if limits := {pool.name: pool.limit for pool in plan.pools}:
         commit.audit(Cause(principal, "apply", fact=Fact("pools", limits=limits)), to_state="changed")
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
-    outcomes = [_put_schedule(commit, edit, principal) for edit in plan.edits]
+    outcomes = put_schedules(commit, plan.edits, principal)
     return OpResult("done", detail={"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes})
 
 
@@ -253,11 +215,14 @@ def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResul
     """Validate every schedule against its stored row; return the edits or the first refusal."""
     edits: list[Edit] = []
     names: set[tuple[str, str]] = set()
-    ids: set[str] = set()
+    rows, ids = (
+        commit.rows_before(op),
+        schedule_lists.ids_in_use(commit.tables, [each.schedule_id for each in op.schedules]),
+    )
     endpoint_names = {(each.namespace, each.name) for each in op.endpoints}
     for spec in op.schedules:
         name = (spec.namespace, spec.name)
-        stored = queries.schedule_named(commit.tables, *name)
+        stored = rows.get(name)
         keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
         edit = Edit(spec, stored, target_bytes(default_target(spec)), keys)
         reason = _check_names(spec, name in names, pools) or _check_edit(commit, edit, ids)
@@ -284,11 +249,11 @@ def check_repeated_one_shot(
     Args:
         bounded: the caller must not learn about other namespaces.
     """
-    for at_ms in first_watermark.new_past_times(spec, stored, head):
-        duplicate = coverage.schedule_that_ran_target(db, head, spec, at_ms, same_namespace=bounded)
-        if duplicate is not None:
-            name = f"{spec.namespace}/{spec.name}"
-            return _refused(ALREADY_RAN, schedule=name, scheduled_for=format_timestamp(at_ms), ran_as=duplicate)
+    times_ms = first_watermark.new_past_times(spec, stored, head)
+    duplicate = coverage.first_run_of_target(db, head, spec, times_ms, same_namespace=bounded) if times_ms else None
+    if duplicate is not None:
+        name = f"{spec.namespace}/{spec.name}"
+        return _refused(ALREADY_RAN, schedule=name, scheduled_for=format_timestamp(duplicate[0]), ran_as=duplicate[1])
     return None
 
 
@@ -312,9 +277,7 @@ def _check_edit(commit: Commit, edit: Edit, ids: Container[str]) -> str | None:
     stored = edit.stored
     if stored is not None and stored.deleted_ms is None and stored.spec.is_rule is not edit.spec.is_rule:
         return "other_kind"
-    new_id = edit.spec.schedule_id
-    taken = edit.stored is None and (new_id in ids or queries.has_schedule(commit.tables, new_id))
-    if taken:
+    if stored is None and edit.spec.schedule_id in ids:
         return "schedule_id_taken"
     return (
         first_watermark.AT_HAS_PASSED if first_watermark.all_times_passed(edit.spec, edit.stored, commit.head) else None
@@ -336,61 +299,6 @@ def _is_within_limits(spec: ScheduleSpec) -> bool:
 def _refused(reason: str, **detail: str) -> OpResult:
     """Build a `refused` result with this reason code and the keyword arguments as its detail."""
     return OpResult("refused", reason, detail=dict(detail))
-
-
-def _put_schedule(commit: Commit, edit: Edit, principal: str) -> dict[str, Any]:
-    """Store and audit a changed or new schedule, skipping occurrences it no longer awaits; return name and outcome."""
-    spec, stored, outcome = edit.spec, edit.stored, edit.outcome
-    if stored is not None:
-        spec = msgspec.structs.replace(spec, schedule_id=stored.schedule_id)
-    if outcome != "unchanged":
-        if stored is not None and stored.deleted_ms is None:
-            skip_waiting_occurrences(commit, stored, spec)
-        _write_schedule(commit, spec, stored, edit.target)
-        keys = tuple(edit.keys) if outcome == "changed" else None
-        fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=keys)
-        commit.audit(Cause(principal, "apply", fact=fact), to_state=outcome)
-    return {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id, "outcome": outcome}
-
-
-def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None, target: bytes) -> None:
-    """Write the schedule, its planning state and its payload. Writing a rule also re-arms failure notifications.
-
-    A replaced payload is deleted if nothing else uses it.
-    """
-    digest, now_ms = digest_of(target), commit.now_ms
-    current = None if stored is None or stored.deleted_ms is not None else stored
-    healthy_ms = now_ms if current is None or current.well_ms is None or current.spec.shadow else current.well_ms
-    expected = notifications.expect_deadline(spec, healthy_ms, enabled=current is None or current.enabled)
-    defined = (
-        _encoder.encode(spec),
-        digest,
-        overlap.concurrency_limit(spec),
-        listens_of(spec),
-        *expected.values(),
-    )
-    planned = (
-        commit.revision,
-        *first_watermark.planning_start(spec, stored, commit.head, commit.version),
-        commit.revision,
-    )
-    db = commit.db
-    if stored is None:
-        identity = (spec.schedule_id, spec.namespace, spec.name)
-        db.execute(_INSERT_SCHEDULE, (*identity, *defined, *planned))
-    else:
-        db.execute(_UPDATE_SCHEDULE, (*defined, *planned, spec.schedule_id))
-    if commit.has(Feature.COVERAGE):
-        db.execute(_PUT_COVERAGE, (*occurrence.coverage_after(spec, stored, now_ms), spec.schedule_id))
-    if spec.is_global_rule:
-        db.execute("UPDATE schedules SET troubled_by = 'untold' WHERE troubled_by = 'failed'")
-    elif spec.is_rule:
-        db.execute(_NOTIFY_AGAIN, (spec.namespace,))
-    if stored is None or stored.digest != digest:
-        store(db, digest, target)
-    if stored is not None and stored.digest != digest:
-        delete_unused(db, stored.digest)
-    commit.mark_changed(f"schedule:{spec.schedule_id}")
 
 
 CHANGES: Final[Handlers] = {Apply: apply, Delete: delete, Trigger: trigger}

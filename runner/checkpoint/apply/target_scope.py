@@ -4,11 +4,10 @@ The check is part of applying a change, so a schedule cannot be redefined betwee
 that are not listed here are refused.
 """
 
-import sqlite3
 from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import astuple
 
 from fencepost.models.scope import matches
@@ -19,12 +18,14 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 from fencepost.worker.protocol.kinds import kind_of, kind_of_run, required_capability
-from fencepost.worker.protocol.targets import PodTarget, SecretName
+from fencepost.worker.protocol.targets import PodTarget, SecretName, Target
 
 OUT_OF_SCOPE: Final = "out_of_scope"
 
+_HAS_OPEN_RUN: Final = "SELECT 1 FROM runs WHERE schedule_id = ? AND ended_ms IS NULL LIMIT 1"
 _OPEN_TARGETS: Final = "SELECT DISTINCT needs, endpoint FROM runs WHERE schedule_id = ? AND ended_ms IS NULL"
 
 
@@ -45,8 +46,8 @@ class ScopeCheck:
     Each check returns the refusal, or None, and writes nothing. Checked schedules are remembered, so use it only once.
     """
 
-    def __init__(self, db: sqlite3.Connection, targets: Sequence[str]) -> None:
-        self._db, self._targets = db, targets
+    def __init__(self, commit: Commit, targets: Sequence[str]) -> None:
+        self._commit, self._db, self._targets = commit, commit.tables, targets
         self._checked: set[str] = set()
         self._dependants: dict[str, dict[str, dict[str, str]]] = {}
 
@@ -57,11 +58,16 @@ class ScopeCheck:
         """
         match op:
             case Apply(pools=(), endpoints=()):
-                return self.check_definitions(op.schedules)
+                rows = self._commit.rows_before(op)
+                return _first_refusal(
+                    self._check_definition(each, rows.get((each.namespace, each.name))) for each in op.schedules
+                )
             case Trigger() | Backfill() | SetEnabled() | Delete():
                 return self._check_schedule(queries.schedule_named(self._db, op.namespace, op.name))
             case SubmitJob():
-                return self.check_definitions([op.spec])
+                return self._check_definition(
+                    op.spec, queries.schedule_named(self._db, op.spec.namespace, op.spec.name)
+                )
             case CancelJob():
                 job = jobs.by_name(self._db, op.namespace, op.name)
                 return (
@@ -77,23 +83,20 @@ class ScopeCheck:
             case _:
                 return _scope_refusal("operation")
 
-    def check_definitions(self, specs: Iterable[ScheduleSpec]) -> OpResult | None:
-        """Check new definitions, the schedules that they replace and those that they depend on.
+    def _check_definition(self, spec: ScheduleSpec, stored: Schedule | None) -> OpResult | None:
+        """Check a new definition, the schedule that it replaces and the one that it depends on.
 
         A target that refers to a secret is refused even if it matches the patterns.
         """
-        for spec in specs:
-            if not allows_spec(self._targets, spec):
-                return _scope_refusal("target", spec)
-            if _names_secret(spec.target):
-                return _scope_refusal("secret", spec)
-            if isinstance(spec.trigger, After):  # a dependant prevents the deletion of its upstream schedule
-                upstream = queries.schedule_named(self._db, spec.namespace, spec.trigger.schedule)
-                if upstream is not None and self._is_forbidden(upstream):
-                    return _scope_refusal("dependency", upstream.spec)
-            if refusal := self._check_schedule(queries.schedule_named(self._db, spec.namespace, spec.name)):
-                return refusal
-        return None
+        if not allows_spec(self._targets, spec):
+            return _scope_refusal("target", spec)
+        if _names_secret(spec.target):
+            return _scope_refusal("secret", spec)
+        if isinstance(spec.trigger, After):  # a dependant prevents the deletion of its upstream schedule
+            upstream = queries.schedule_named(self._db, spec.namespace, spec.trigger.schedule)
+            if upstream is not None and self._is_forbidden(upstream):
+                return _scope_refusal("dependency", upstream.spec)
+        return self._check_schedule(stored)
 
     def _check_run(self, run_id: str) -> OpResult | None:
         """Check a run and its schedule, whose overlap slot and dependants it affects."""
@@ -111,7 +114,8 @@ class ScopeCheck:
         self._checked.add(row.schedule_id)
         if self._is_forbidden(row):
             return _scope_refusal(violation, row.spec)
-        for needs, endpoint in self._db.execute(_OPEN_TARGETS, (row.schedule_id,)).fetchall():
+        has_open_run = self._db.execute(_HAS_OPEN_RUN, (row.schedule_id,)).fetchone()  # far cheaper than DISTINCT
+        for needs, endpoint in self._db.execute(_OPEN_TARGETS, (row.schedule_id,)).fetchall() if has_open_run else ():
             if not matches(self._targets, kind_of_run(needs, endpoint), endpoint or needs):
                 return _scope_refusal("unfinished_run", row.spec)
         namespace = row.spec.namespace
@@ -127,22 +131,13 @@ class ScopeCheck:
         return not allows_spec(self._targets, row.spec)
 
 
-def _names_secret(value: object) -> bool:
-    """Return whether a target refers to a secret at any depth. A full pod spec counts, because it can mount any."""
-    pending = [value]
-    while pending:
-        match each := pending.pop():
-            case SecretName() | PodTarget(spec=dict()):
-                return True
-            case Struct():
-                pending += astuple(each)
-            case dict():
-                pending += each.values()
-            case tuple() | list():
-                pending += each
-            case _:
-                pass
-    return False
+def _names_secret(target: Target) -> bool:
+    """Return whether a target refers to a secret. A full pod spec counts, because it can mount any.
+
+    Only the values of a target's own maps can be secrets. Task arguments are plain JSON, and can be large.
+    """
+    maps = (each.values() for each in astuple(target) if type(each) is dict)
+    return SecretName in map(type, chain.from_iterable(maps)) or (type(target) is PodTarget and target.spec is not None)
 
 
 def _first_refusal(refusals: Iterable[OpResult | None]) -> OpResult | None:

@@ -3,7 +3,11 @@
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import sqlite3
+from collections.abc import Sequence
+from operator import itemgetter
 from typing import Final
+
+import msgspec
 
 from fencepost.models.common import Launch
 from fencepost.models.schedules import REPLAYABLE
@@ -20,9 +24,14 @@ from fencepost.worker.protocol.frozen_target import target_digest
 
 # The audit event of a deletion outlives the schedule's row, under every cluster version.
 _DELETED: Final = "SELECT 1 FROM events WHERE op = 'delete' AND why = ? AND at_ms >= ? AND at_ms < ? LIMIT 1"
+_TARGET_RUNS: Final = "runs INDEXED BY runs_of_target WHERE digest = :digest"
+_ANY_SAME_TARGET: Final = f"SELECT 1 FROM {_TARGET_RUNS} AND run_id >= :low AND run_id < :high LIMIT 1"
+_ID_PREFIX: Final = "printf('%08x-%04x', value >> 16, value & 0xffff)"
+"""SQL: `RunCursor.first_run_id` of a time."""
 _SAME_TARGET: Final = (
-    "SELECT run_id FROM runs INDEXED BY runs_of_target WHERE digest = :digest AND run_id >= :low AND run_id < :high"
-    " AND scheduled_for_ms = :at AND namespace = IFNULL(:namespace, namespace) ORDER BY run_id"
+    f"SELECT value, run_id FROM json_each(:times) CROSS JOIN {_TARGET_RUNS}"
+    f" AND run_id >= {_ID_PREFIX} AND run_id < {_ID_PREFIX} || '~'"
+    " AND scheduled_for_ms = value AND namespace = IFNULL(:namespace, namespace) ORDER BY run_id"
 )
 _SAME_TARGET_PRUNED: Final = (
     f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_pruned WHERE {LAST_DIGEST} = :digest"
@@ -88,10 +97,10 @@ def _upstream_succeeded(db: sqlite3.Connection, schedule: Schedule, at_ms: int, 
     return isinstance(found, Run) and found.state is RunState.SUCCEEDED
 
 
-def schedule_that_ran_target(
-    db: sqlite3.Connection, head: Head, spec: ScheduleSpec, at_ms: int, *, same_namespace: bool
-) -> str | None:
-    """Return `NAMESPACE/NAME` of a retained schedule that may have run the same target at this time, or None.
+def first_run_of_target(
+    db: sqlite3.Connection, head: Head, spec: ScheduleSpec, times_ms: Sequence[int], *, same_namespace: bool
+) -> tuple[int, str] | None:
+    """Return the first of the ascending times at which a retained schedule may have run the same target, and its name.
 
     The search is limited to the namespace of `spec` if `same_namespace` is set or the target uses an endpoint.
     """
@@ -99,19 +108,25 @@ def schedule_that_ran_target(
     values = {
         "digest": target_digest(default_target(spec)),
         "namespace": spec.namespace if is_scoped else None,
-        "at": at_ms,
-        "low": RunCursor(at_ms, 0, "").first_run_id,
-        "high": RunCursor(at_ms + 1, 0, "").first_run_id,
+        "at": times_ms[0],
+        "times": msgspec.json.encode(times_ms).decode(),
+        "low": RunCursor(times_ms[0], 0, "").first_run_id,
+        "high": RunCursor(times_ms[-1] + 1, 0, "").first_run_id,
     }
-    for (run_id,) in db.execute(_SAME_TARGET, values).fetchall():
+    found: list[tuple[int, str]] = []
+    has_runs = db.execute(_ANY_SAME_TARGET, values).fetchone() is not None  # usually not, which saves a seek per time
+    for at_ms, run_id in db.execute(_SAME_TARGET, values).fetchall() if has_runs else ():
         run = queries.run(db, run_id)
         assert run is not None, "it was listed a moment ago"
         if occurrence.classify_run(head, run, queries.attempts(db, run_id)).launch is Launch.POSSIBLE:
-            return f"{run.namespace}/{run.schedule}"
+            found.append((at_ms, f"{run.namespace}/{run.schedule}"))
+            break
     for other in map(schedule_of, db.execute(_SAME_TARGET_PRUNED, values).fetchall()):
-        if not isinstance(other.spec.trigger, At) or at_ms in other.spec.trigger.instants_ms:
-            return f"{other.spec.namespace}/{other.spec.name}"
-    return None
+        trigger = other.spec.trigger
+        shared = set(trigger.instants_ms).intersection(times_ms) if isinstance(trigger, At) else times_ms[:1]
+        if shared and min(shared) <= (other.pruned_before_ms or 0):
+            found.append((min(shared), f"{other.spec.namespace}/{other.spec.name}"))
+    return min(found, key=itemgetter(0), default=None)
 
 
 def skipped_since(db: sqlite3.Connection, head: Head, run: Run) -> tuple[int, int, int]:

@@ -1,8 +1,10 @@
 """Stores targets by digest."""
 
 import sqlite3
+from collections.abc import Iterable, Mapping
 from typing import Final
 
+_STORE: Final = "INSERT OR IGNORE INTO payloads (digest, target) VALUES (?, ?)"
 _UNUSED: Final = (
     "DELETE FROM payloads WHERE digest = ?1 AND NOT EXISTS (SELECT 1 FROM runs WHERE digest = ?1)"
     " AND NOT EXISTS (SELECT 1 FROM schedules WHERE digest = ?1)"
@@ -11,9 +13,15 @@ _UNUSED: Final = (
 
 def store(db: sqlite3.Connection, digest: str, target: bytes) -> None:
     """Store a target's bytes under their digest, once."""
-    db.execute("INSERT OR IGNORE INTO payloads (digest, target) VALUES (?, ?)", (digest, target))
+    db.execute(_STORE, (digest, target))
 
 
 def delete_unused(db: sqlite3.Connection, digest: str) -> None:
     """Delete a target unless a run or schedule refers to it."""
     db.execute(_UNUSED, (digest,))
+
+
+def replace_all(db: sqlite3.Connection, targets: Mapping[str, bytes], replaced: Iterable[str]) -> None:
+    """Store targets by digest, and delete those with the `replaced` digests that nothing refers to."""
+    db.executemany(_STORE, targets.items())
+    db.executemany(_UNUSED, zip(replaced))

@@ -4,13 +4,15 @@
 
 import json
 import sqlite3
-from collections.abc import Collection, Iterator
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, Literal, get_args
 
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
-from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of
+from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of, schedule_of
 from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE
+from fencepost.runner.schedule_spec import ScheduleSpec
 
 Only = Literal["disabled", "troubled"]
 """Filters: disabled schedules, or those with a problem since their last success."""
@@ -120,3 +122,19 @@ def recent_states(db: sqlite3.Connection, schedule_id: str, limit: int) -> list[
 def _namespace_condition(namespaces: Collection[str]) -> str:
     """Return a SQL `namespace IN (...)` condition with one placeholder per namespace."""
     return f"namespace IN ({', '.join('?' * len(namespaces))})"
+
+
+def by_name(db: sqlite3.Connection, specs: Iterable[ScheduleSpec]) -> dict[tuple[str, str], Schedule]:
+    """Return the rows, tombstones too, that have the names of these definitions, with one query per namespace."""
+    names = defaultdict[str, list[str]](list)
+    for spec in specs:
+        names[spec.namespace].append(spec.name)
+    query = f"SELECT {SCHEDULE_COLUMNS} FROM schedules WHERE namespace = ? AND name IN (SELECT value FROM json_each(?))"
+    rows = (row for namespace, each in names.items() for row in db.execute(query, (namespace, json.dumps(each))))
+    return {(row.spec.namespace, row.spec.name): row for row in map(schedule_of, rows)}
+
+
+def ids_in_use(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> set[str]:
+    """Return those of the IDs that a schedule, job or tombstone has."""
+    query = "SELECT schedule_id FROM schedules WHERE schedule_id IN (SELECT value FROM json_each(?))"
+    return {row[0] for row in db.execute(query, (json.dumps(schedule_ids),))}

@@ -13,7 +13,9 @@ from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
-from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run, Schedule
+from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.events import encode_fact
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
@@ -70,6 +72,7 @@ class Commit:
     _changed: dict[str, None] = field(default_factory=dict)
     _events: list[NotificationEvent] = field(default_factory=list)
     _ordinal: int = 0
+    _rows_before: tuple[Apply, Mapping[tuple[str, str], Schedule]] | None = None
 
     def __post_init__(self) -> None:
         """Copy the commit's time and revision from its head."""
@@ -94,6 +97,12 @@ class Commit:
     def has(self, feature: Feature) -> bool:
         """Return whether this command's cluster version has a behavior."""
         return feature.is_in(self.version)
+
+    def rows_before(self, op: Apply) -> Mapping[tuple[str, str], Schedule]:
+        """Return the stored rows of an apply's schedules by name. The scope check and the handler share one read."""
+        if self._rows_before is None or self._rows_before[0] is not op:
+            self._rows_before = op, schedule_lists.by_name(self.tables, op.schedules)
+        return self._rows_before[1]
 
     def mark_changed(self, key: str) -> None:
         """Add a row's key to the current operation's `changed`."""

@@ -1,6 +1,6 @@
 """Determines where planning starts when a schedule is created, edited or revived."""
 
-from collections.abc import Iterator
+from bisect import bisect_right
 from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import keeps_upstream
@@ -9,15 +9,11 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.schedule_spec import (
-    After,
     AnyOf,
     At,
-    Cron,
     Every,
-    Manual,
-    OnNews,
     ScheduleSpec,
-    TriggerSpec,
+    at_times,
     max_lateness_ms,
 )
 
@@ -82,34 +78,24 @@ def all_times_passed(spec: ScheduleSpec, stored: Schedule | None, head: Head) ->
     Such a time is outside the catch-up window, or already planned, pruned or lost to a restore.
     """
     is_new = stored is None or stored.deleted_ms is not None or stored.spec.trigger != spec.trigger
-    parts = _trigger_parts(spec.trigger)
+    parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     if not is_new or not all(isinstance(part, At) for part in parts):
         return False
-    floor_ms = _unplannable_until_ms(spec, stored, head)
-    return all(at_ms <= floor_ms for at_ms in _at_times(spec.trigger))
+    return max(at_times(spec.trigger)) <= _unplannable_until_ms(spec, stored, head)
 
 
 def has_too_many_times(spec: ScheduleSpec) -> bool:
     """Return whether `at` lists more times than one plan can hold."""
-    return sum(1 for _ in _at_times(spec.trigger)) > MAX_WAITING
+    return len(at_times(spec.trigger)) > MAX_WAITING
 
 
 def _new_at_times(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> list[int]:
     """Return the times that `at` names for the first time and that would still be planned."""
-    floor_ms = _unplannable_until_ms(spec, stored, head)
-    is_absent = stored is None or stored.deleted_ms is not None
-    known = frozenset() if stored is None or is_absent else frozenset(_at_times(stored.spec.trigger))
-    return sorted({at_ms for at_ms in _at_times(spec.trigger) if at_ms > floor_ms and at_ms not in known})
-
-
-def _trigger_parts(trigger: TriggerSpec) -> tuple[Cron | Every | At | After | Manual | OnNews, ...]:
-    """Return the members of an AnyOf trigger, or else the trigger alone."""
-    return trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
-
-
-def _at_times(trigger: TriggerSpec) -> Iterator[int]:
-    """Return the timestamps, in ms, of all `at` parts of a trigger."""
-    return (at_ms for part in _trigger_parts(trigger) if isinstance(part, At) for at_ms in part.instants_ms)
+    if not (times_ms := at_times(spec.trigger)):
+        return []
+    known = () if stored is None or stored.deleted_ms is not None else at_times(stored.spec.trigger)
+    new_ms = sorted(set(times_ms).difference(known))
+    return new_ms[bisect_right(new_ms, _unplannable_until_ms(spec, stored, head)) :]
 
 
 def _unplannable_until_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
