@@ -14,6 +14,8 @@ from fencepost.cluster.storage.raft_db import LogStore
 MAX_ENTRIES_PER_TICK: Final = 256
 MAX_BYTES_PER_TICK: Final = 32 << 10
 """About 10 ms of work, since a tick delays heartbeats. The entry that reaches the limit is still applied."""
+MAX_TICK_S: Final = 0.02
+"""The same limit as measured, because a short entry can write many rows."""
 
 MAX_DEFERRED_S: Final = 2.0
 MAX_DEFERRED_ENTRIES: Final = 2000
@@ -117,10 +119,10 @@ class ApplyScheduler:
         return is_small and self._now_s() < self._since_s + self._max_deferred_s
 
     def _next_batch(self, applied: int, committed: int) -> Iterable[Entry]:
-        """Yield entries after `applied` up to `committed`, capped by count and bytes to keep heartbeats on time."""
-        size = 0
+        """Yield entries after `applied` up to `committed`, capped by count, bytes and time to keep the tick short."""
+        size, until_s = 0, self._now_s() + MAX_TICK_S
         for entry in self._log.entries_after(applied, min(MAX_ENTRIES_PER_TICK, committed - applied)):
             yield entry
             size += len(entry.command)
-            if size >= MAX_BYTES_PER_TICK:
+            if size >= MAX_BYTES_PER_TICK or self._now_s() >= until_s:
                 return

@@ -1,5 +1,7 @@
 """Identifies the operations that edit schedules, whose due occurrences must be planned first."""
 
+from collections.abc import Iterator, Mapping
+
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Schedule
@@ -17,14 +19,15 @@ def edited_schedules(op: Op) -> frozenset[tuple[str, str]]:
             return frozenset()
 
 
-def is_noop_edit(op: Op, row: Schedule) -> bool:
-    """Whether an edit leaves a schedule unchanged, so that it needs no catch-up first."""
-    match op:
-        case Apply(schedules=specs):
-            name = (row.spec.namespace, row.spec.name)
-            named = [spec for spec in specs if (spec.namespace, spec.name) == name]
-            return not any(changed_keys(row.spec, spec) for spec in named)
-        case SetEnabled(enabled=enabled):
-            return enabled is row.enabled
-        case _:
-            return False
+def changed_rows(op: Op, rows: Mapping[tuple[str, str], Schedule]) -> Iterator[Schedule]:
+    """Yield the stored schedules that an edit changes, in order of name. Others need no catch-up first."""
+    specs = {(spec.namespace, spec.name): spec for spec in op.schedules} if isinstance(op, Apply) else {}
+    for name in sorted(edited_schedules(op) & rows.keys()):
+        row = rows[name]
+        is_noop = (
+            op.enabled is row.enabled
+            if isinstance(op, SetEnabled)
+            else name in specs and not changed_keys(row.spec, specs[name])
+        )
+        if not is_noop:
+            yield row

@@ -16,16 +16,23 @@ from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknow
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.ops.management_ops import AttestIncarnationOp, Redeliver
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
+from fencepost.runner.schedule_spec import at_times
 from fencepost.runner.workers.registry import credential_of
 
 MAX_WAITING: Final = 10_000
 MAX_WAITING_BYTES: Final = 16 << 20
 MAX_OP_BYTES: Final = 2 << 20  # half the command limit, leaving space for the owner's own operations
+MAX_TURN_ROWS: Final = 1_000
+"""The rows that a turn's bulk operations may have together, unless there is only one. About 0.1 s of CPU time."""
+_TIMES_PER_ROW: Final = 50
+"""`at` times that cost as much to check as a row costs to write."""
 
 # Sets of types, because a failing `isinstance` on a Struct is slow.
 _ORDINARY: Final[frozenset[type[Op]]] = frozenset({Apply, SetEnabled, Delete, Trigger, Backfill, SubmitJob})
+_BULK: Final[frozenset[type[Op]]] = frozenset({Apply, Backfill, Redeliver, AttestIncarnationOp})
 WORKER_OPS: Final[frozenset[type[Op]]] = frozenset({AdmitOp, FenceOp, ReportOp, ResumeOp})
 """Frequent requests from workers. Each concerns one attempt and is proposed unchanged."""
 _encoder = msgspec.msgpack.Encoder()
@@ -55,6 +62,23 @@ def lane_of(op: Op) -> Lane:
             return "urgent", getattr(op, "namespace", "")
 
 
+def rows_of(op: Op) -> int:
+    """Estimate the rows that an operation writes or examines. It is a bulk operation if that is more than one."""
+    match op if type(op) in _BULK else None:
+        case Apply(pools=pools, schedules=specs, endpoints=endpoints):
+            times = sum(len(at_times(spec.trigger)) for spec in specs)
+            rows = len(pools) + len(specs) + len(endpoints) + times // _TIMES_PER_ROW
+        case Backfill(instants=instants, unplanned=unplanned):
+            rows = len(instants) + len(unplanned)
+        case Redeliver(run_ids=run_ids, missed=missed):
+            rows = len(run_ids) + sum(len(each.instants) for each in missed)
+        case AttestIncarnationOp(attempts=attempts):
+            rows = len(attempts)
+        case _:
+            rows = 1
+    return max(rows, 1)
+
+
 @dataclass(slots=True, eq=False)
 class QueuedOp:
     """A caller's operation and its future. Errors are set as results, so an abandoned future logs no warning."""
@@ -63,6 +87,7 @@ class QueuedOp:
     size: int
     arrival: int
     outcome: asyncio.Future[Outcome] = field(repr=False)
+    rows: int = 1
 
     def answer(self, outcome: Outcome) -> None:
         """Resolve the caller's future, unless it is already resolved or cancelled."""
@@ -114,7 +139,8 @@ class OpQueue:
             raise NotApplied(NotAppliedReason.QUEUE_FULL, "the owner's queue is full")
         loop = asyncio.get_running_loop()
         entries = [
-            QueuedOp(op, size, next(self._arrivals), loop.create_future()) for op, size in zip(ops, sizes, strict=True)
+            QueuedOp(op, size, next(self._arrivals), loop.create_future(), rows_of(op))
+            for op, size in zip(ops, sizes, strict=True)
         ]
         for entry in entries:
             self._lane(entry).append(entry)
@@ -125,13 +151,18 @@ class OpQueue:
     def drain(self, max_ops: int, max_bytes: int) -> list[QueuedOp]:
         """Dequeue from each lane in turn up to the limits, dropping cancelled operations.
 
+        A lane whose next operation would exceed `MAX_TURN_ROWS` waits, and goes first in the next turn.
         The result is in order of arrival, except that edits and new work come last.
         """
         taken: list[QueuedOp] = []
+        bulk_rows, waiting = 0, list[tuple[Lane, deque[QueuedOp]]]()
         while self._lanes and len(taken) < max_ops:
             lane, entries = next(iter(self._lanes.items()))
             if entries[0].size > max_bytes:
                 break  # it goes first in the next turn
+            if entries[0].rows > 1 and bulk_rows > 0 and bulk_rows + entries[0].rows > MAX_TURN_ROWS:
+                waiting.append(self._lanes.popitem(last=False))
+                continue
             entry = entries.popleft()
             self._bytes -= entry.size
             self._length -= 1
@@ -142,6 +173,10 @@ class OpQueue:
             if not entry.outcome.done():
                 taken.append(entry)
                 max_bytes -= entry.size
+                bulk_rows += entry.rows if entry.rows > 1 else 0
+        for lane, entries in reversed(waiting):
+            self._lanes[lane] = entries
+            self._lanes.move_to_end(lane, last=False)
         return sorted(taken, key=lambda entry: (type(entry.op) in _ORDINARY, entry.arrival))
 
     def put_back(self, entries: Iterable[QueuedOp]) -> None:

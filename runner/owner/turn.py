@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.checkpoint.tables.schema import Lane
-from fencepost.runner.owner.edits import edited_schedules, is_noop_edit
+from fencepost.runner.owner.edits import changed_rows, edited_schedules
 from fencepost.runner.owner.health_watch import find_problems
 from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
@@ -303,9 +303,8 @@ def _plan_before_edit(
 
     The plans go into `batch`, and their schedules' IDs into `caught_up`, even if the result is False.
     """
-    for name in sorted(edited_schedules(entry.op)):
-        row = view.edited.get(name)
-        if row is None or row.schedule_id in caught_up or is_noop_edit(entry.op, row):
+    for row in changed_rows(entry.op, view.edited):
+        if row.schedule_id in caught_up:
             continue
         if row.enabled and not owned.fire_times.has_current(row):
             return False

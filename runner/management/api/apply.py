@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
+from typing import Final
 from uuid import UUID
 
 from msgspec import UNSET
@@ -37,6 +38,7 @@ from fencepost.runner.management.definitions.policies import MAX_INTEGER, Invali
 from fencepost.runner.management.definitions.schedule import command_warning, spec_of
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_missing_worker
+from fencepost.runner.management.forms.fact_text import describe_keys
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import (
     After,
@@ -50,6 +52,9 @@ from fencepost.runner.schedule_spec import (
     changed_keys,
     max_lateness_ms,
 )
+
+SLICE: Final = 50
+"""Schedules checked against the stored state between yields to the event loop."""
 
 
 def check_request(body: ApplyBody, principal: Principal) -> None:
@@ -94,7 +99,7 @@ def prepare(
     op = yield from _validate(body)
     op = replace(op, bounded=principal.namespaces is not None, force=force or UNSET)
     finish = partial(_preview, principal) if is_dry_run else _change
-    return Read(partial(_check_against_state, op=op, finish=finish), needs_diagnosis=True, needs_commit=True)
+    return _slice_read(op, 0, (), finish)
 
 
 def empty_op(operation: Operation, _: NewId) -> Apply:
@@ -116,9 +121,11 @@ def _validate(body: ApplyBody) -> Steps[Apply]:
     for rule in body.notify:
         with _naming(f"notify {rule.storage_namespace}/{rule.name}"):
             specs.append(rule_spec(rule))
+        yield
     for endpoint in body.endpoints:
         with _naming(f"endpoint {endpoint.namespace}/{endpoint.name}"):
             endpoints.append(endpoint_spec(endpoint))
+        yield
     return Apply(UNSENT, tuple(PoolSpec(each.name, each.limit) for each in body.pools), tuple(specs), tuple(endpoints))
 
 
@@ -131,17 +138,22 @@ def _naming(item: str) -> Iterator[None]:
         raise _invalid(item, _with_key_path(error.keys, str(error))) from error
 
 
-def _check_against_state(
+def _check_slice(
     db: sqlite3.Connection,
     op: Apply,
+    start: int,
+    warnings: Sequence[str],
     finish: Callable[[Apply, list[str]], Change | Read],
     diagnose: DiagnoseTarget,
     commit: Commit,
 ) -> Steps[Change | Read]:
-    """Make the checks that need workers or a calendar, which the state machine lacks; `finish` gets the warnings."""
-    head, rows = queries.head(db), [queries.schedule_named(db, each.namespace, each.name) for each in op.schedules]
-    pairs = list(zip(op.schedules, rows, strict=True))
-    warnings = [*_check_targets(pairs, diagnose), *filter(None, (_past_warning(*each, commit.head) for each in pairs))]
+    """Check `SLICE` schedules against workers and the calendar, which the state machine lacks.
+
+    The steps lead to the next slice, and after the last to `finish`, which gets all warnings.
+    """
+    specs, head = op.schedules[start : start + SLICE], queries.head(db)
+    pairs = [(each, queries.schedule_named(db, each.namespace, each.name)) for each in specs]
+    found = [*warnings, *_check_targets(pairs, diagnose)]
     if not (op.force or commit.has(Feature.ONE_SHOT_RUNS_ONCE)) and any(
         check_repeated_one_shot(db, commit.head, *each, bounded=op.bounded) for each in pairs
     ):
@@ -150,10 +162,18 @@ def _check_against_state(
     def steps() -> Steps[Change | Read]:
         for spec, row in pairs:
             _require_future_run(spec, row, head)
+            found.extend(filter(None, [_past_warning(spec, row, commit.head)]))
             yield
-        return finish(op, warnings)
+        return _slice_read(op, start + SLICE, found, finish) if op.schedules[start + SLICE :] else finish(op, found)
 
     return steps()
+
+
+def _slice_read(
+    op: Apply, start: int, warnings: Sequence[str], finish: Callable[[Apply, list[str]], Change | Read]
+) -> Read:
+    query = partial(_check_slice, op=op, start=start, warnings=warnings, finish=finish)
+    return Read(query, needs_diagnosis=True, needs_commit=True)
 
 
 def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
@@ -180,7 +200,11 @@ def _preview(principal: Principal, op: Apply, warnings: list[str]) -> Read:
         return PreviewForm(
             creates=names["created"],
             changes=names["changed"],
-            differences={_full_name(edit.spec): edit.keys for edit in plan.edits if edit.outcome == "changed"},
+            differences={
+                _full_name(edit.spec): list(describe_keys(edit.keys))
+                for edit in plan.edits
+                if edit.outcome == "changed"
+            },
             revives=names["revived"],
             unchanged=names["unchanged"],
             pools=[pool.name for pool in plan.pools],

@@ -29,7 +29,7 @@ def dry_run(commit: Commit, op: Change, principal: Principal, check: Callable[[C
         raise not_applied(error) from error
     if (unsupported := version_error(op, commit.version)) is not None:
         raise not_applied(unsupported)
-    out_of_scope = None if principal.targets is None else ScopeCheck(commit.tables, principal.targets).check_change(op)
+    out_of_scope = None if principal.targets is None else ScopeCheck(commit, principal.targets).check_change(op)
     result = out_of_scope or check(commit, op)
     if isinstance(result, OpResult):
         raise refusal_problem(result.reason or result.kind, result.detail)

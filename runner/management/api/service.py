@@ -43,7 +43,7 @@ from fencepost.runner.management.api.replies import (
     result_reply,
     unavailable,
 )
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, OwnerRequest, Read
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, OwnerRequest, ParsedRequest, Read
 from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_disk_space
@@ -51,6 +51,7 @@ from fencepost.runner.ports import CheckpointCache
 
 BARRIER_TIMEOUT_S: Final = 3.0
 UNAVAILABLE: Final = 503
+LARGE_BODY_BYTES: Final = 4_096
 CHANGE_BURST: Final = 500
 CHANGES_PER_S: Final = 10.0
 """Default sustained rate limit per credential, after its burst."""
@@ -99,7 +100,7 @@ class Management:
         Raises:
             Problem: refused, not done, or of unknown outcome; it says which.
         """
-        parsed = endpoint.parse(resolve_relative_times(request, endpoint.query, self.clock.wall_ms()))
+        parsed = await self._parse(endpoint, request)
         if isinstance(parsed, Read):
             return await self._read(parsed, request)
         if self.owner.is_owner:
@@ -114,7 +115,7 @@ class Management:
         Raises:
             Problem: as `answer`; 503 `not_done` if this voter does not own (any more).
         """
-        parsed = endpoint.parse(resolve_relative_times(request, endpoint.query, self.clock.wall_ms()))
+        parsed = await self._parse(endpoint, request)
         if not self.owner.is_owner:
             raise unavailable(f"{self.name} does not own the checkpoint")
         if not isinstance(parsed, Read):
@@ -123,6 +124,15 @@ class Management:
         if reply is None:
             raise unavailable(f"{self.name} could not confirm that it still leads")
         return reply
+
+    async def _parse(self, endpoint: Endpoint, request: Request) -> ParsedRequest:
+        """Parse a request. Large bodies take turns, because many can arrive in one iteration of the event loop."""
+        parse = partial(endpoint.parse, resolve_relative_times(request, endpoint.query, self.clock.wall_ms()))
+        return (
+            parse()
+            if len(request.body) < LARGE_BODY_BYTES
+            else await self.reader(request.principal).run_budgeted(parse)
+        )
 
     async def _read(self, parsed: Read, request: Request) -> Reply:
         """Answer as the owner or through it; if neither works, from this voter's own checkpoint, marked as stale."""
@@ -259,13 +269,17 @@ class Management:
         Raises:
             Problem: it is invalid according to this voter's state.
         """
-        change = parsed
-        if isinstance(change, DeferredChange):
-            change = await self._resolve_deferred(change, operation, request.principal)
-        op = change.build(operation, lambda: uuid7(self.clock.wall_ms(), self.randomness))
+        if isinstance(parsed, DeferredChange):
+            change = await self._resolve_deferred(parsed, operation, request.principal)
+            op = await self.reader(request.principal).run_budgeted(partial(change.build, operation, self._new_id))
+        else:
+            change, op = parsed, parsed.build(operation, self._new_id)
         if (precondition := endpoint.precondition) is not None:
             await self.node.read(lambda db: precondition(db, self, request.principal, op))
         return change, op
+
+    def _new_id(self) -> str:
+        return uuid7(self.clock.wall_ms(), self.randomness)
 
     async def _relay(self, request: Request) -> Reply:
         """Relay a request to the owner, once, and mark the response so that clients can look for the owner.

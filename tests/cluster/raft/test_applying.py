@@ -150,3 +150,12 @@ def test_the_committed_part_of_a_batch_is_applied_without_the_rest(harness: Benc
     assert harness.tick(4, follows=False) == 1
     harness.checkpoint.write()
     assert len(set(harness.checkpoint.read(appended))) == 3
+
+
+def test_a_tick_is_bounded_in_time(harness: Bench) -> None:
+    harness.log.set_commit(21)
+    for entry in harness.applying.entries_to_apply(follows=False):
+        harness.checkpoint.apply(entry)
+        harness.pass_s(0.6 * applying.MAX_TICK_S)
+    assert harness.checkpoint.applied_index == 3
+    assert harness.tick(21, follows=False) == 18

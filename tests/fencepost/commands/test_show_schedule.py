@@ -109,7 +109,7 @@ async def test_a_dry_run_shows_each_changed_line_before_and_after(tmp_path: Path
     """)
     text = (await said(owner, f"apply --dry-run -f {path}")).text
     assert str(text).splitlines() == [
-        *("would change demo/tick: trigger, command, webhook, call or remote", "unchanged demo/same", "demo/tick:"),
+        *("would change demo/tick: trigger, target", "unchanged demo/same", "demo/tick:"),
         *('  - cron = "30 2 * * *"', '  + cron = "45 3 * * *"', '  + command.timeout = "2h"'),
     ]
 

@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Trigger
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, MAX_WAITING, OpQueue, answer_all, await_results
 
 DONE = OpResult("done")
@@ -113,3 +113,28 @@ async def test_one_unknown_outcome_makes_the_whole_list_unknown(
         entry.answer(OutcomeUnknown("a second answer is no answer"))
     with pytest.raises(raised):
         await await_results(entries)
+
+
+def backfill(namespace, name, occurrences):
+    return Backfill(Operation("op", name, "d"), namespace, name, 1, tuple(range(occurrences)))
+
+
+async def test_a_turn_takes_about_1000_rows_of_bulk_operations_and_all_small_ones():
+    inbox = opened()
+    for op in (
+        backfill("a", "a1", 1_000),
+        backfill("a", "a2", 1_000),
+        backfill("b", "b1", 600),
+        backfill("c", "c1", 400),
+    ):
+        inbox.put([op])
+    inbox.put([trigger("t1"), trigger("t2"), trigger("t3")])
+    turns = [words([entry.op for entry in inbox.drain(99, MAX_OP_BYTES)]) for _ in range(4)]
+    assert turns == [["a1", "t1", "t2", "t3"], ["b1", "c1"], ["a2"], []]
+    assert len(inbox) == 0
+
+
+async def test_an_operation_larger_than_a_turn_goes_alone():
+    inbox = opened()
+    inbox.put([backfill("a", "a1", 2_000), backfill("a", "a2", 2)])
+    assert [words([entry.op for entry in inbox.drain(99, MAX_OP_BYTES)]) for _ in range(2)] == [["a1"], ["a2"]]
