@@ -21,6 +21,7 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("add", "--r"): "--role",
         ("apply", "--f"): "--file",
         ("backfill", "--f"): "--from",
+        ("disable", "--h"): "--help",
         ("events", "--l"): "--limit",
         ("import", "--i"): "--into",
         ("import", "--in"): "--into",

@@ -3961,6 +3961,10 @@ components:
           type: string
           maxLength: 64
           minLength: 1
+        only_pending:
+          description: refuse with `not_pending` unless the run is Pending, so that no running job is stopped.
+          type: boolean
+          default: false
     CatchUpBody:
       description: Policy for occurrences that are more than a minute late (misfires).
       type: object
@@ -4218,14 +4222,17 @@ components:
           - string
           - 'null'
         next_try:
-          description: earliest time of the next request, while waiting; null if the endpoint is disabled or the
-            deadline comes first.
+          description: earliest time of the next request, while waiting; null if it is held, the endpoint is disabled
+            or the deadline comes first.
           type:
           - string
           - 'null'
         deadline:
           description: when retries stop.
           type: string
+        held:
+          description: it waits until its schedule is enabled.
+          type: boolean
     DisableBody:
       description: Body of POST /v1/disable.
       type: object
@@ -4246,6 +4253,11 @@ components:
           - string
           - 'null'
           default: null
+        hold:
+          description: also keep its runs, retries and backfills from starting until it is enabled. Running jobs
+            continue.
+          type: boolean
+          default: false
     Drained:
       description: Whether the worker is drained.
       type: object
@@ -6402,6 +6414,10 @@ components:
         unchanged:
           description: it was already deleted.
           type: boolean
+        pending_runs:
+          description: how many of `open_runs` wait for their first or next attempt; absent before cluster version
+            3.
+          type: integer
     ScheduleForm:
       description: A schedule's status and its non-default `ScheduleBody` settings, without the target.
       type: object
@@ -6628,6 +6644,9 @@ components:
           type: integer
         disabled_until:
           type: string
+        held:
+          description: it is disabled, and its runs wait until it is enabled.
+          type: boolean
         recent:
           description: states of its latest occurrences, oldest first, excluding intentional skips.
           type: array
@@ -6661,7 +6680,7 @@ components:
           type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
     ScheduleSwitched:
-      description: The schedule is enabled or disabled. Its unfinished runs continue.
+      description: The schedule is enabled or disabled. Its unfinished runs continue unless they are held.
       type: object
       required:
       - again
@@ -6684,6 +6703,13 @@ components:
           type: boolean
         until:
           type: string
+        pending_runs:
+          description: how many of `open_runs` wait for their first or next attempt; absent before cluster version
+            3.
+          type: integer
+        held:
+          description: none of its runs starts until it is enabled.
+          type: boolean
     SecretName:
       description: A reference to a secret, which the worker reads from `secrets/NAMESPACE/NAME`. Its value is never
         stored or shown.
@@ -7377,8 +7403,8 @@ components:
       - run_id
       properties:
         code:
-          description: '`overlap`, `queued`, `backoff`, `pool_full`, `no_worker`, `frozen`, `endpoint_off`, `endpoint_rests`
-            or `endpoint_full`.'
+          description: '`overlap`, `queued`, `backoff`, `pool_full`, `no_worker`, `frozen`, `schedule_held`, `endpoint_off`,
+            `endpoint_rests` or `endpoint_full`.'
           type: string
         summary:
           description: completes "waiting for", without CLI advice.

@@ -1,11 +1,11 @@
 """Builds and runs commands that send one mutation and print its response."""
 
 from argparse import Namespace
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypeAlias
 
 from msgspec.structs import asdict
 
@@ -30,6 +30,9 @@ _POSITIONALS: Final = {
 }
 """Name, metavar and help. The names are public, as JSON arguments on standard input and in MCP."""
 
+Warnings: TypeAlias = Callable[[Namespace, Any], Iterable[str]]
+"""Returns the warnings to print after a change, given its arguments and its response."""
+
 
 @dataclass(frozen=True, slots=True)
 class Option:
@@ -47,10 +50,15 @@ class Option:
 
 
 def add_mutation(
-    commands: Commands, name: str, mutation: Mutation[Any, Any], description: str, *options: Option
+    commands: Commands,
+    name: str,
+    mutation: Mutation[Any, Any],
+    description: str,
+    *options: Option,
+    warnings: Warnings = lambda *_: (),
 ) -> None:
     """Add a command whose positional argument, if any, is its mutation's subject."""
-    parser = add_change(commands, name, description, partial(_send_mutation, mutation, options))
+    parser = add_change(commands, name, description, partial(_send_mutation, mutation, options, warnings))
     if mutation.subject is not None:
         add_subject(parser, mutation.subject)
     for option in options:
@@ -69,7 +77,9 @@ def add_subject(parser: Parser, subject: Subject) -> None:
     parser.add_argument(name, metavar=metavar, type=str if is_validated_later else text_argument, help=description)
 
 
-def _send_mutation(mutation: Mutation[Any, Any], options: Sequence[Option], arguments: Namespace, shell: Shell) -> Exit:
+def _send_mutation(
+    mutation: Mutation[Any, Any], options: Sequence[Option], warnings: Warnings, arguments: Namespace, shell: Shell
+) -> Exit:
     """Build the command's request from its arguments, send it to the cluster and print the outcome.
 
     A duration counts from the idempotency key's time, so that a retry with `--key` sends the same request.
@@ -82,7 +92,10 @@ def _send_mutation(mutation: Mutation[Any, Any], options: Sequence[Option], argu
         if option.kind == "future_time":
             value = _future_time(value, option.flag, uuid7_ms(key) or shell.now_ms())
         fields[option.field] = value
-    return shell.change(Namespace(**{**vars(arguments), "key": key}), mutation.call(mutation.body(**fields)))
+    code, result = shell.submit(Namespace(**{**vars(arguments), "key": key}), mutation.call(mutation.body(**fields)))
+    for line in () if result.value_or_none is None else warnings(arguments, result.value):
+        shell.warn(line)
+    return code
 
 
 def _subject_fields(subject: Subject, arguments: Namespace, shell: Shell) -> dict[str, object]:

@@ -39,7 +39,11 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
     notes = [
         *frozen[:1],
         *(Bad(f"{name}: {block.says}") for name, block in blocked.items() if block.why in _BLOCKED),
-        *(f"{_full_name(row)}: disabled until {row.disabled_until}" for row in rows if row.disabled_until),
+        *(
+            f"{_full_name(row)}: {row.blocked.summary}"
+            for row in rows
+            if row.blocked and (row.disabled_until or row.held)
+        ),
     ]
     return [table, "", *notes] if notes else [table]
 

@@ -29,7 +29,6 @@ GROUPS: Final = {
 """The commands, as `fencepost --help` lists them."""
 
 MODULES: Final = {name: name for names in GROUPS.values() for name in names} | {
-    "cancel": "runs",
     "credential": "credentials",
     "delete": "schedules",
     "disable": "schedules",
@@ -58,7 +57,7 @@ EXAMPLES: Final = (
     "apply -f billing.toml -f reports.toml --prune",
     "next '30 2 * * *' --tz Europe/Berlin --explain",
     "enable billing/payout --catch-up",
-    "disable billing/payout --because 'bank maintenance'",
+    "disable billing/payout --hold --because 'bank maintenance'",
     "calendar write DE --part BY --years 2026..2028",
     "trigger billing/payout --wait",
     "runs --since 18h --state Failed",
@@ -66,6 +65,7 @@ EXAMPLES: Final = (
     "logs billing/payout --follow",
     "why billing/payout --from 7d",
     "cancel accb96c4",
+    "cancel --schedule billing/payout --pending --dry-run",
     "jobs --namespace shop --state Scheduled",
     "job cancel shop/Order-42",
     "rerun accb96c4 --wait",

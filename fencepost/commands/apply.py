@@ -126,13 +126,15 @@ def _prune(names: Sequence[str], key: str, because: str | None, shell: Shell) ->
         refused.clear()
         for name in remaining:
             try:
-                shell.client.change(DELETE_SCHEDULE.call(schedule_name(name)), shell.new_key(), because)
+                result = shell.client.change(DELETE_SCHEDULE.call(schedule_name(name)), shell.new_key(), because)
             except Failure as error:
                 refused[name] = str(error)
             except Uncertain as error:
                 raise Uncertain(key, f"applied, but the deletion of {name} is unconfirmed: {error}") from error
             else:
                 shell.write(f"deleted: {name}", None)
+                for line in change_text.unfinished_runs(name, deleted) if (deleted := result.value_or_none) else ():
+                    shell.warn(line)
         if len(refused) == len(remaining):
             break
         remaining = list(refused)

@@ -1,17 +1,15 @@
-"""`fencepost runs` and `fencepost cancel`."""
+"""`fencepost runs`."""
 
 from argparse import Namespace
 from functools import partial
 
 from fencepost.cli import run_text
 from fencepost.cli.arguments import query_time, schedule_or_job_name
-from fencepost.cli.declared import add_mutation
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_paging_options, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.common import RUN_STATES
-from fencepost.models.runs import CANCEL_RUN
 
 
 def register(commands: Commands) -> None:
@@ -26,9 +24,6 @@ def register(commands: Commands) -> None:
     runs.add_argument("--since", metavar="DURATION|ISO", help=description)
     runs.add_argument("--state", type=str.capitalize, choices=RUN_STATES, help="show only runs in this state")
     add_paging_options(runs)
-    add_mutation(
-        commands, "cancel", CANCEL_RUN, "Cancel a run. It stays Cancelling until the work is confirmed stopped."
-    )
 
 
 def _list_runs(arguments: Namespace, shell: Shell) -> Exit:

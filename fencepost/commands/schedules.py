@@ -1,14 +1,21 @@
 """`fencepost schedules`, `enable`, `disable` and `delete`."""
 
 from argparse import Namespace
+from collections.abc import Iterator
 
-from fencepost.cli import schedule_text
+from fencepost.cli import change_text, schedule_text
 from fencepost.cli.declared import Option, add_mutation
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
-from fencepost.models.schedules import DELETE_SCHEDULE, DISABLE_SCHEDULE, ENABLE_SCHEDULE
+from fencepost.models.schedules import (
+    DELETE_SCHEDULE,
+    DISABLE_SCHEDULE,
+    ENABLE_SCHEDULE,
+    ScheduleDeleted,
+    ScheduleSwitched,
+)
 
 
 def register(commands: Commands) -> None:
@@ -19,9 +26,19 @@ def register(commands: Commands) -> None:
     add_mutation(commands, "enable", ENABLE_SCHEDULE, "Resume a paused schedule.", catch_up)
     description = "resume without catch-up after a duration such as 2h, or at an ISO 8601 time (default: UTC)"
     until = Option("--until", "until", "future_time", description, "TIME")
-    add_mutation(commands, "disable", DISABLE_SCHEDULE, "Pause a schedule. Unfinished runs continue.", until)
+    hold = Option(
+        "--hold", "hold", "switch", "also keep queued runs, retries and backfills from starting until enabled"
+    )
+    description = (
+        "Pause a schedule. Running jobs continue, and without --hold its other unfinished runs can still start."
+    )
+    add_mutation(commands, "disable", DISABLE_SCHEDULE, description, until, hold, warnings=_unfinished_runs)
     description = "Delete a schedule. Unfinished runs continue. Applying the same name restores the schedule."
-    add_mutation(commands, "delete", DELETE_SCHEDULE, description)
+    add_mutation(commands, "delete", DELETE_SCHEDULE, description, warnings=_unfinished_runs)
+
+
+def _unfinished_runs(arguments: Namespace, result: ScheduleSwitched | ScheduleDeleted) -> Iterator[str]:
+    return change_text.unfinished_runs(arguments.schedule, result)
 
 
 def _list_schedules(arguments: Namespace, shell: Shell) -> Exit:

@@ -36,6 +36,7 @@ from fencepost.models.schedules import (
     DisableBody,
     EnableBody,
     ManualBody,
+    ScheduleSwitched,
     Triggered,
 )
 
@@ -231,7 +232,7 @@ def _enable_body(form: Form) -> EnableBody:
 def _disable_body(form: Form) -> DisableBody:
     """Build the request to pause the form's schedule, converting any `until` from the zone `in` to UTC."""
     until = to_utc(form["until"], form.get("in")) if form.get("until") else None
-    return DisableBody(*_split_name(form["schedule"]), until)
+    return DisableBody(*_split_name(form["schedule"]), until, hold=form.get("hold") == "true")
 
 
 def _cancel_body(form: Form) -> CancelBody:
@@ -282,6 +283,16 @@ def _describe_redelivery(result: Redelivered) -> str:
     return f"Queued for redelivery: {len(result.runs)}.{omitted}{' Repeat for the rest.' if result.more_from else ''}"
 
 
+def _describe_disable(result: ScheduleSwitched) -> str:
+    """Return how many runs the pause holds or lets start, or an empty string if there are none."""
+    if result.held:
+        return f"{plural(result.pending_runs or 0, 'run is', 'runs are')} held until the schedule is enabled."
+    if not result.open_runs:
+        return ""
+    runs = plural(result.open_runs, "unfinished run")
+    return f"{runs} can still start, continue or be retried. To prevent that, use Hold on the schedule’s page."
+
+
 def _describe_drain(result: Drained) -> str:
     """Return a sentence that gives only the worker's number of unfinished attempts."""
     return f"The worker has {plural(result.open_attempts, 'unfinished attempt')}."
@@ -320,7 +331,8 @@ ACTIONS: Final[Sequence[Action[Any, Any]]] = (
             "" if result.runs else "No run was created: no occurrence in this period is left to run."
         ),
     ),
-    Action("disable", DISABLE_SCHEDULE, _disable_body),
+    Action("disable", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
+    Action("hold", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
     Action("disable-all", DISABLE_SCHEDULE, _disable_body, _load_schedules, bulk_field="schedule"),
     Action("enable", ENABLE_SCHEDULE, _enable_body),
     Action("enable-all", ENABLE_SCHEDULE, _enable_body, _load_schedules, bulk_field="schedule"),

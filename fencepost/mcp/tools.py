@@ -36,6 +36,7 @@ class Tool:
         description: `{}` is replaced by the command's own description.
         required: if set, the tool's only arguments, each with an optional replacement for its help text.
         without: arguments to omit.
+        also_required: optional arguments that are required because their alternative is omitted.
         changes: it is mutating.
         idempotent: it is idempotent.
     """
@@ -45,6 +46,7 @@ class Tool:
     description: str = "{}"
     required: Mapping[str, str | None] | None = None
     without: frozenset[str] = frozenset()
+    also_required: tuple[str, ...] = ()
     changes: bool = False
     idempotent: bool = True
 
@@ -59,7 +61,7 @@ class Tool:
         properties: dict[str, Any] = {
             k: v for k, v in schema["properties"].items() if k not in _CLI_ONLY | self.without
         }
-        required = schema["required"]
+        required = [*schema["required"], *self.also_required]
         if self.required is not None:
             required = list(self.required)
             properties = {
@@ -132,8 +134,10 @@ MUTATING_TOOLS: Final = (
     Tool(
         name="cancel",
         command="cancel",
+        without=frozenset({"schedule", "pending", "dry_run"}),
+        also_required=("run",),
         changes=True,
-        description="{} `done` means that the request is recorded, not that the work has stopped; check with `show`.",
+        description="Cancel a run. `done` means that the request is recorded, not that the work has stopped; check with `show`.",
     ),
     Tool(
         name="disable",

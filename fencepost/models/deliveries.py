@@ -75,8 +75,9 @@ class DeliveryForm(Struct, frozen=True, kw_only=True):
         scheduled_for: scheduled time, or trigger time of a manual run.
         tries: number of requests that were or may have been sent.
         last_answer: the last response, such as `HTTP 503`, or why there was none; null until a request finishes.
-        next_try: earliest time of the next request, while waiting; null if the endpoint is disabled or the deadline
-            comes first.
+        next_try: earliest time of the next request, while waiting; null if it is held, the endpoint is disabled or
+            the deadline comes first.
+        held: it waits until its schedule is enabled.
         deadline: when retries stop.
     """
 
@@ -93,6 +94,7 @@ class DeliveryForm(Struct, frozen=True, kw_only=True):
     last_answer: str | None
     next_try: str | None
     deadline: str
+    held: bool | UnsetType = UNSET
 
 
 class MissedRangeForm(Struct, frozen=True, kw_only=True):

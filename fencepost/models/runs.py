@@ -200,8 +200,8 @@ class WaitingForm(Struct, frozen=True):
     """Why a Pending run has not started.
 
     Attributes:
-        code: `overlap`, `queued`, `backoff`, `pool_full`, `no_worker`, `frozen`, `endpoint_off`, `endpoint_rests` or
-            `endpoint_full`.
+        code: `overlap`, `queued`, `backoff`, `pool_full`, `no_worker`, `frozen`, `schedule_held`, `endpoint_off`,
+            `endpoint_rests` or `endpoint_full`.
         summary: completes "waiting for", without CLI advice.
         command: a CLI command that resolves or explains the wait.
         run_id: the run that must finish first.
@@ -270,10 +270,15 @@ class OutputForm(Struct, frozen=True, kw_only=True):
     loss: str | None = None
 
 
-class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/cancel."""
+class CancelBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/cancel.
+
+    Attributes:
+        only_pending: refuse with `not_pending` unless the run is Pending, so that no running job is stopped.
+    """
 
     run_id: RunId
+    only_pending: bool = False
 
 
 class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -144,6 +144,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
         pruned_until: runs and skips up to this time may have been pruned.
         slot_run_id: the run that owns the overlap slot.
+        held: it is disabled, and its runs wait until it is enabled.
         recent: states of its latest occurrences, oldest first, excluding intentional skips.
     """
 
@@ -173,6 +174,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     slot_run_id: str | None
     row_revision: int
     disabled_until: str | UnsetType = UNSET
+    held: bool | UnsetType = UNSET
     recent: list[str] | UnsetType = UNSET
     endpoint: str | UnsetType = UNSET
     task: str | UnsetType = UNSET
@@ -225,16 +227,20 @@ class DisableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_de
 
     Attributes:
         until: when to enable the schedule again, without catch-up; RFC 3339, UTC by default.
+        hold: also keep its runs, retries and backfills from starting until it is enabled. Running jobs continue.
     """
 
     until: str | None = None
+    hold: bool = False
 
 
 class ScheduleSwitched(Decided):
-    """The schedule is enabled or disabled. Its unfinished runs continue.
+    """The schedule is enabled or disabled. Its unfinished runs continue unless they are held.
 
     Attributes:
         unchanged: it was already in this state.
+        pending_runs: how many of `open_runs` wait for their first or next attempt; absent before cluster version 3.
+        held: none of its runs starts until it is enabled.
     """
 
     schedule_id: str
@@ -242,6 +248,8 @@ class ScheduleSwitched(Decided):
     open_runs: int
     unchanged: bool
     until: str | UnsetType = UNSET
+    pending_runs: int | UnsetType = UNSET
+    held: bool | UnsetType = UNSET
 
 
 class ScheduleDeleted(Decided):
@@ -249,11 +257,13 @@ class ScheduleDeleted(Decided):
 
     Attributes:
         unchanged: it was already deleted.
+        pending_runs: how many of `open_runs` wait for their first or next attempt; absent before cluster version 3.
     """
 
     schedule_id: str
     open_runs: int
     unchanged: bool
+    pending_runs: int | UnsetType = UNSET
 
 
 class BackfillBody(

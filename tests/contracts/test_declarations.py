@@ -33,7 +33,7 @@ def test_subject_sets_the_required_fields_and_options_set_optional_ones():
         name: do.args[0].args for name, do in handlers.items() if isinstance(getattr(do, "args", [None])[0], partial)
     }
     assert {"fencepost disable", "fencepost voter replace"} <= declared.keys()
-    for name, (mutation, options) in declared.items():
+    for name, (mutation, options, _) in declared.items():
         body = fields(mutation.body)
         _, required = SUBJECTS[mutation.subject]
         assert {each.name for each in body if each.required} == required, name

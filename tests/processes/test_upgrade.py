@@ -325,6 +325,8 @@ def test_rollback_before_the_last_voter(tmp_path, release):
         assert "Upgrade in progress" in cluster.cli("status").stdout
         use_existing_features(cluster, "new-owner")
 
+        refused = cluster.cli("disable", "test/tick", "--hold", retry_for_s=2)
+        assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
         if cluster.old_version == 1:
             (tmp_path / "put.toml").write_text(NEW_FEATURE)
             refused = cluster.cli("apply", "-f", str(tmp_path / "put.toml"), retry_for_s=2)

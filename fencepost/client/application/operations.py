@@ -162,9 +162,11 @@ class Operations:
         """Create or update several schedules, endpoints and rules atomically, given the body of `POST /v1/apply`."""
         return self.retrier.change(api.apply(msgspec.Raw(to_json(dict(definitions)))), key)
 
-    def pause(self, schedule: str, *, until: datetime | None = None, key: str | None = None) -> Steps[ScheduleSwitched]:
-        """Disable a schedule, indefinitely or until a given time. Unfinished runs continue."""
-        body = DisableBody(*split_name(schedule), until=to_timestamp("until", until))
+    def pause(
+        self, schedule: str, *, until: datetime | None = None, hold: bool = False, key: str | None = None
+    ) -> Steps[ScheduleSwitched]:
+        """Disable a schedule, indefinitely or until a given time. Its unfinished runs can start unless `hold` is set."""
+        body = DisableBody(*split_name(schedule), until=to_timestamp("until", until), hold=hold)
         return self.retrier.change(DISABLE_SCHEDULE.call(body), key)
 
     def resume(self, schedule: str, *, catch_up: bool = False, key: str | None = None) -> Steps[ScheduleSwitched]:

@@ -127,7 +127,13 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
     )
     retired = commit.cache.is_retired(attempt.worker, attempt.incarnation)
     frozen = commit.head.frozen and not run.is_notification
-    facts = commands.Facts(run_state=run.state, due_ms=run.not_before_ms, retired=retired, frozen=frozen)
+    facts = commands.Facts(
+        run_state=run.state,
+        due_ms=run.not_before_ms,
+        retired=retired,
+        frozen=frozen,
+        schedule_held=_is_held(commit, run),
+    )
     admitted, decision = attempt_states.step(attempt, command, facts, now_ms=commit.now_ms)
     if not isinstance(decision, Granted):
         return _denied_result(decision)
@@ -179,12 +185,18 @@ def _claim_facts(
         closing_ms=run_states.expiry_ms(history),
         retired=commit.cache.is_retired(op.worker, op.incarnation),
         frozen=commit.head.frozen and not run.is_notification,
+        schedule_held=_is_held(commit, run),
     )
 
 
 def _is_exempt(commit: Commit, run: Run) -> bool:
     """Return whether a run neither waits for a slot of its pool nor takes one."""
     return run.is_notification and commit.has(Feature.EXEMPT_NOTIFICATIONS)
+
+
+def _is_held(commit: Commit, run: Run) -> bool:
+    schedule = commit.cache.schedule(run.schedule_id)
+    return schedule is not None and schedule.is_held
 
 
 def _due_ms(run: Run, history: run_states.RunHistory, endpoint: Endpoint | None) -> int:

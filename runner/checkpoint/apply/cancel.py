@@ -23,6 +23,8 @@ def cancel(commit: Commit, op: CancelOp) -> OpResult:
         return OpResult("refused", NO_SUCH_RUN)
     run, history = found
     state = run.state
+    if op.only_pending and state is not RunState.PENDING:
+        return OpResult("refused", "not_pending", detail={"run_id": op.run_id, "state": state.value})
     if state is not RunState.CANCELLING:
         after, status = run_states.step(history, run_states.Cancel(), now_ms=commit.now_ms)
         if status is None:

@@ -1,4 +1,4 @@
-"""Disables and enables the planning of a schedule. Open runs continue."""
+"""Disables and enables the planning of a schedule. Unfinished runs continue unless the pause holds them."""
 
 from typing import Any, Final
 
@@ -6,7 +6,7 @@ from msgspec import UNSET
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications
-from fencepost.runner.checkpoint.apply.schedules import DELETED, NO_SUCH_SCHEDULE, RUNS_AFTER
+from fencepost.runner.checkpoint.apply.schedules import DELETED, NO_SUCH_SCHEDULE, RUNS_AFTER, count_runs
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, SetEnabled
@@ -18,14 +18,15 @@ from fencepost.runner.schedule_spec import After
 
 _SET_ENABLED: Final = (
     "UPDATE schedules SET enabled = ?, watermark_ms = ?, tail_skip_ms = NULL, well_ms = ?, overdue_ms = ?,"
-    " paused_ms = ?, resume_ms = ?, revision = ? WHERE schedule_id = ?"
+    " paused_ms = ?, resume_ms = ?, held_ms = ?, revision = ? WHERE schedule_id = ?"
 )
 
 
 def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     """Enable or disable a schedule. Disabling a disabled one replaces or clears the time at which it resumes.
 
-    A change is audited. Enabling drops the occurrences of the pause unless `op.catch_up` is set.
+    A change is audited. Enabling drops the occurrences of the pause unless `op.catch_up` is set. A hold lasts
+    until the schedule is enabled, whatever later requests to disable it say.
     """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     if schedule is None:
@@ -37,17 +38,20 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     resume_ms = None if op.until_ms is UNSET or op.enabled else op.until_ms
     if resume_ms is not None and resume_ms <= commit.now_ms:
         return OpResult("refused", "until_has_passed")
-    open_runs = queries.count_open_runs(commit.tables, schedule.schedule_id)
-    detail: dict[str, Any] = {"schedule_id": schedule.schedule_id, "enabled": op.enabled, "open_runs": open_runs}
+    held = not op.enabled and (bool(op.hold) or schedule.is_held)
+    detail: dict[str, Any] = {"schedule_id": schedule.schedule_id, "enabled": op.enabled}
+    detail |= count_runs(commit, schedule.schedule_id)
+    if held:
+        detail["held"] = True
     if resume_ms is not None:
         detail["until"] = format_timestamp(resume_ms)
-    if (schedule.enabled, schedule.resume_ms) == (op.enabled, resume_ms):
+    if (schedule.enabled, schedule.resume_ms, schedule.is_held) == (op.enabled, resume_ms, held):
         return OpResult("done", detail={**detail, "unchanged": True})
     # Occurrences that fell due while it was disabled are planned only on request.
     from_ms = (schedule.pruned_before_ms or 0) if op.catch_up or not op.enabled else commit.now_ms
-    _store_enabled(commit, schedule, from_ms, resume_ms, enabled=op.enabled)
+    _store_enabled(commit, schedule, from_ms, resume_ms, enabled=op.enabled, held=held)
     action = "enable" if op.enabled else "disable"
-    reason = "catch_up" if op.enabled and op.catch_up else None
+    reason = "catch_up" if op.enabled and op.catch_up else "hold" if held else None
     fact = Fact("schedule", reason, op.namespace, op.name, until=detail.get("until"))
     commit.audit(Cause(op.operation.principal, action, fact=fact), to_state=f"{action}d")
     return OpResult("done", detail={**detail, "unchanged": False})
@@ -67,13 +71,16 @@ def end_pause(commit: Commit, op: EndPause) -> OpResult:
     return OpResult("done")
 
 
-def _store_enabled(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: int | None, *, enabled: bool) -> None:
+def _store_enabled(
+    commit: Commit, schedule: Schedule, from_ms: int, resume_ms: int | None, *, enabled: bool, held: bool = False
+) -> None:
     """Store the enabled flag and pause times, reset the expect deadline and advance the watermark to `from_ms`."""
     paused_ms = None
     if not enabled and commit.has(Feature.COVERAGE):
         paused_ms = commit.now_ms if schedule.enabled else schedule.paused_ms
     expected = notifications.expect_deadline(schedule.spec, commit.now_ms, enabled=enabled)
-    planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms)
+    held_ms = (schedule.held_ms if schedule.is_held else commit.now_ms) if held else None
+    planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms, held_ms)
     commit.db.execute(_SET_ENABLED, (*planning, commit.revision, schedule.schedule_id))
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.limits import MAX_JITTER_MS, MAX_TARGET_BYTES, 
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
-from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
+from fencepost.runner.checkpoint.records import Endpoint, Head, RunState, Schedule
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.payloads import store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -38,13 +38,14 @@ NO_DIGEST: Final = ""
 
 _TOMBSTONE: Final = (
     "UPDATE schedules SET spec = ?, digest = ?, enabled = 0, deleted_ms = ?, tail_skip_ms = NULL, overdue_ms = NULL,"
-    " definition_revision = ?, revision = ? WHERE schedule_id = ?"
+    " held_ms = NULL, definition_revision = ?, revision = ? WHERE schedule_id = ?"
 )
 _KEEP_DIGEST: Final = "UPDATE schedules SET deleted_digest = ?, resume_ms = NULL WHERE schedule_id = ?"
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 DELETED: Final = "schedule_deleted"
+HELD: Final = "schedule_held"
 UNKNOWN_POOL: Final = "unknown_pool"
 HAS_DEPENDANTS: Final = "has_dependants"
 ALREADY_RAN: Final = "already_ran"
@@ -56,7 +57,7 @@ _PUT_POOL: Final = "INSERT OR REPLACE INTO pools (name, capacity, revision) VALU
 def delete(commit: Commit, op: Delete) -> OpResult:
     """Delete a schedule. Unfinished runs continue with their stored targets, and the result counts them.
 
-    Refused while other schedules run after it.
+    Refused while other schedules run after it, or while it holds runs that the deletion would release.
     A tombstone keeps the id and watermark, so that reapplying the name plans no occurrence twice. Idempotent.
     """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
@@ -65,6 +66,9 @@ def delete(commit: Commit, op: Delete) -> OpResult:
     schedule_id, is_deleted = schedule.schedule_id, schedule.deleted_ms is not None
     if not is_deleted and (dependants := queries.dependants(commit.tables, op.namespace).get(op.name)):
         return _refused(HAS_DEPENDANTS, schedule=", ".join(f"{op.namespace}/{each}" for each in dependants))
+    releasable = (RunState.PENDING, RunState.ACTIVE) if schedule.is_held else ()
+    if any(queries.count_runs_in_state(commit.tables, schedule_id, state) for state in releasable):
+        return _refused("holds_runs")
     if not is_deleted:
         bare = msgspec.structs.replace(schedule.spec, target=NO_TARGET, exclude=(), calendars=(), params=msgspec.UNSET)
         spec = _encoder.encode(bare)
@@ -79,8 +83,16 @@ def delete(commit: Commit, op: Delete) -> OpResult:
         commit.audit(
             Cause(op.operation.principal, "delete", f"{op.namespace}/{op.name}", fact=fact), to_state="deleted"
         )
-    open_runs = queries.count_open_runs(commit.tables, schedule_id)
-    return OpResult("done", detail={"schedule_id": schedule_id, "open_runs": open_runs, "unchanged": is_deleted})
+    counts = count_runs(commit, schedule_id)
+    return OpResult("done", detail={"schedule_id": schedule_id, **counts, "unchanged": is_deleted})
+
+
+def count_runs(commit: Commit, schedule_id: str) -> dict[str, int]:
+    """Return the result fields that count the runs which a pause or deletion leaves unfinished."""
+    counts = {"open_runs": queries.count_open_runs(commit.tables, schedule_id)}
+    if commit.has(Feature.HELD_RUNS):
+        counts["pending_runs"] = queries.count_runs_in_state(commit.tables, schedule_id, RunState.PENDING)
+    return counts
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,15 +149,15 @@ def apply(commit: Commit, op: Apply) -> OpResult:
 def trigger(commit: Commit, op: Trigger) -> OpResult:
     """Validate the parameters and create a manual run now, under the overlap policy unless `op.beside` is set.
 
-    Refused for a missing or deleted schedule and during a freeze. The trigger ID is the idempotency key.
+    Refused for a missing, deleted or held schedule and during a freeze. The trigger ID is the idempotency key.
 
     Triggering a notification rule sends a test notification.
     """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     if schedule is None:
         return OpResult("refused", NO_SUCH_SCHEDULE)
-    if schedule.deleted_ms is not None:
-        return OpResult("refused", DELETED)
+    if schedule.deleted_ms is not None or schedule.is_held:
+        return OpResult("refused", HELD if schedule.is_held else DELETED)
     values = resolve_values(schedule.spec.params or {}, op.params or {})
     if isinstance(values, ParamError):
         return OpResult("refused", INVALID_PARAM, detail={"param": msgspec.to_builtins(values)})

@@ -93,3 +93,7 @@ class Feature(Enum):
     """A notification neither waits for a slot of its pool nor takes one."""
     CONCURRENT_JOB_RERUNS = 3
     """A rerun of a one-off job waits with the other jobs, instead of in an overlap queue of its own."""
+    HELD_RUNS = 3
+    """A pause can hold a schedule's runs, and its result counts the Pending ones."""
+    CANCEL_IF_PENDING = 3
+    """A cancellation can be limited to a run that is still Pending."""

@@ -42,10 +42,15 @@ class DeclaredRoute(Generic[B, Op_co]):
 
 
 class CancelOp(Struct, frozen=True, tag="cancel"):
-    """Cancel one run. This commits before its worker is notified."""
+    """Cancel one run. This commits before its worker is notified.
+
+    Attributes:
+        only_pending: refuse (`not_pending`) unless the run is Pending.
+    """
 
     operation: Operation
     run_id: str
+    only_pending: bool | UnsetType = UNSET
 
 
 class AttestOp(Struct, frozen=True, tag="attest"):
@@ -225,7 +230,7 @@ ManagementChange = (
 )
 
 ROUTES: Final = (
-    DeclaredRoute(CANCEL_RUN, lambda operation, body: CancelOp(operation, body.run_id)),
+    DeclaredRoute(CANCEL_RUN, lambda operation, body: CancelOp(operation, body.run_id, body.only_pending or UNSET)),
     DeclaredRoute(FREEZE, lambda operation, _: SetFrozen(operation, frozen=True)),
     DeclaredRoute(UNFREEZE, lambda operation, _: SetFrozen(operation, frozen=False)),
     DeclaredRoute(DRAIN, lambda operation, body: SetDrained(operation, body.worker, drained=True)),

@@ -34,6 +34,7 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
     Attributes:
         catch_up: on enabling, apply the catch-up policy to occurrences from the disabled period.
         until_ms: when it is disabled: the time at which it is enabled again.
+        hold: when it is disabled: none of its runs is claimed or permitted until it is enabled.
     """
 
     operation: Operation
@@ -42,6 +43,7 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
     enabled: bool
     catch_up: bool = False
     until_ms: int | UnsetType = UNSET
+    hold: bool | UnsetType = UNSET
 
 
 class EndPause(Struct, frozen=True, tag="end_pause"):

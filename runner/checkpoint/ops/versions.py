@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, Rendere
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs, SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import Line, Note, Operation, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Line, Note, Operation, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
@@ -62,6 +62,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (ConfirmStopped, "result"): Feature.STOP_RESULTS,
     (Quiet, "interrupted"): Feature.STOP_RESULTS,
     Interruption: Feature.STOP_RESULTS,
+    (SetEnabled, "hold"): Feature.HELD_RUNS,
+    (CancelOp, "only_pending"): Feature.CANCEL_IF_PENDING,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 

@@ -127,6 +127,7 @@ _CLAIM_GUARDS = (
     Reason.ENDPOINT_RESTS,
     Reason.ENDPOINT_FULL,
     Reason.AUTHORITY_DIFFERS,
+    Reason.SCHEDULE_HELD,
     Reason.INCARNATION_RETIRED,
     Reason.FROZEN,
 )
@@ -134,6 +135,7 @@ _ADMIT_GUARDS = (
     Reason.BINDING_DIFFERS,
     Reason.AUTHORITY_DIFFERS,
     Reason.FENCED,
+    Reason.SCHEDULE_HELD,
     Reason.INCARNATION_RETIRED,
     Reason.FROZEN,
     Reason.NOT_DUE,

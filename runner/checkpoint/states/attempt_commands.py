@@ -167,6 +167,7 @@ class Facts(Struct, frozen=True, gc=False):
         closing_ms: the run's start deadline, or None.
         retired: the whole incarnation was attested as stopped.
         frozen: no claims and no permits are given at all.
+        schedule_held: none are given for the runs of this schedule.
         generation: the current one; reports about earlier generations are only evidence.
         worker: name of the worker that reports, as it authenticated; None for the owner.
         accepts_host_proof: the host's proof that the job stopped replaces an attestation (`on_unknown = "prove"`).
@@ -183,6 +184,7 @@ class Facts(Struct, frozen=True, gc=False):
     closing_ms: int | None = None
     retired: bool = False
     frozen: bool = False
+    schedule_held: bool = False
     generation: int = 0
     worker: str | None = None
     accepts_host_proof: bool = False
@@ -214,6 +216,7 @@ class Reason(IdentityEnum):
     AUTHORITY_DIFFERS = "authority_differs"
     INCARNATION_RETIRED = "incarnation_retired"
     FROZEN = "frozen"
+    SCHEDULE_HELD = "schedule_held"
     RUN_CANCELLING = "run_cancelling"
     BINDING_DIFFERS = "binding_differs"
     WORKER_DIFFERS = "worker_differs"

@@ -125,6 +125,7 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
             claim.pool not in claim.authorities or _is_disallowed(claim.namespace, claim.namespaces)
         ),
         Reason.INCARNATION_RETIRED: lambda _, __, facts, ___: facts.retired,
+        Reason.SCHEDULE_HELD: lambda _, __, facts, ___: facts.schedule_held,
         Reason.FROZEN: lambda _, __, facts, ___: facts.frozen,
     },
     Admit: {
@@ -135,6 +136,7 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         ),
         Reason.FENCED: lambda attempt, *_: attempt.fenced,
         Reason.INCARNATION_RETIRED: lambda _, __, facts, ___: facts.retired,
+        Reason.SCHEDULE_HELD: lambda _, __, facts, ___: facts.schedule_held,
         Reason.FROZEN: lambda _, __, facts, ___: facts.frozen,
         Reason.NOT_DUE: lambda _, __, facts, now_ms: now_ms < facts.due_ms,
         Reason.RUN_CANCELLING: lambda _, __, facts, ___: facts.run_state is RunState.CANCELLING,

@@ -23,6 +23,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     LANE,
     NEXT_ATTEMPT,
     NOT_DELIVERY,
+    NOT_HELD,
     Lane,
     pending_in,
 )
@@ -70,6 +71,7 @@ _HEADS: Final = f"""
         {NEXT_ATTEMPT}, runs.needs, {_CALL}
     FROM heads JOIN schedules ON schedules.schedule_id = heads.schedule_id
     LEFT JOIN runs ON runs.run_id = COALESCE(schedules.slot_run_id, ({_QUEUE_HEAD}))
+        AND schedules.held_ms IS NULL
         AND runs.state = 'Pending' AND runs.not_before_ms <= :now_ms AND {_SUPPORTED}
         AND (runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
         AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})
@@ -80,7 +82,7 @@ _CONCURRENT: Final = f"""
     SELECT runs.not_before_ms, {_SUPPORTED}, runs.schedule_id, runs.run_id, runs.namespace, runs.pool,
         {NEXT_ATTEMPT}, runs.needs, {_CALL}
     FROM runs INDEXED BY runs_by_lane
-    WHERE {IN_LANE} AND {LANE} = :lane AND {NOT_DELIVERY}
+    WHERE {IN_LANE} AND {LANE} = :lane AND {NOT_DELIVERY} AND {NOT_HELD}
         AND runs.pool = :pool AND runs.namespace = :namespace
         AND (runs.not_before_ms, runs.run_id) > (:after_ms, :after)
         AND runs.not_before_ms <= :now_ms AND (runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)

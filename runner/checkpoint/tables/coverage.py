@@ -177,3 +177,7 @@ def recorded_times(
     columns = (("runs", "scheduled_for_ms"), ("skips", "first_ms"), ("skips", "last_ms"))
     statements = (f"SELECT {column} FROM {table} WHERE {span.format(column)}" for table, column in columns)
     return {row[0] for each in statements for row in db.execute(each, (schedule_id, *span_ms, limit))}
+
+
+def held_schedule_ids(db: sqlite3.Connection) -> frozenset[str]:
+    return frozenset(row[0] for row in db.execute("SELECT schedule_id FROM schedules WHERE held_ms IS NOT NULL"))

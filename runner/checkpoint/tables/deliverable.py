@@ -19,7 +19,15 @@ from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.claimable import ALL_LANES, ONLY_NOTIFICATIONS, Claimable, ServedScopes
 from fencepost.runner.checkpoint.tables.notifications import IN_ORDER
-from fencepost.runner.checkpoint.tables.schema import IS_DELIVERY, LANE, NEXT_ATTEMPT, TO_SEND, Lane, pending_in
+from fencepost.runner.checkpoint.tables.schema import (
+    IS_DELIVERY,
+    LANE,
+    NEXT_ATTEMPT,
+    NOT_HELD,
+    TO_SEND,
+    Lane,
+    pending_in,
+)
 
 MAX_ENDPOINTS: Final = 200
 """Endpoints examined per scan."""
@@ -40,7 +48,7 @@ _BY_DUE_TIME: Final = f"INDEXED BY runs_to_send WHERE {TO_SEND}"
 _BY_REVISION: Final = f"INDEXED BY runs_tried WHERE {TO_SEND}"
 _TRIED: Final = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
 _FIELDS: Final = f"run_id, {NEXT_ATTEMPT}, {LANE}, schedule_id"
-_SENDABLE: Final = f"FROM runs {{}} AND pool = ? AND namespace = ? AND endpoint = ? AND {IN_ORDER}"
+_SENDABLE: Final = f"FROM runs {{}} AND pool = ? AND namespace = ? AND endpoint = ? AND {NOT_HELD} AND {IN_ORDER}"
 _WAITING: Final = f"SELECT {_TRIED}, {_FIELDS} {_SENDABLE}"
 _DUE: Final = f"{_WAITING} AND not_before_ms <= ? ORDER BY not_before_ms LIMIT ?"
 # A Pending run's revision is that of its last attempt or its creation.

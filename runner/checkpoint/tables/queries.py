@@ -177,6 +177,11 @@ def count_open_runs(db: sqlite3.Connection, schedule_id: str) -> int:
     return count
 
 
+def count_runs_in_state(db: sqlite3.Connection, schedule_id: str, state: RunState) -> int:
+    query = "SELECT COUNT(*) FROM runs WHERE schedule_id = ? AND state = ?"
+    return int(db.execute(query, (schedule_id, state.value)).fetchone()[0])
+
+
 def slot_holder_id(db: sqlite3.Connection, schedule_id: str) -> str | None:
     """Return the ID of the run that holds the overlap slot, or None. The schedule must exist."""
     row = db.execute("SELECT slot_run_id FROM schedules WHERE schedule_id = ?", (schedule_id,)).fetchone()

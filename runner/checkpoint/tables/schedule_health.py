@@ -25,7 +25,8 @@ _DURATION: Final = (
 )
 _SELECT_HEALTH: Final = (
     f"SELECT schedule_id, namespace, name, {IS_RULE}, CASE WHEN enabled THEN troubled_by END, {_EXPECTED},"
-    f" ({_RUN.format('ended_ms', 'Succeeded', 'DESC')}), ({_RUN.format('not_before_ms', 'Pending', 'ASC')}),"
+    f" ({_RUN.format('ended_ms', 'Succeeded', 'DESC')}),"
+    f" IIF(held_ms IS NULL, ({_RUN.format('not_before_ms', 'Pending', 'ASC')}), NULL),"
     f" ({_DURATION}) FROM schedules"
 )
 _UNHEALTHY: Final = "troubled_by IS NOT NULL AND enabled"
@@ -39,7 +40,7 @@ class ScheduleHealth(Struct, frozen=True, gc=False):
         troubled_by: the kind of problem since the last success; None if healthy or disabled.
         expected_ms: its `expect` deadline, if any.
         succeeded_ms: when its latest retained successful run finished.
-        due_ms: the earliest start of its oldest Pending run.
+        due_ms: the earliest start of its oldest Pending run; None while its runs are held.
         duration_ms: duration of the last attempt of its newest succeeded or failed run.
     """
 

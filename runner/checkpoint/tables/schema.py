@@ -51,6 +51,7 @@ CREATE TABLE schedules (
     forced_backfills INTEGER, deleted_digest TEXT,
     job_due_ms INTEGER, job_check_ms INTEGER, job_cancelled_ms INTEGER, job_bytes INTEGER,
     job_troubled_by TEXT,
+    held_ms INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -212,6 +213,9 @@ LANE: Final = f"IIF(occurrence GLOB '{NOTIFICATION_PREFIX}*', 2, schedule GLOB '
 IN_LANE: Final = "state = 'Pending' AND beside = 1"
 """SQL: the run waits, and needs no overlap slot."""
 
+NOT_HELD: Final = "runs.schedule_id NOT IN (SELECT schedule_id FROM schedules WHERE held_ms IS NOT NULL)"
+"""SQL: no `disable --hold` keeps the run from starting."""
+
 TARGET_ENDPOINT: Final = "json_extract(spec, '$.target.endpoint')"
 """SQL: the endpoint of a schedule of webhooks; NULL for one of commands."""
 
@@ -299,6 +303,7 @@ _INDEXES: Final = (
     "CREATE INDEX schedules_of_target ON schedules (digest)",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
+    "CREATE INDEX schedules_held ON schedules (held_ms) WHERE held_ms IS NOT NULL",
     f"CREATE INDEX schedules_pruned ON schedules ({LAST_DIGEST}, pruned_before_ms) WHERE pruned_before_ms IS NOT NULL",
     f"CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE {IS_RULE}",
     "CREATE INDEX schedules_troubled ON schedules (namespace, name) WHERE troubled_by IS NOT NULL",

@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Operation, Redeliver
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import deliveries, queries
+from fencepost.runner.checkpoint.tables.coverage import held_schedule_ids
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -99,10 +100,15 @@ def list_deliveries(
     rows = deliveries.newest_page(db, [(each.namespace, each.name) for each in found], states, before, limit)
     endpoints = {(each.namespace, each.name): each for each in found}
     attempts = queries.attempts_by_run(db, {row.run_id for row in rows if not isinstance(row, SkipRange)})
+    pending = [row for row in rows if not isinstance(row, SkipRange) and row.state is RunState.PENDING]
+    held_schedules = held_schedule_ids(db)
+    held = {row.run_id for row in pending if row.schedule_id in held_schedules}
     forms = (
         missed_form(row)
         if isinstance(row, SkipRange)
-        else delivery_form(row, attempts[row.run_id], endpoints[row.namespace, row.endpoint or ""])
+        else delivery_form(
+            row, attempts[row.run_id], endpoints[row.namespace, row.endpoint or ""], held=row.run_id in held
+        )
         for row in rows
     )
     return Page(forms, str(RunCursor.of(rows[-1])) if len(rows) == limit else None)

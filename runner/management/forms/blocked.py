@@ -47,9 +47,9 @@ def blocked_form(
         summary = f"deleted at {format_timestamp(row.deleted_ms)}"
         return _form_from_advice("deleted", Advice(summary, "restore it from its file with {}", "fencepost apply"))
     if not row.enabled:
-        until = "" if row.resume_ms is None else f" until {format_timestamp(row.resume_ms)}"
+        summary = f"disabled{pause_end(row)}{', and its runs are held' if row.is_held else ''}"
         return _form_from_advice(
-            "disabled", Advice(f"disabled{until}", "resume it with {}", f"fencepost enable {schedule_name(row)}")
+            "disabled", Advice(summary, "resume it with {}", f"fencepost enable {schedule_name(row)}")
         )
     if row.spec.shadow:
         return _form_from_advice(
@@ -65,6 +65,11 @@ def blocked_form(
         if problem is not None and problem.waits
         else None
     )
+
+
+def pause_end(row: Schedule) -> str:
+    """Return " until TIME" for a timed pause, or else an empty string."""
+    return "" if row.resume_ms is None else f" until {format_timestamp(row.resume_ms)}"
 
 
 def _form_from_advice(

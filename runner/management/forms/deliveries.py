@@ -2,13 +2,15 @@
 
 from collections.abc import Sequence
 
+from msgspec import UNSET
+
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.ids import format_timestamp
 
 
-def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint) -> DeliveryForm:
+def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint, *, held: bool = False) -> DeliveryForm:
     """Build a webhook delivery's list entry, with its last response, next attempt and deadline."""
     at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else run.triggered_ms
     ended = [each for each in attempts if each.ended_ms is not None]
@@ -22,8 +24,9 @@ def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint) -> 
         reason=run.reason,
         tries=len(attempts),
         last_answer=_response_summary(ended[-1]) if ended else None,
-        next_try=_next_attempt_at(run, endpoint, was_tried=bool(attempts)),
+        next_try=None if held else _next_attempt_at(run, endpoint, was_tried=bool(attempts)),
         deadline=format_timestamp(run.closes_ms - 1),
+        held=held or UNSET,
     )
 
 

@@ -6,12 +6,13 @@ from typing import Final
 
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
-from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
+from fencepost.runner.management.forms.blocked import pause_end
 from fencepost.runner.management.forms.fact_text import loss_reason, report_sentence
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import INTERRUPTED
@@ -122,6 +123,12 @@ def _describe_needed_worker(run: Run, problem: TargetProblem | None, *, shared: 
     requirement = _REQUIREMENTS.get(run.kind, "").format(run.needs) + "has a free slot"
     last = " (the last free slot is reserved for a namespace that has none)" if shared else ""
     return f"a worker of pool {run.pool} that {requirement}{last}"
+
+
+def held_waiting_reason(row: Schedule) -> WaitingForm:
+    """Return what the Pending runs of a held schedule wait for."""
+    summary = f"the end of the pause: its schedule is held{pause_end(row)}"
+    return WaitingForm("schedule_held", summary, f"fencepost enable {row.spec.namespace}/{row.spec.name}")
 
 
 def frozen_waiting_reason(freeze: Freeze) -> WaitingForm:

@@ -41,6 +41,11 @@ _ADVICE: Final = {
     "frozen": Advice("the cluster is frozen, so no run can start", "resume with {}", "fencepost unfreeze"),
     "has_dependants": Advice("other schedules depend on this one", "delete them or change their `after` first"),
     "has_succeeded": Advice("the run reported success", "to repeat it, pass --succeeded, or --delivered for a webhook"),
+    "holds_runs": Advice(
+        "the schedule is held, and deleting it would let its unfinished runs start",
+        "enable it, or first run {}",
+        "fencepost cancel --schedule NS/NAME",
+    ),
     "illegal_move": Advice("the current state does not allow this"),
     "in_shadow": Advice(
         "the schedule is in shadow mode, so another scheduler runs it", "start one run now with {}", "fencepost trigger"
@@ -100,6 +105,7 @@ _ADVICE: Final = {
     "no_such_run": Advice("there is no such run", "see {}", "fencepost runs"),
     "no_such_schedule": Advice("there is no such schedule", "see {}", "fencepost schedules"),
     "not_ended": Advice("the run has not finished", "see {}", "fencepost show"),
+    "not_pending": Advice("the run is not Pending", "see {}", "fencepost show"),
     "not_yet": Advice(
         "the range includes occurrences that are not planned yet",
         "choose an earlier end, and leave later ones to the catch-up policy",
@@ -139,6 +145,7 @@ _ADVICE: Final = {
         "some attempts of this incarnation may still be reported", "attest once all of them are Unknown or unresolved"
     ),
     "still_stopping": Advice("the worker may still confirm the stop", "attest only once the attempt is unresolved"),
+    "schedule_held": Advice("the schedule is held, so no run can start", "resume with {}", "fencepost enable NS/NAME"),
     "terminal": Advice("the run has already finished"),
     "too_many": Advice(
         f"the limit is {MAX_SCHEDULES} schedules and {MAX_POOLS} pools per apply, and {MAX_WAITING} occurrences per backfill",

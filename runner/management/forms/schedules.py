@@ -114,6 +114,7 @@ def schedule_form(
         task=spec.target.task if isinstance(spec.target, TaskTarget) else UNSET,
         schedule_id=row.schedule_id,
         enabled=row.enabled,
+        held=row.is_held or UNSET,
         disabled_until=UNSET if row.resume_ms is None else format_timestamp(row.resume_ms),
         anchor=_timestamp(row.anchor_ms) if has_interval else None,
         attempts=spec.retry.attempts,

@@ -23,6 +23,7 @@ CLAIMS = [
     *((reason, Facts(endpoint=reason), pairs.claim()) for reason in words.ENDPOINT_REASONS),
     (Reason.AUTHORITY_DIFFERS, Facts(), pairs.claim(authorities=frozenset({"gpu"}))),
     (Reason.AUTHORITY_DIFFERS, Facts(), pairs.claim(namespaces=frozenset({"other"}))),
+    (Reason.SCHEDULE_HELD, Facts(schedule_held=True), pairs.claim()),
     (Reason.INCARNATION_RETIRED, Facts(retired=True), pairs.claim()),
     (Reason.FROZEN, Facts(frozen=True), pairs.claim()),
 ]
@@ -139,6 +140,7 @@ def test_admit_compares_every_part_of_the_binding(part: str) -> None:
 @pytest.mark.parametrize(
     ("reason", "facts"),
     [
+        (Reason.SCHEDULE_HELD, pairs.facts(schedule_held=True)),
         (Reason.INCARNATION_RETIRED, pairs.facts(retired=True)),
         (Reason.FROZEN, pairs.facts(frozen=True)),
         (Reason.NOT_DUE, pairs.facts(due_ms=pairs.NOW_MS + 1)),

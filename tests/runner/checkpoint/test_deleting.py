@@ -37,7 +37,10 @@ def test_open_runs_keep_their_target_and_nothing_more_is_planned() -> None:
     driver.claim(first)
     driver.admit(first)
     done = delete(driver)
-    assert (done.kind, done.detail) == ("done", {"schedule_id": SCHEDULE, "open_runs": 2, "unchanged": False})
+    assert (done.kind, done.detail) == (
+        "done",
+        {"schedule_id": SCHEDULE, "open_runs": 2, "pending_runs": 1, "unchanged": False},
+    )
     driver.now_ms = 3_000
     assert driver.materialise(3_000).reason == "disabled"
     assert (queries.enabled_ids(driver.db), queries.schedules(driver.db)) == ({}, [])

@@ -153,7 +153,13 @@ def test_enable_and_disable() -> None:
     operation = driver.operation("k")
     off = SetEnabled(operation=operation, namespace="demo", name="tick", enabled=False)
     done = driver.do(off)
-    assert done.detail == {"schedule_id": SCHEDULE, "enabled": False, "open_runs": 1, "unchanged": False}
+    assert done.detail == {
+        "schedule_id": SCHEDULE,
+        "enabled": False,
+        "open_runs": 1,
+        "pending_runs": 1,
+        "unchanged": False,
+    }
     driver.now_ms = 9_000
     assert driver.do(off).detail == done.detail
     on = msgspec.structs.replace(off, operation=driver.operation(), enabled=True)

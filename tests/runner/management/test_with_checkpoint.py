@@ -99,7 +99,13 @@ async def test_a_deleted_schedule_is_hidden_keeps_its_runs_and_is_revived_by_app
     before = decoded(await owner.ask("GET", "/v1/schedules"))[0]
     triggered = decoded(await change(owner, "/v1/trigger", NAME, 2))
     deleted = decoded(await change(follower, "/v1/delete", NAME, 3))
-    assert deleted == {"schedule_id": before["schedule_id"], "open_runs": 1, "unchanged": False, "again": False}
+    assert deleted == {
+        "schedule_id": before["schedule_id"],
+        "open_runs": 1,
+        "pending_runs": 1,
+        "unchanged": False,
+        "again": False,
+    }
     assert decoded(await change(owner, "/v1/delete", NAME, 3)) == deleted | {"again": True}
     assert decoded(await owner.ask("GET", "/v1/schedules")) == []
     for query in ({}, {"schedule": "demo/tick"}, {"schedule": "demo/tick", "state": "Pending"}):

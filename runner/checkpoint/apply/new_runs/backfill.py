@@ -219,7 +219,7 @@ def backfillable_until_ms(schedule: Schedule, now_ms: int) -> int:
 def _refusal_reason(commit: Commit, schedule: Schedule, op: Backfill) -> str | None:
     """Return the reason code for refusing the whole backfill, or None if it may proceed.
 
-    Causes are a deleted or unsupported schedule, a freeze, a stale plan and invalid times.
+    Causes are a deleted or unsupported schedule, a freeze or hold, a stale plan and invalid times.
     """
     if schedule.deleted_ms is not None:
         return DELETED
@@ -228,6 +228,8 @@ def _refusal_reason(commit: Commit, schedule: Schedule, op: Backfill) -> str | N
         return reason
     if commit.head.frozen:
         return FROZEN
+    if schedule.is_held:
+        return "schedule_held"
     if op.schedule_revision != schedule.definition_revision:
         return "stale_plan"
     planned_ms = backfillable_until_ms(schedule, commit.now_ms)

@@ -69,7 +69,7 @@ from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_run
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
-from fencepost.runner.management.forms.explain import frozen_waiting_reason, waiting_reason
+from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form
 
 router: Final = Router()
@@ -215,6 +215,9 @@ def _read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTar
     """Return why a Pending run has not started, or None for a run in any other state."""
     if run.state is not RunState.PENDING:
         return None
+    schedule = queries.schedule(db, run.schedule_id)
+    if schedule is not None and schedule.is_held:
+        return held_waiting_reason(schedule)
     freeze = current_freeze(db)
     if freeze is not None and not run.is_notification:
         return frozen_waiting_reason(freeze)
@@ -222,7 +225,6 @@ def _read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTar
     endpoint = None if run.endpoint is None else queries.endpoint(db, run.namespace, run.endpoint)
     if endpoint is not None and (waits := endpoint_waiting_reason(endpoint, now_ms)) is not None:
         return waits
-    schedule = queries.schedule(db, run.schedule_id)
     holder, first = (None, None) if run.beside or schedule is None else _blocker_and_queue_head(db, schedule, run)
     problem = diagnose(None, run.pool, run.namespace)
     if problem is None and (target := queries.verified_target(db, run.digest)) is not None:

@@ -99,7 +99,9 @@ def post_disable(request: Request) -> ParsedRequest:
     body = namespaced_body(request, DisableBody)
     until_ms = UNSET if body.until is None else parameters.parse_timestamp(body.until, "until")
     return Change(
-        lambda operation, _: SetEnabled(operation, body.namespace, body.name, enabled=False, until_ms=until_ms)
+        lambda operation, _: SetEnabled(
+            operation, body.namespace, body.name, enabled=False, until_ms=until_ms, hold=body.hold or UNSET
+        )
     )
 
 

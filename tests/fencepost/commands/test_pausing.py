@@ -1,0 +1,207 @@
+"""`disable`, `delete` and `cancel --schedule` against the real state machine."""
+
+import asyncio
+import html
+import json
+import re
+import shlex
+from itertools import count
+from random import Random
+
+import pytest
+
+from fencepost.client.sync import Client
+from fencepost.commands import cancel
+from fencepost.errors import Failure, InputError, Uncertain
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import uuid7
+from fencepost.worker.protocol import Finish
+from tests.fencepost.console.test_schedule_pages import said
+from tests.support import incident
+from tests.support.console import console
+from tests.support.live_management import TICK, claim_and_admit, live_cluster
+
+CANCEL = "fencepost cancel --schedule demo/tick"
+
+
+class Queue:
+    """A schedule with one running job and three queued runs, oldest first in `runs`."""
+
+    def __init__(self):
+        self.owner, self.follower, self.live = live_cluster()
+        self.owner.clock.now_ms = incident.NOW_MS
+        self.apply(schedules=[TICK | {"overlap": "queue_all"}])
+        self.runs = []
+        for _ in range(4):
+            self.owner.clock.now_ms += 1
+            self.runs += re.findall(r"run_id: (\S+)", self.cli("trigger demo/tick"))
+        claim_and_admit(self.owner, self.live, self.runs[0])
+
+    def apply(self, **body):
+        key = uuid7(self.owner.clock.now_ms, Random(0))
+        assert asyncio.run(self.owner.ask("POST", "/v1/apply", body, key=key)).status == 200
+
+    def cli(self, line):
+        return incident.cli_output(self.owner, shlex.split(line.removeprefix("fencepost ")))
+
+    def warnings(self, line):
+        return re.findall(r"(?m)^fencepost: (.*)", self.cli(line))
+
+    def states(self):
+        return [queries.run(self.owner.db, run_id).state.value for run_id in self.runs]
+
+    def finish_first(self):
+        who = {"run_id": self.runs[0], "attempt": 1, "incarnation": "a4", "ledger": "l1"}
+        self.live.commit(ReportOp("w1", Finish(**who, succeeded=True, ended_ms=self.owner.clock.now_ms)))
+
+    def before_each_cancel(self, hook):
+        """Call `hook` with the number of earlier cancellations, before the owner applies the next one."""
+        submit, seen = self.live.submit, []
+
+        async def intercept(op):
+            if isinstance(op, CancelOp):
+                seen.append(op)
+                hook(len(seen) - 1)
+            return await submit(op)
+
+        self.live.submit = intercept
+
+
+@pytest.fixture
+def queue():
+    return Queue()
+
+
+def test_disable_prints_what_can_still_start_and_commands_that_work(queue):
+    pending, running, hold = queue.warnings("disable demo/tick --until 2099-01-01T00:00Z")
+    assert pending == f"3 runs can still start; to cancel: {CANCEL} --pending"
+    assert running == f"1 run may still be running, and may be retried; to stop all unfinished runs: {CANCEL}"
+    assert queue.warnings(hold.partition(": ")[2]) == [
+        f"3 runs are held; to cancel: {CANCEL} --pending",
+        f"1 run may still be running; to stop all unfinished runs: {CANCEL}",
+    ]
+    assert "demo/tick: disabled until 2099-01-01T00:00:00Z, and its runs are held" in queue.cli("schedules")
+    waiting = json.loads(queue.cli(f"show {queue.runs[1]} --json"))["waiting"]
+    assert (waiting["code"], waiting["command"]) == ("schedule_held", "fencepost enable demo/tick")
+    assert "the schedule is held" in queue.cli("trigger demo/tick")
+    assert "would let its unfinished runs start" in queue.cli("delete demo/tick")
+
+
+def test_the_runs_of_a_deleted_schedule_can_be_cancelled(queue):
+    pending, running = queue.warnings("delete demo/tick")
+    assert queue.cli(pending.partition(": ")[2]).endswith("cancelled 3 runs")
+    assert queue.states() == ["Active", "Cancelled", "Cancelled", "Cancelled"]
+    assert queue.cli(running.partition(": ")[2]) == f"{queue.runs[0]} Cancelling\ncancelled 1 run"
+    assert queue.cli(CANCEL) == "cancelled 0 runs"
+
+
+def test_prune_prints_what_can_still_start(queue, tmp_path):
+    path = tmp_path / "schedules.toml"
+    path.write_text('[[schedule]]\nnamespace = "demo"\nname = "other"\nevery = "1h"\ncommand.argv = ["true"]')
+    assert f"3 runs can still start; to cancel: {CANCEL} --pending" in queue.warnings(f"apply -f {path} --prune --yes")
+
+
+def test_an_idle_schedule_is_paused_without_a_warning(queue):
+    queue.finish_first()
+    queue.cli(CANCEL)
+    assert queue.warnings("disable demo/tick") == []
+
+
+def test_before_cluster_version_3_the_warning_names_a_command_that_works(queue):
+    queue.live.version = 2
+    assert queue.warnings("disable demo/tick") == [f"4 unfinished runs can still start or continue; to stop: {CANCEL}"]
+    assert queue.cli(CANCEL).endswith("cancelled 4 runs")
+
+
+def test_a_dry_run_lists_every_page_in_the_order_of_cancellation_and_changes_nothing(queue, monkeypatch):
+    monkeypatch.setattr(cancel, "PAGE", 2)
+    assert queue.cli(f"{CANCEL} --pending --dry-run").endswith("would cancel 3 runs")
+    listed = [run["run_id"] for run in json.loads(queue.cli(f"{CANCEL} --dry-run --json"))]
+    assert (listed, queue.states()) == (queue.runs[::-1], ["Active", "Pending", "Pending", "Pending"])
+    assert [run["run_id"] for run in json.loads(queue.cli(f"{CANCEL} --json --because 'bad input'"))] == listed
+    assert queue.cli("events").count("bad input") == 4
+
+
+def test_a_run_that_starts_after_it_was_listed_is_not_stopped(queue):
+    def start_the_next_run(cancellations):
+        if not cancellations:
+            queue.finish_first()
+            claim_and_admit(queue.owner, queue.live, queue.runs[1])
+
+    queue.before_each_cancel(start_the_next_run)
+    (warning,) = queue.warnings(f"{CANCEL} --pending")
+    assert warning.startswith(f"run {queue.runs[1]} was not cancelled")
+    assert queue.states() == ["Succeeded", "Active", "Cancelled", "Cancelled"]
+
+
+@pytest.mark.parametrize("error", [Failure("no owner"), Uncertain("k", "no response")])
+def test_an_error_reports_the_progress(queue, monkeypatch, error):
+    change, calls = Client.change, count()
+
+    def fail_the_third(*args):
+        if next(calls) == 2:
+            raise error
+        return change(*args)
+
+    monkeypatch.setattr(Client, "change", fail_the_third)
+    if isinstance(error, Failure):
+        assert queue.warnings(CANCEL) == ["stopped after 2 of 4 runs; repeat the command for the rest: no owner"]
+    else:
+        with pytest.raises(Uncertain, match=f"after 2 of 4 runs, cancelling {queue.runs[1]} is unconfirmed") as raised:
+            queue.cli(CANCEL)
+        assert "--key" not in raised.value.advice()
+    assert queue.cli(CANCEL).endswith("cancelled 2 runs")
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("cancel", "RUN --schedule is required"),
+        (f"{CANCEL} accb96c4", "not allowed with"),
+        ("cancel accb96c4 --dry-run", "--dry-run needs --schedule"),
+        (f"{CANCEL} --key 019b76da-a800-7000-8000-000000000001", "--key applies to one run"),
+        ("cancel --schedule tick", "NAME"),
+    ],
+)
+def test_invalid_arguments_cancel_nothing(queue, line, message):
+    with pytest.raises(InputError, match=message):
+        queue.cli(line)
+    assert "Cancelled" not in queue.states()
+
+
+def test_a_misspelled_schedule_is_an_error(queue):
+    assert "no schedule" in queue.cli("cancel --schedule demo/tock")
+
+
+def test_the_console_reports_unfinished_runs_and_holds_them_until_the_same_time(queue):
+    async def submit(site, action, query, **more):
+        dialog = await site.get(f"act/{action}?{query}")
+        fields = dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', dialog))
+        return await said(site, action, **fields | more, because="maintenance")
+
+    async def scenario():
+        async with console((queue.owner, queue.follower), now_ms=lambda: queue.owner.clock.now_ms) as site:
+            await site.sign_in()
+            assert 'name="hold"' in await site.get("act/disable?schedule=demo/tick")
+            result = await submit(site, "disable", "schedule=demo/tick", until="2099-01-01T00:00")
+            assert "4 unfinished runs can still start" in result
+            (query,) = re.findall(r'act/hold\?([^"]+)', await site.get("schedules/demo/tick"))
+            assert "3 runs are held" in await submit(site, "hold", html.unescape(query))
+            page = await site.get("schedules/demo/tick")
+            assert ("its runs are held" in page, "act/hold" in page) == (True, False)
+
+    asyncio.run(scenario())
+    (row,) = json.loads(queue.cli("schedules --json"))
+    assert (row["held"], row["disabled_until"]) == (True, "2099-01-01T00:00:00Z")
+
+
+def test_a_held_delivery_promises_no_next_try(queue):
+    endpoint = {"namespace": "demo", "name": "shop", "url": "https://shop.example/", "sign_with": []}
+    hook = {"namespace": "demo", "name": "hook", "every_s": 60, "webhook": {"endpoint": "shop"}}
+    queue.apply(endpoints=[endpoint], schedules=[hook])
+    queue.cli("trigger demo/hook")
+    queue.cli("disable demo/hook --hold")
+    (delivery,) = json.loads(queue.cli("deliveries --json"))
+    assert (delivery["held"], delivery["next_try"]) == (True, None)
