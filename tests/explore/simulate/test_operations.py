@@ -4,10 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.runner.checkpoint.apply import pause
 from tests.explore.simulate.operations import oracle, timetable
 from tests.explore.simulate.operations.cluster import Worker
 from tests.explore.simulate.operations.plans import draw_operations, held_at_version_1
-from tests.explore.simulate.plan import Plan
+from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import REGRESSIONS
@@ -54,6 +55,34 @@ def test_oracle_detects_a_second_launch(monkeypatch):
     monkeypatch.setattr(Worker, "_execute", execute_twice)
     with logs_silenced():
         assert run_plan(draw_operations(7)).violations[0].startswith("rule 2: launched again")
+
+
+def held_backfill():
+    """Return a plan that holds a backfill of three long jobs, for longer than their catch-up window."""
+    definition = {"every_s": 600, "catch_up": {"policy": "all", "window_s": 60}, "command": {"argv": ["work", "100"]}}
+    steps = [
+        (1, "apply", "a", definition),
+        (5, "disable", "a"),
+        (2_000, "enable", "a", False),
+        (2_010, "backfill", "a", 10, 1_900, {}),
+        (2_020, "disable", "a", 1_500, True),
+        (2_500, "failover"),
+        (4_000, "why", "a", 0, 2_000),
+    ]
+    return Plan(0, kind="operations", actions=tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in steps))
+
+
+def test_a_held_backfill_resumes_after_the_hold():
+    with logs_silenced():
+        result = run_plan(held_backfill())
+    started_s = [each.started_s - timetable.START_S for each in result.oracle.launches() if each.backfilled]
+    assert (result.violations, [at_s > 3_520 for at_s in started_s[:3]]) == ([], [False, True, True])
+
+
+def test_oracle_detects_a_launch_during_a_hold(monkeypatch):
+    monkeypatch.setattr(pause, "_SET_ENABLED", pause._SET_ENABLED.replace("held_ms = ?", "held_ms = ? + NULL"))
+    with logs_silenced():
+        assert run_plan(held_backfill()).violations[0].startswith("launched while held")
 
 
 @pytest.mark.slow

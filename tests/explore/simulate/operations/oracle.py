@@ -4,6 +4,8 @@
 2. An occurrence that may have run never runs again without an override, and is never reported as not run.
 3. An edit changes only what was edited.
 
+It also checks that a held schedule launches nothing, and loses no backfill by waiting.
+
 The oracle imports nothing from the product and reads none of its tables. From the requests that were accepted it
 derives two sets per schedule: occurrences that may launch (`allowed`) and those that must (`owed`).
 """
@@ -20,6 +22,7 @@ RETENTION_S = 30 * 86_400
 HANDOFF_S = 2  # from the end of one run to the launch of the next
 QUEUEING_S = 900  # the longest that short jobs wait for each other during catch-up
 SHORT_JOB_S = 100
+PERMIT_S = 1  # from a permit to its launch
 
 
 @dataclass
@@ -49,6 +52,7 @@ class Intent:
     disabled_s: float | None = None
     resumes_s: float = math.inf
     deleted_s: float | None = None
+    held_s: float = math.inf
 
     @property
     def deleted(self):
@@ -66,6 +70,7 @@ class History:
     shadowed: set[int] = field(default_factory=set)
     backfilled: set[int] = field(default_factory=set)
     overrides: Counter[int] = field(default_factory=Counter)
+    released_s: float = 0  # when its last hold ended
     owed: dict[int, str] = field(default_factory=dict)  # with the violation to report if it never launches
 
     def launches_of(self, occurrence):
@@ -89,6 +94,7 @@ class Oracle:
         for name, intent in self.intents.items():
             if intent.resumes_s <= now_s:
                 intent.disabled_s, intent.enabled_since_s, intent.resumes_s = None, intent.resumes_s - 1, math.inf
+                self._release(name)
             if intent.deleted or intent.disabled_s is not None:
                 continue
             history, timetable = self.histories[name], intent.timetable
@@ -155,10 +161,20 @@ class Oracle:
 
     def deleted(self, name):
         self.intents[name].deleted_s = self.intents[name].deleted_s or self._now()
+        self._release(name)
 
-    def disabled(self, name, until_s):
+    def disabled(self, name, until_s, *, hold=False):
         intent = self.intents[name]
         intent.disabled_s, intent.resumes_s = intent.disabled_s or self._now(), until_s or math.inf
+        if hold:
+            self.counts["holds of a busy schedule"] += not self.is_idle(name)
+            intent.held_s = min(intent.held_s, self._now())
+            self._forgive_expired(self.histories[name])
+
+    def _release(self, name):
+        intent = self.intents[name]
+        if intent.held_s < math.inf:
+            intent.held_s, self.histories[name].released_s = math.inf, self._now()
 
     def enabled(self, name, *, catch_up):
         now_s, intent, history = self._now(), self.intents[name], self.histories[name]
@@ -166,6 +182,7 @@ class Oracle:
             return
         missed_s, definition = max(intent.disabled_s, intent.calendar_since_s), intent.definition
         intent.disabled_s, intent.resumes_s, intent.enabled_since_s = None, math.inf, now_s
+        self._release(name)
         if not catch_up or definition.get("shadow"):
             return
         policy, is_short = definition["catch_up"], int(definition["command"]["argv"][1]) <= SHORT_JOB_S
@@ -248,6 +265,7 @@ class Oracle:
         firsts = {each.occurrence: each for each in reversed(history.launches)}.values()  # reruns never count
         counted = [each for each in firsts if not each.backfilled and each.scheduled_s > intent.counted_since_s]
         broken = {
+            "launched while held": self._now() > intent.held_s + PERMIT_S,
             "rule 2: launched again without an override": len(earlier) > overrides,
             "rule 1: launched although skipped on purpose": occurrence in history.shadowed and not overrides,
             "rule 3: launched although neither due nor requested": occurrence not in history.allowed,
@@ -313,7 +331,10 @@ class Oracle:
                         self._violation(rule, name, occurrence)
 
     def is_idle(self, name):
-        busy_until_s = max((each.ended_s + HANDOFF_S for each in self.histories[name].launches), default=0)
+        if name in self.intents and self.intents[name].held_s < math.inf:
+            return False  # runs may be waiting
+        history = self.histories[name]
+        busy_until_s = max([history.released_s, *(each.ended_s for each in history.launches)]) + HANDOFF_S
         return max(busy_until_s, self._blocked_until_s) < self._now()
 
     def launches(self):

@@ -29,6 +29,7 @@ def draw_operations(seed):
     # A restore is only safe with the tzdata of the backup or of the lost owner, which a second change could break.
     for _ in range(1 if restores else 3):
         steps.append((random.randrange(300, LENGTH_S), "tzdata", random.choice(("behind", "ahead"))))  # noqa: PERF401
+    steps += _holds(Random(f"{seed} holds"), steps)
     actions = (Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
     return Plan(seed, kind="operations", version=version, actions=tuple(actions))
 
@@ -42,6 +43,16 @@ def held_at_version_1(plan):
     }
     actions = (replace(each, args=without_options.get(each.kind, tuple)(each.args)) for each in plan.actions)
     return replace(plan, version=1, actions=tuple(each for each in actions if each.kind != "upgrade"))
+
+
+def _holds(random, steps):
+    """Yield holds that interrupt some of the backfills and reruns, and end by themselves or with `enable`."""
+    for at_s, _, name, *_ in [step for step in steps if step[1] in {"backfill", "rerun"} and random.random() < 0.25]:
+        held_s, duration_s = at_s + random.randrange(1, 60), random.randrange(60, 2_400)
+        is_timed = random.random() < 0.5
+        yield held_s, "disable", name, duration_s if is_timed else None, True
+        if not is_timed:
+            yield held_s + duration_s, "enable", name, random.random() < 0.5
 
 
 def _workflows(random, name, at_s, *, restores):

@@ -163,10 +163,11 @@ class Scenario:
             if not self._exists(name):
                 await self.do_apply(new_name, self.oracle.intents[name].definition)
 
-    async def do_disable(self, name, duration_s=None):
+    async def do_disable(self, name, duration_s=None, hold=False):
         until_s = duration_s and int(self.cluster.now_s()) + duration_s
-        if await self._change("disable", name, until_s and {"until": timestamp(until_s)}):
-            self.oracle.disabled(name, until_s)
+        body = ({"until": timestamp(until_s)} if until_s else {}) | ({"hold": True} if hold else {})
+        if await self._change("disable", name, body):
+            self.oracle.disabled(name, until_s, hold=hold)
 
     async def do_enable(self, name, catch_up):
         if await self._change("enable", name, {"catch_up": catch_up}):
@@ -187,7 +188,7 @@ class Scenario:
         await asyncio.sleep(0.01)
         await self.do_why(name, from_s, to_s)
         body = {"from": timestamp(span_s[0]), "to": timestamp(span_s[1]), **options}
-        may_refuse = intent.definition.get("shadow") or "max_runs" in intent.definition
+        may_refuse = intent.definition.get("shadow") or "max_runs" in intent.definition or intent.held_s < math.inf
         preview = await self._change("backfill", name, body | {"dry_run": True}, may_refuse=may_refuse)
         if preview is None:
             return
