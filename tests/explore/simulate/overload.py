@@ -8,6 +8,7 @@ from random import Random
 from statistics import median
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
+from fencepost.cluster.ports import Timing
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.schedule_spec import PoolSpec
@@ -24,8 +25,8 @@ ROW_S, BYTE_S = 25e-6, 50e-9
 """The further cost of each row that a command writes, and of each of its bytes."""
 RUNS_PER_S = 167
 """The resulting capacity, roughly."""
-ELECTION_S = 0.45
-"""The shortest election timeout. The owner sends no heartbeat while it applies a command."""
+MAX_STALL_S = Timing().raft_min_s - Timing().heartbeat_s
+"""The owner sends no heartbeat while it applies a command, so a longer one can cause an election."""
 LARGE_APPLY = 1_000
 LOAD_S = 9
 RECOVERY_S = 10
@@ -55,7 +56,7 @@ def draw_overload(seed):
     random = Random(f"{seed} overload")
     failover_s = random.choice([None, random.uniform(2, LOAD_S - 2)])
     shape = random.randint(350, 650), random.choice([1, 2, 3]), random.choice([50, SLOTS])
-    return Load(*shape, failover_s).as_plan(seed, random.choice([1, None]))
+    return Load(*shape, failover_s, random.choice([0, 0, 5])).as_plan(seed, random.choice([1, None]))
 
 
 class OverloadScenario:
@@ -123,7 +124,7 @@ class OverloadScenario:
         await asyncio.sleep(RECOVERY_S)
         self.overloaded.append(set(self.owner.runner.overloaded()))
         self.violations = [*self._check_canary(stopped_ms), *self._check_shares(stopped_ms), *self._check_records()]
-        if self.longest_command_s >= ELECTION_S:
+        if self.longest_command_s >= MAX_STALL_S:
             self.violations.append(f"stall: one command kept the owner busy for {self.longest_command_s:.2f} s")
 
     async def _apply_many(self, request):

@@ -1,5 +1,6 @@
 import pytest
 
+from fencepost.runner.owner import op_queue
 from tests.explore.simulate.overload import Load, OverloadScenario
 
 pytestmark = pytest.mark.slow
@@ -15,3 +16,13 @@ def test_a_failover_under_overload_loses_no_occurrence_and_builds_no_backlog():
     result = OverloadScenario(Load(namespaces=2, failover_s=5.5).as_plan()).run()
     assert result.violations == []
     assert result.overloaded == [{"load0", "load1"}, set()]
+
+
+def test_concurrent_large_applies_never_risk_an_election():
+    assert OverloadScenario(Load(schedules=0, large_applies=6).as_plan()).run().violations == []
+
+
+def test_the_stall_check_fails_if_operations_are_not_weighed(monkeypatch):
+    monkeypatch.setattr(op_queue, "MAX_TURN_ROWS", 10**9)
+    (violation,) = OverloadScenario(Load(schedules=0, large_applies=6).as_plan()).run().violations
+    assert violation.startswith("stall:")

@@ -83,7 +83,9 @@ class Oracle:
     def __init__(self, now_s, report):
         self.counts, self.jobs, self.unconfirmed, self.frozen = Counter(), {}, [], False
         self._now_s, self._report, self._executions = now_s, report, defaultdict(list)
-        self._restored_s, self._stepped_s, self._created, self._left_s = 0, 0, set(), []
+        self._restored_s = self._stepped_s = 0
+        self._created, self._reopened = set(), set()  # submissions and reruns, even if a restore has lost them
+        self._left_s = []  # when the worker that can run every task began to shut down
 
     def launches(self):
         return [each for executions in self._executions.values() for each in executions]
@@ -138,6 +140,7 @@ class Oracle:
         """Record a rerun of the run that was `shown` just before."""
         job = self.jobs[job_id]
         self.counts["reruns with --succeeded" if overrides else f"reruns of {shown['state']}"] += 1
+        self._reopened.add(job.token)
         job.overridden = overrides or shows_possible_completion(shown) or (job.overridden and not job.launches)
         job.cancelled, job.in_doubt, job.launches, job.reruns = False, False, 0, job.reruns + 1
         job.ended_s, job.starts_by_s = self._now_s() - 1, math.inf
@@ -239,7 +242,9 @@ class Oracle:
     def _check_cancelled_fields(self, job_id, execution, run):
         self.require(run["started"] is not False, f"{job_id} ran, but is Cancelled as never started")
         reported = {"returned": "succeeded", "failed": "failed", "stopped": "failed"}.get(execution.end)
-        self.require(run["reported_result"] == reported, f"{job_id} {execution.end}: {run['reported_result']}")
+        has_returned = any(each.end == "returned" for each in self._executions[execution.token])
+        allowed = {reported, "succeeded"} if has_returned else {reported}  # a success of any attempt takes precedence
+        self.require(run["reported_result"] in allowed, f"{job_id} is shown with the result {run['reported_result']}")
 
     def check_retries(self, job_id, run):
         """Check that a Failed task was called as often as its policy allows: other attempts use no retry."""
@@ -289,7 +294,7 @@ class Oracle:
         self.require(self.is_settled(job_id, shown), f"invariant 11: {job_id} is still {state}")
         completed, warns = any(each.completed for each in executions), shown.get("maybe_delivered")
         self.require(state != "Skipped" or not executions or warns, f"{job_id} ran, but is Skipped")
-        if job.kind == "webhook" and completed and not job.reruns:
+        if job.kind == "webhook" and completed and job.token not in self._reopened:
             self.require(state in {None, "Succeeded"} or warns, f"invariant 21: {job_id} was delivered, but is {state}")
         for violation in promises.check_completion(state, completed=completed, returned=False, warns=False):
             self._report(f"{violation}: {job_id}")
