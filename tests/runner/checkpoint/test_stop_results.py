@@ -157,6 +157,16 @@ def test_cancelling_the_rerun_of_an_interrupted_run(launches, status):
     assert scenario.status == status
 
 
+@pytest.mark.parametrize(("ending", "state"), [(Ending.COMPLETED, "Succeeded"), (SAW_STOP, "Cancelled")])
+def test_cancel_previous_keeps_the_result_and_then_starts_the_next_run(ending, state):
+    scenario = Scenario(overlap="cancel_previous")
+    following = scenario.driver.create_run(2_000)
+    assert scenario.status == ("Cancelling", None)
+    assert scenario.end(ending, CANCEL).report()[0] == state
+    assert following in scenario.driver.claimable()
+    assert scenario.rerun().reason == "has_succeeded"
+
+
 def without_result(report):
     """Return a report as a worker before 0.3 sends it."""
     return replace(report, result=UNSET) if isinstance(report, ConfirmStopped) else report

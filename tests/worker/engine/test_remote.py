@@ -148,6 +148,14 @@ async def test_an_outcome_before_the_stop_is_kept(folder: Path) -> None:
     assert (outcome.succeeded, outcome.before_stop) == (True, True)
 
 
+@pytest.mark.parametrize("request_", [{"stops": True}, {"timeout_ms": 50}])
+async def test_a_job_that_completes_despite_a_stop_request_succeeds(folder: Path, request_) -> None:
+    script = Script(POST=accepted(), DELETE=accepted())
+    script.answers["GET"] = lambda: standing("succeeded" if script.asked["DELETE"] else "running")
+    outcome = await end_of(folder, script, **request_)
+    assert (outcome.succeeded, outcome.before_stop) == (True, True)
+
+
 async def test_a_job_that_takes_too_long_is_stopped(folder: Path) -> None:
     script = Script(POST=accepted(), DELETE=accepted())
     script.answers["GET"] = lambda: standing("stopped" if script.asked["DELETE"] else "running")

@@ -187,6 +187,23 @@ async def test_a_timeout_cancels_the_function_and_is_its_result(tmp_path: Path) 
     assert "was asked to stop" in outcome.evidence
 
 
+@pytest.mark.parametrize("job_sees_request", [False, True])
+async def test_tracked_work_can_see_a_stop_request_after_the_function_returned(tmp_path, job_sees_request) -> None:
+    submitted_job, stopped = threading.Event(), threading.Event()
+
+    async def work(run: Run) -> None:
+        asyncio.get_running_loop().run_in_executor(None, lambda: stopped.wait() and job_sees_request and run.cancelled)
+        submitted_job.set()
+
+    async with engine(tmp_path, work) as made:
+        call = await submitted(made)
+        observer = asyncio.ensure_future(call.observe())
+        await asyncio.to_thread(submitted_job.wait)
+        call.interrupt()
+        stopped.set()
+        assert (await observer).reason == ("interrupted" if job_sees_request else None)
+
+
 async def test_a_coroutine_hidden_by_a_decorator_is_a_failure(tmp_path: Path) -> None:
     awaited = False
 

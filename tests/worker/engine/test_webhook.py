@@ -248,6 +248,7 @@ async def test_a_stop_closes_the_connection_but_an_earlier_response_counts(tmp_p
             await at.request_arrived.wait()
             work.stop()
         assert (observed.result().succeeded, observed.result().before_stop) == (False, False)
+        assert observed.result().result == "unknown"
         at.answer = OK
         work = await submit_delivery(engine, delivery_claim(at.url))
         outcome = await work.observe()

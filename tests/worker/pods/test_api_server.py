@@ -160,6 +160,15 @@ async def test_kills_and_evictions_are_explained_failures(kube, engine, fault, e
     assert explanation in outcome.evidence
 
 
+@pytest.mark.parametrize(("status", "reason", "result"), [(0, "possibly_complete", "succeeded"), (3, "exit", "failed")])
+async def test_a_cancelled_pod_keeps_the_result_that_it_reported(kube, engine, status, reason, result):
+    job, observer = await start(engine, f"trap 'exit {status}' TERM; touch trapped; {WAIT}")
+    await until((kube.kubelet.folder / "trapped").exists)
+    job.stop()
+    outcome = await observer
+    assert (outcome.succeeded, outcome.before_stop, outcome.reason, outcome.result) == (False, False, reason, result)
+
+
 async def test_an_evicted_job_that_exits_cleanly_has_failed(kube, engine):
     job, observer = await start(engine, f"trap 'exit 0' TERM; touch trapped; {WAIT}")
     await until((kube.kubelet.folder / "trapped").exists)
