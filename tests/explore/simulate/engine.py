@@ -121,7 +121,9 @@ class Machine:
         """Start a job, check the slot and overlap limits, and schedule its exit."""
         world, key = self._world, (claim.binding.run_id, claim.binding.attempt)
         now_ms = world.clocks[self.name].wall_ms()
-        task = SlotDemand(isinstance(claim.target, WebhookTarget), claim.binding.authority)
+        task = SlotDemand(
+            isinstance(claim.target, WebhookTarget), claim.binding.authority, claim.binding.is_notification
+        )
         work = Work(key, task, claim.binding.schedule_id, behaviour, self.name, life, world.loop.now_s, now_ms)
         self.works[key] = work
         mine = (each.task for each in self.works.values() if each.alive and each.life is life and not each.given_up)

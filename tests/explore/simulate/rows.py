@@ -145,7 +145,7 @@ class Rows:
                 loose = [
                     each["n"]
                     for each in self.attempts_of(run_id)
-                    if each["state"] not in ENDED and not (each["released"] or each["exempt"])
+                    if each["state"] not in ENDED and not each["released"]
                 ]
                 self._expect(not loose, f"run {run_id} is forgotten, the ends of its attempts {loose} are not known")
         known = {f"{run_id}.{n}" for run_id, n in db.execute("SELECT run_id, n FROM attempts")}
@@ -227,6 +227,8 @@ class Rows:
     def _check_capacity(self, key: Key) -> None:
         """Check that a new claim does not exceed its pool's limit."""
         row = self.attempts[key]
+        is_notification = self.runs[key[0]]["occurrence"].startswith("notice/")
+        self._expect(is_notification or not row["exempt"], f"{key} is exempt from its pool, but is no notification")
         if row["state"] == "Claimed" and row["revision"] == self.head["revision"] and not row["exempt"]:
             pool = row["authority"]
             held = sum(

@@ -7,13 +7,15 @@ if TYPE_CHECKING:
     from tests.explore.simulate.plan import Plan
 
 SMALL = "small"
+RESERVE = 4  # notifications that a worker may run beyond its slots
 
 
 class SlotDemand(NamedTuple):
-    """The properties that decide which slots a job uses: whether it is a webhook, and its pool."""
+    """The properties that decide which slots a job uses: whether it is a webhook or a notification, and its pool."""
 
     delivers: bool
     pool: str
+    notifies: bool = False
 
 
 def limits(plan: "Plan", work: SlotDemand) -> Iterator[tuple[str, int]]:
@@ -32,7 +34,11 @@ def limits(plan: "Plan", work: SlotDemand) -> Iterator[tuple[str, int]]:
 def slot_usage(plan: "Plan", running: Iterable[SlotDemand]) -> Mapping[str, tuple[int, int]]:
     """Return (slots used, limit) by limit name for one worker's running jobs."""
     found: dict[str, tuple[int, int]] = {}
+    reserve = RESERVE
     for work in running:
+        if work.notifies and reserve:
+            reserve -= 1
+            continue
         for name, limit in limits(plan, work):
             found[name] = found.get(name, (0, 0))[0] + 1, limit
     return found

@@ -202,3 +202,9 @@ def test_detects_a_worker_exceeding_its_slots() -> None:
     assert [free_slots(plan, [command], each) for each in (command, small, sent)] == [0, 1, 1]
     assert not [*promises.check_slots(slot_usage(Plan(seed=0, slots=2), [command, sent]))]
     assert [*promises.check_slots(slot_usage(Plan(seed=0, slots=2), [command, sent, small]))]
+
+
+def test_four_notifications_fit_beyond_the_slots() -> None:
+    plan, command, notification = Plan(seed=0, slots=1), SlotDemand(False, "default"), SlotDemand(True, "default", True)
+    assert not [*promises.check_slots(slot_usage(plan, [command, *[notification] * 4]))]
+    assert [*promises.check_slots(slot_usage(plan, [command, *[notification] * 5]))]
