@@ -70,6 +70,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
     outcomes: list[dict[str, Any]] = []
     rows: list[tuple[object, ...]] = []
     targets, replaced, rules = dict[str, bytes](), list[str](), list[ScheduleSpec]()
+    db = commit.tables  # the loop buffers only audit events
     for edit in edits:
         spec, stored, outcome = edit.spec, edit.stored, edit.outcome
         if stored is not None:
@@ -80,7 +81,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
         if outcome == "unchanged":
             continue
         if stored is not None and outcome == "changed":
-            skip_waiting_occurrences(commit, stored, spec)
+            skip_waiting_occurrences(commit, db, stored, spec)
         digest = digest_of(edit.target)
         rows.append(_row(commit, spec, stored, digest))
         if stored is None or stored.digest != digest:

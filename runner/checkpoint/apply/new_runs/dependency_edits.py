@@ -1,5 +1,7 @@
 """Records the occurrences that a dependent schedule stops waiting for when it is edited."""
 
+import sqlite3
+
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import REDEFINED
@@ -8,21 +10,24 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 
 
-def skip_waiting_occurrences(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:
+def skip_waiting_occurrences(commit: Commit, db: sqlite3.Connection, stored: Schedule, spec: ScheduleSpec) -> None:
     """Record skips for occurrences that wait for unfinished upstream runs, unless `spec` keeps that dependency.
 
     One command records a bounded number; the watermark prevents the rest from running.
+
+    Args:
+        db: has all runs and skips. Flushing here instead would write each of an apply's audit events separately.
     """
     trigger = stored.spec.trigger
     if not isinstance(trigger, After) or keeps_upstream(spec, stored) or not stored.enabled or stored.reached_max_runs:
         return
-    upstream = queries.schedule_named(commit.tables, stored.spec.namespace, trigger.schedule)
+    upstream = queries.schedule_named(db, stored.spec.namespace, trigger.schedule)
     assert upstream is not None, "a schedule stays while another one runs after it"
     reason = "shadow" if stored.spec.shadow else REDEFINED
     limit = max(0, commit.displace_budget)
-    for run in queries.open_scheduled_runs(commit.tables, upstream.schedule_id, stored.watermark_ms, limit):
+    for run in queries.open_scheduled_runs(db, upstream.schedule_id, stored.watermark_ms, limit):
         at_ms = run.scheduled_for_ms
-        if at_ms is not None and queries.run_or_skip_at(commit.tables, stored.schedule_id, at_ms) is None:
+        if at_ms is not None and queries.run_or_skip_at(db, stored.schedule_id, at_ms) is None:
             insert_skip(commit, stored, (at_ms, at_ms, 1), reason, None if stored.spec.shadow else run.run_id)
             commit.displace_budget -= 1
 
