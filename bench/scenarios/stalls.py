@@ -69,6 +69,8 @@ def _cases(voters: runners.Runners) -> Iterator[tuple[str, Sequence[Request]]]:
     span = {"from": timestamp(now_s - (MAX_WAITING + 1) * 3_600 + 1), "to": timestamp(now_s - 3_600)}
     backfills = [("/v1/backfill", {"namespace": "bench", "name": f"fill{n}", **span}) for n in range(BACKFILLS)]
     yield f"{BACKFILLS} concurrent backfills of 1,000", backfills
+    voters.post("/v1/apply", _each_second(1))  # last, because the load continues
+    yield "Edit 1,000 schedules that are due every second", [("/v1/apply", _each_second(2))]
 
 
 def _daily(prefix: str, argument: int) -> dict[str, object]:
@@ -78,6 +80,12 @@ def _daily(prefix: str, argument: int) -> dict[str, object]:
             _schedule(f"{prefix}-{n}", argument * MAX_SCHEDULES + n, {"cron": f"{n % 60} {n // 60} * * *"})
             for n in range(MAX_SCHEDULES)
         ]
+    }
+
+
+def _each_second(argument: int) -> dict[str, object]:
+    return {
+        "schedules": [_schedule(f"due{n}", argument * MAX_SCHEDULES + n, {"every_s": 1}) for n in range(MAX_SCHEDULES)]
     }
 
 

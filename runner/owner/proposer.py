@@ -1,7 +1,7 @@
-"""Commits a batch as one command, bisecting it if an operation cannot be applied.
+"""Commits a batch, as one command unless it has bulk operations or one that cannot be applied.
 
-The leader rejects a whole command if its trial fails. Bisection isolates the offending operation. The others are
-applied in order and see the same rows as they would in one command.
+The leader rejects a whole command if its trial fails. Bisection isolates the offending operation. The parts of a batch
+are applied in order and see the same rows as they would in one command.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -24,6 +24,8 @@ from fencepost.runner.settings import Timing
 
 MAX_REFUSED: Final = 100
 """Rejected commands per turn, after which the remaining operations are left unproposed."""
+
+MAX_COMMAND_ROWS: Final = 400
 
 CANNOT_BE_APPLIED: Final = "cannot_be_applied"
 _UPGRADING: Final = "the cluster is being upgraded, and not all voters support this request yet; upgrade the others too"
@@ -66,7 +68,7 @@ class Proposer:
             NotApplied: the node accepts no commands now; unanswered operations were not proposed.
             OutcomeUnknown: for the last command. Callers of later operations get `NotApplied`.
         """
-        parts, done = [_supported_ops(items, self._node.cluster_version)], list[tuple[Op, OpResult]]()
+        parts, done = _commands(_supported_ops(items, self._node.cluster_version))[::-1], list[tuple[Op, OpResult]]()
         refused, unrecorded = 0, set[str]()
         try:
             while parts:
@@ -117,6 +119,24 @@ class Proposer:
             if item.entry is not None:
                 item.entry.answer(op_result)
         return [(item.op, op_result) for item, op_result in zip(items, result.results, strict=True)]
+
+
+def _commands(items: list[BatchItem]) -> list[list[BatchItem]]:
+    """Divide a batch that has bulk operations into commands of `MAX_COMMAND_ROWS`, or of one larger operation.
+
+    Editing many due schedules brings a plan for each. Other batches were sized by time, and stay whole.
+    """
+    if not any(item.entry is not None and item.entry.rows > 1 for item in items):
+        return [items]
+    commands, total = list[list[BatchItem]](), 0
+    for item in items:
+        rows = 1 if item.entry is None else item.entry.rows
+        if not commands or total + rows > MAX_COMMAND_ROWS:
+            commands.append([])
+            total = 0
+        commands[-1].append(item)
+        total += rows
+    return commands
 
 
 def _supported_ops(items: Sequence[BatchItem], version: int) -> list[BatchItem]:

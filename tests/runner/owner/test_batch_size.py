@@ -7,12 +7,14 @@ import pytest
 from fencepost.cluster.errors import Applied, OutcomeUnknown
 from fencepost.cluster.ports import Timing
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.owner.op_queue import rows_of
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, TARGET_COMMAND_S, next_batch_size
+from fencepost.runner.owner.proposer import MAX_COMMAND_ROWS
 from fencepost.runner.owner.turn import MAX_DRAINED
 from fencepost.worker.protocol import MAX_ITEMS, Answers, Reports
 from tests.support.admission import cannot_tell_reports
 from tests.support.clock import simulate
-from tests.support.runner import FakeWorker, running, voter
+from tests.support.runner import FakeWorker, running, tick, voter
 
 
 @pytest.mark.parametrize("each_s", [0.000_01, 0.000_1, 0.000_5, 0.001, 0.01])
@@ -53,5 +55,23 @@ def test_a_thousand_reports_do_not_cost_a_slow_owner_its_leadership() -> None:
             said = await one.admission.reports(worker.principal, Reports(1, 1, list(cannot_tell_reports(MAX_ITEMS))))
             assert isinstance(said, Answers)
             assert len(said.items) == MAX_ITEMS
+
+    simulate(scenario)
+
+
+def test_an_edit_of_many_due_schedules_is_one_command_after_those_of_its_plans() -> None:
+    count = MAX_COMMAND_ROWS + 50
+
+    async def scenario() -> None:
+        one = voter()
+        async with running(one):
+            await one.apply(*(tick(f"s{n}", 60) for n in range(count)))
+            await asyncio.sleep(59.5)
+            one.clock.step_ms += 2_000  # all are due, and no turn has planned them
+            before = len(one.log.commands)
+            assert (await one.apply(*(tick(f"s{n}", 120) for n in range(count)), key="k2")).kind == "done"
+            sizes = [[rows_of(op) for op in command.ops] for command in one.log.commands[before:]]
+            assert sizes[:3] == [[1] * MAX_COMMAND_ROWS, [1] * 50, [count]]
+            assert len(one.states()) == count
 
     simulate(scenario)
