@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.tables.notifications import SUBJECT_TYPES, Draft, subject_key
 from fencepost.runner.ids import format_timestamp, is_job
+from fencepost.runner.schedule_spec import STRANDED
 
 TYPES: Final[dict[str, str]] = {
     "failed": "schedule.run.failed",
@@ -24,7 +25,11 @@ TYPES: Final[dict[str, str]] = {
     "test": "notice.test",
 }
 """The public `type` of each kind of event (contracts/openapi/scheduler.yaml)."""
-_ALL_TYPES: Final = TYPES | {"endpoint_failing": "endpoint.failing", "endpoint_recovered": "endpoint.recovered"}
+_ALL_TYPES: Final = TYPES | {
+    "endpoint_failing": "endpoint.failing",
+    "endpoint_recovered": "endpoint.recovered",
+    STRANDED: "work.stranded",
+}
 _TEXTS: Final = {
     "failed": ("{name} failed{cause}: run scheduled for {at}", "See `fencepost show {run_id}`."),
     "failed:interrupted": (
@@ -52,6 +57,11 @@ _TEXTS: Final = {
         "Check `fencepost status` and the worker logs, then start a worker for this pool or `fencepost undrain` one.",
     ),
     "no_worker:over": ("Pool {name} recovered: it has a worker or no pending runs", ""),
+    "stranded": (
+        "Work in namespace {namespace} has been unable to start for 5 minutes: {obstacle}",
+        "Schedules, jobs and runs affected: {count}. `fencepost status` has an example and the fix.",
+    ),
+    "stranded:over": ("Work in namespace {namespace} recovered, or was removed, from this problem: {obstacle}", ""),
     "voter_away": (
         "Voter {name} has been unreachable for 5 minutes",
         "Scheduling stops if the cluster loses its majority. See `fencepost status`.",
@@ -60,6 +70,17 @@ _TEXTS: Final = {
     "test": ("Test notification from {name}", "No action is needed."),
 }
 """Headline and advice, by kind or by `kind:variant`."""
+_OBSTACLES: Final = {
+    "pool": "no available worker serves pool {}",
+    "kind": "no worker runs {} targets",
+    "task": "no worker has the task {}",
+    "arguments": "no worker accepts the arguments of task {}",
+    "user": "no worker allows the user {}",
+    "version": "the workers are too old for a field of {} targets",
+    "drained": "all workers that can run {} are drained",
+    "not_started": "attempts to run {} keep failing before the work begins",
+}
+"""By `StrandedCause`."""
 _NAME_CHARS: Final = 600
 """A job's percent-encoded ID can be four times as long. This keeps a headline within PagerDuty's 1,024 characters, one
 event within a Discord message, and a whole notification within Slack's 40,000 characters."""
@@ -179,6 +200,10 @@ def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
     headline, advice = _TEXTS.get(f"{event.kind}:{variant}", _TEXTS[event.kind])
     name = _shortened(event.subject, _NAME_CHARS)
     fields = {"name": name, "cause": _cause_suffix(event), "at": at, "runs": runs, "run_id": event.run_id}
+    if event.kind == STRANDED:
+        cause, _, subject = event.of.partition("/")
+        obstacle = _OBSTACLES.get(cause, "{}").format(subject)
+        fields |= {"namespace": event.namespace, "count": str(event.count), "obstacle": obstacle}
     return headline.format_map(fields), advice.format_map(fields)
 
 
@@ -204,7 +229,7 @@ def _event_json(event: NotificationEvent) -> dict[str, object]:
         "run_id": event.run_id,
         "scheduled_for": None if event.planned_ms is None else format_timestamp(event.planned_ms),
         "scheduled_until": None if event.until_ms is None else format_timestamp(event.until_ms),
-        "count": None if event.count == 1 else event.count,
+        "count": None if event.count <= 1 else event.count,
         "reason": event.reason,
         "exit_code": event.exit_code,
         "http_status": event.http_status,

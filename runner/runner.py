@@ -1,30 +1,25 @@
 """Combines ownership, the loop and its timer behind the interface that listeners use."""
 
 import asyncio
+import sqlite3
 from collections.abc import Collection, Mapping, Sequence
 
 from fencepost.cluster.ports import Clock
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.loop import Loop
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.ownership import Ownership
+from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
 from fencepost.runner.owner.ticker import Ticker
 from fencepost.runner.owner.trusted_time import clock_state_of
 from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.settings import Timing
-from fencepost.runner.workers.assignment import FRESH_POLLS
+from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.output_requests import OutputUnavailable
 from fencepost.runner.workers.registry import WorkerContact
-from fencepost.runner.workers.target_support import diagnose_outdated_workers
-from fencepost.runner.workers.task_fit import (
-    TargetProblem,
-    denied_pool_problem,
-    diagnose_task_call,
-    diagnose_unserved_pool,
-)
-from fencepost.worker.protocol import OutputPiece, StreamName, Target, TaskTarget
-from fencepost.worker.protocol.targets import extensions_of
+from fencepost.worker.protocol import OutputPiece, StreamName
 
 
 class Runner:
@@ -146,39 +141,21 @@ class Runner:
         owned = self._loop.owned
         return {} if owned is None else owned.workers.lineage_errors
 
-    def diagnose_target(
-        self, target: Target | None, pool: str, namespace: str, *, drained: Collection[str]
-    ) -> TargetProblem | None:
-        """Return why some or all workers cannot run a target; None if they can or this voter cannot know.
-
-        Without a target, check only that a worker serves the pool and namespace.
-        Only tasks and targets with extensions are checked. A new owner at first reports only rejected arguments.
-        """
+    def fleet(self, drained: Collection[str] = ()) -> Fleet:
+        """Return the connected workers. On a non-owner, which knows of none, it diagnoses no problem."""
         owned = self._loop.owned
-        if owned is None or not (isinstance(target, TaskTarget | None) or extensions_of(target)):
-            return None
-        served_s = owned.served.served_s
-        connected = [contact for contact in owned.workers if served_s - contact.served_s < self._timing.contact_s]
-        serving = [contact for contact in connected if contact.serves_scope(pool, namespace)]
-        denied = [
-            contact.worker
-            for contact in connected
-            if pool in contact.denied_pools and (contact.namespaces is None or namespace in contact.namespaces)
-        ]
-        problem: TargetProblem | None
-        if denied and not serving:
-            problem = denied_pool_problem(pool, denied)
-        elif target is None:
-            problem = diagnose_unserved_pool(pool, namespace, [contact.worker for contact in serving], drained)
-        else:
-            available = [
-                contact for contact in serving if not contact.takes_nothing
-            ]  # not shutting down or out of disk space
-            problem = diagnose_task_call(target, available, drained) if isinstance(target, TaskTarget) else None
-            if problem is None or not problem.waits:
-                problem = diagnose_outdated_workers(target, available, drained) or problem
-        is_early = served_s < FRESH_POLLS * self._timing.poll_s  # some may not have polled this owner yet
-        return None if is_early and problem is not None and not problem.refused else problem
+        if owned is None:
+            return Fleet((), complete=False)
+        return Fleet(
+            owned.connected_workers(self._timing.contact_s), drained, complete=owned.has_met_workers(self._timing)
+        )
+
+    def stranded(self, db: sqlite3.Connection) -> Mapping[GroupKey, StrandedGroup]:
+        """Return the work that cannot start; none on a non-owner."""
+        owned = self._loop.owned
+        if owned is None or owned.time_estimate is None:
+            return {}
+        return owned.stranded.groups(db, self.fleet(queries.drained_workers(db)), owned.time_estimate.now_ms)
 
     def upcoming(self, until_ms: int, limit: int, namespaces: Collection[str] | None) -> list[str]:
         """Return the IDs of up to `limit` schedules in `namespaces` that fire by `until_ms`; empty on a non-owner."""

@@ -70,6 +70,7 @@ class Manual(Struct, frozen=True, tag="manual"):
     """No planned occurrences: the schedule runs only when it is triggered."""
 
 
+STRANDED: Final = "stranded"
 CLUSTER_EVENT_KINDS: Final = frozenset[EventType](("no_worker", "voter_away"))
 
 

@@ -12,7 +12,7 @@ from fencepost.worker.admission.client import Admission
 from fencepost.worker.admission.output_sender import OutputSender
 from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.admission.pod_reconciler import PodReconciler
-from fencepost.worker.admission.poller import Poller
+from fencepost.worker.admission.poller import Offer, Poller
 from fencepost.worker.admission.pruning import LedgerPruner
 from fencepost.worker.admission.reporter import Reporter
 from fencepost.worker.engine.base import HostEngine
@@ -61,6 +61,8 @@ class Worker:
         serves: Collection[Kind] | None = None,
         tasks: Collection[TaskForm] = (),
         isolated_tasks: Collection[str] = (),
+        users: Collection[str] = (),
+        code_version: str = "",
         hands_over: bool = False,
         host: Host | None = None,
         output_log: OutputLog | None = None,
@@ -89,9 +91,7 @@ class Worker:
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing) if pods else None
         self._poller = Poller(
             occupied=self._occupied,
-            pools=pools,
-            serves=serves,
-            tasks=tasks,
+            offer=Offer(pools, serves, tasks, users, code_version),
             ledger=ledger,
             admission=admission,
             incarnation=me,

@@ -953,7 +953,7 @@ components:
         reason:
           description: None on success. Otherwise `exit` (command), `raised` (task), `remote` (remote engine), `http`
             (non-2xx response), `no_answer` (missing or incomplete response), `timeout`, `refused` (target rejected
-            before launch) or `not_started` (host out of resources or permit void; always retried).
+            before launch) or `not_started` (host out of resources, permit void or task not called; always retried).
           anyOf:
           - type: string
             maxLength: 64
@@ -1558,6 +1558,21 @@ components:
           minimum: 0
           maximum: 10000
           default: 0
+        users:
+          description: the users that its commands may name; None if it is too old to list them.
+          anyOf:
+          - type: array
+            items:
+              type: string
+              maxLength: 64
+            maxItems: 1000
+          - type: 'null'
+          default: null
+        code_version:
+          description: equal for workers that have loaded the same code; "" if unknown.
+          type: string
+          maxLength: 64
+          default: ''
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'

@@ -3361,7 +3361,7 @@ components:
           items:
             $ref: '#/components/schemas/AppliedSchedule'
         warnings:
-          description: task calls that some or all workers cannot currently run.
+          description: targets that some or all workers cannot currently run.
           type: array
           items:
             type: string
@@ -3864,7 +3864,7 @@ components:
       - command
       properties:
         why:
-          description: '`blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its task,
+          description: '`blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its target,
             or the state of the schedule or cluster.'
           enum:
           - blocked
@@ -5016,6 +5016,11 @@ components:
         again:
           description: this is the stored response to an earlier request with the same Idempotency-Key.
           type: boolean
+        warnings:
+          description: why no connected worker could start the new job; omitted if there are none.
+          type: array
+          items:
+            type: string
         maybe_delivered:
           type: boolean
     JobForm:
@@ -5338,6 +5343,7 @@ components:
               - missed
               - overdue
               - recovered
+              - stranded
               - succeeded
               - unknown
             - enum:
@@ -5732,7 +5738,7 @@ components:
           items:
             type: string
         warnings:
-          description: task calls that some or all workers cannot currently run.
+          description: targets that some or all workers cannot currently run.
           type: array
           items:
             type: string
@@ -6926,6 +6932,7 @@ components:
       - refused
       - uncalled
       - overloaded
+      - stranded
       - runs
       - waiting_pools
       - blocked_pools
@@ -7009,6 +7016,13 @@ components:
           - 'null'
           additionalProperties:
             type: string
+        stranded:
+          description: see `WorkersForm`; null unless this voter is the owner.
+          type:
+          - array
+          - 'null'
+          items:
+            $ref: '#/components/schemas/StrandedForm'
         runs:
           description: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000
             each.
@@ -7085,6 +7099,50 @@ components:
           type: object
           additionalProperties:
             type: integer
+    StrandedForm:
+      description: The work of a namespace that cannot start for one reason. In a large cluster, the counts lag.
+      type: object
+      required:
+      - namespace
+      - cause
+      - subject
+      - schedules
+      - jobs
+      - runs
+      - since
+      - example
+      - says
+      properties:
+        namespace:
+          type: string
+        cause:
+          description: no worker serves the `pool` or target `kind`, has the `task`, accepts the `arguments`, allows
+            the `user` or has a recent enough `version`; all that do are `drained`; attempts keep failing as `not_started`;
+            or runs have waited a minute for free `slots`. Later releases may add causes.
+          type: string
+        subject:
+          description: the pool, kind, task or user; `*` for several.
+          type: string
+        schedules:
+          description: enabled schedules.
+          type: integer
+        jobs:
+          description: one-off jobs that are not yet due.
+          type: integer
+        runs:
+          description: runs of schedules and jobs.
+          type: integer
+        since:
+          description: when the oldest of these runs was ready to start; null if none is.
+          type:
+          - string
+          - 'null'
+        example:
+          description: one schedule or job, as `NAMESPACE/NAME`.
+          type: string
+        says:
+          description: the reason for the example, and the fix.
+          type: string
     TaskTarget:
       description: A Python function to call on a worker that has registered it.
       type: object
@@ -7546,6 +7604,7 @@ components:
       - uncalled
       - clock
       - overloaded
+      - stranded
       properties:
         workers:
           description: workers that have polled this owner and still have a valid credential.
@@ -7575,6 +7634,13 @@ components:
           type: object
           additionalProperties:
             type: string
+        stranded:
+          description: work that cannot start, or has waited long; long lists are truncated.
+          type:
+          - array
+          - 'null'
+          items:
+            $ref: '#/components/schemas/StrandedForm'
     Problem:
       description: RFC 9457.
       type: object

@@ -133,6 +133,30 @@ tests:
         eval_time: 6m
         exp_samples: [{labels: '{alertname="FencepostOverloaded", namespace="reports"}', value: 1}]
 
+  - name: A renamed task alerts even across a failover; a deployment and a short backlog do not.
+    interval: 15s
+    input_series:
+      - *owner
+      - {series: 'fencepost_stranded_work{job="fencepost", instance="a", namespace="shop", cause="task", subject="mail"}', values: '150x20 stale'}
+      - {series: 'fencepost_stranded_work{job="fencepost", instance="b", namespace="shop", cause="task", subject="mail"}', values: '_x23 150x40'}
+      - {series: 'fencepost_stranded_work{job="fencepost", instance="a", namespace="shop", cause="not_started", subject="charge"}', values: '_x25 3x20 stale'}
+      - {series: 'fencepost_slot_wait_seconds{job="fencepost", instance="a", namespace="shop", pool="default"}', values: '60+15x50 stale'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 9m}
+      - expr: count by (alertname, namespace, cause, subject) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{labels: '{alertname="FencepostWorkStranded", namespace="shop", cause="task", subject="mail"}', value: 1}]
+
+  - name: Runs wait a quarter of an hour for a slot.
+    interval: 15s
+    input_series:
+      - *owner
+      - {series: 'fencepost_slot_wait_seconds{job="fencepost", instance="a", namespace="shop", pool="default"}', values: '60+15x70'}
+    promql_expr_test:
+      - expr: count by (alertname, namespace, pool) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{alertname="FencepostLongWait", namespace="shop", pool="default"}', value: 1}]
+
   - name: One clock is off, then most of them jump.
     interval: 15s
     input_series:

@@ -65,6 +65,27 @@ groups:
             Check slot usage with `fencepost status`. If all slots are in use, add workers or raise pool limits.
             Otherwise lengthen intervals or pause schedules. See docs/how-to/overload.md.
 
+      - alert: FencepostWorkStranded
+        expr: max by (cluster, job, namespace, exported_namespace, cause, subject) (max_over_time(fencepost_stranded_work[1m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} schedules, jobs or runs in {{ or $labels.exported_namespace $labels.namespace }} cannot start ({{ $labels.cause }}: {{ $labels.subject }})."
+          description: >-
+            They wait, and are skipped if their catch-up window or deadline passes.
+            `fencepost status` names an example and the fix. See docs/how-to/troubleshooting.md.
+
+      - alert: FencepostLongWait
+        expr: max by (cluster, job, namespace, exported_namespace, pool) (fencepost_slot_wait_seconds) > 900
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Runs in {{ or $labels.exported_namespace $labels.namespace }} have waited {{ $value | humanizeDuration }} for a slot in pool {{ $labels.pool }}.
+          description: >-
+            `fencepost status` counts them and shows slot usage. Add workers or raise the limits: docs/how-to/limit-concurrency.md.
+
       - alert: FencepostClockDoubted
         expr: max by (cluster, job) (fencepost_clock_stepped + fencepost_clock_behind) > 0
         for: 2m

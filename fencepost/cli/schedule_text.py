@@ -12,7 +12,7 @@ from fencepost.models.queries import DeliveryOrRange
 from fencepost.models.schedules import WAITING, ExplainedForm, PlannedForm, ScheduleForm, WhyForm
 from fencepost.runner.calendar.duration import format_duration
 
-_BLOCKED: Final = {"blocked": "blocked", "no_task": "no task"}
+_BLOCKED: Final = {"blocked": "blocked", "no_task": "no worker"}
 _PROBLEMS: Final = {"failed": "failing", "unknown": "unknown outcome", "missed": "missed occurrences"}
 
 

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from fencepost.client import health
 from fencepost.client.formatting import format_duration, plural
 from fencepost.client.health import WorkerState
-from fencepost.models.cluster import ALLOW_POOL_HINT, StatusForm
+from fencepost.models.cluster import ALLOW_POOL_HINT, StatusForm, StrandedForm
 
 MAX_LISTED: Final = 5
 RESTORE_WARNING: Final = (
@@ -69,6 +69,23 @@ def job_problems(status: StatusForm) -> Iterator[HealthProblem]:
         yield HealthProblem("endpoint", f"{plural(len(more), 'more endpoint')} affected. See `fencepost endpoints`.")
     for rule in status.untold:
         yield HealthProblem("notification", f"Notification delivery unconfirmed: {rule}")
+
+
+def stranded_problems(groups: Sequence[StrandedForm]) -> Iterator[HealthProblem]:
+    """Yield a problem for each group of work that cannot start, summarizing those beyond `MAX_LISTED`."""
+    for each in groups[:MAX_LISTED]:
+        counts = {"schedule": each.schedules, "scheduled job": each.jobs, "run": each.runs}
+        work = ", ".join(plural(count, noun) for noun, count in counts.items() if count)
+        subject = f"{work} in {each.namespace} ({'such as ' if sum(counts.values()) > 1 else ''}{each.example})"
+        if each.cause == "slots":
+            yield HealthProblem("long_wait", f"Long wait since {each.since}: {subject} {each.says}.")
+        else:
+            yield HealthProblem("stranded", f"{subject} cannot start: {each.says}.")
+    if more := groups[MAX_LISTED:]:
+        code = "long_wait" if all(each.cause == "slots" for each in more) else "stranded"
+        yield HealthProblem(
+            code, f"{plural(len(more), 'more group')} of work cannot start. See `fencepost status --json`."
+        )
 
 
 def abbreviate(names: Sequence[str]) -> str:
@@ -203,7 +220,11 @@ def _pool_problems(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _task_problems(status: StatusForm) -> Iterator[HealthProblem]:
-    """Yield problems for schedules and jobs whose task no worker can call, summarizing those beyond `MAX_LISTED`."""
+    """Yield problems for work that cannot start. Older owners report only tasks that no worker can call."""
+    if status.stranded is not None:
+        # Without any worker, the problem `no_workers` covers every pool.
+        yield from stranded_problems([each for each in status.stranded if status.workers or each.cause != "pool"])
+        return
     blocked = status.uncalled or []
     for each in blocked[:MAX_LISTED]:
         yield HealthProblem("no_task", f"{each.name} cannot run: {each.says}.")

@@ -10,12 +10,12 @@ from typing import Final, Literal
 
 from fencepost.client.formatting import plural
 from fencepost.client.health import CERTIFICATE_WARNING_DAYS, Quorum, can_vote
-from fencepost.client.problems import describe_tolerance, job_problems
+from fencepost.client.problems import describe_tolerance, job_problems, stranded_problems
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
 from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.config.layout import FOLDER
 from fencepost.doctor.facts import ClientFacts, CredentialScope, Disk, Facts, NodeFacts, Probe, Unreadable, WorkerFacts
-from fencepost.models.cluster import ALLOW_POOL_HINT, StatusForm
+from fencepost.models.cluster import ALLOW_POOL_HINT, StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
 
 Verdict = Literal["good", "note", "wrong"]
@@ -75,6 +75,7 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
                     *_credential_mismatches(each.config.token, nodes, each.voters),
                     _check_management(each.voters, voter_runs=voter_runs),
                     *_failing_endpoints(each.voters),
+                    *_stranded_work(each.owner),
                     *_notification_coverage(each.voters),
                 ]
         findings += [Finding(each.file.name, *one) for one in result]
@@ -455,6 +456,12 @@ def _failing_endpoints(voters: Mapping[str, Probe]) -> Iterator[Check]:
     for problem in () if status is None else job_problems(status):
         if problem.code == "endpoint":
             yield "endpoint", "note", problem.message.removesuffix(".")
+
+
+def _stranded_work(owner: Probe | None) -> Iterator[Check]:
+    workers = None if owner is None else owner.decode(WorkersForm)
+    for code, message in stranded_problems((workers and workers.stranded) or ()):
+        yield "work", "wrong" if code == "stranded" else "note", message.removesuffix(".")
 
 
 def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:

@@ -3,6 +3,8 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
+from http import HTTPStatus
 from importlib.metadata import version
 from pathlib import Path
 from typing import Final
@@ -121,15 +123,21 @@ def _collect_file_facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts 
             case "console":
                 load_console(file)  # the operator's file covers the same URLs
             case "client":
-                config = load_client(file)
-                urls = {url: url for url in config.management_urls}
-                probes = probe_all(urls, api.status().target, config.token, clocks.wall_s, config.tls, cluster_ca=False)
-                return ClientFacts(file=file, config=config, voters=probes)
+                return _collect_client_facts(file, clocks)
             case _:
                 pass
     except (InputError, Unfit) as error:
         return Unreadable(file, str(error))
     return Unreadable(file, f"{file}: not a voter, worker or client configuration") if explicit else None
+
+
+def _collect_client_facts(file: Path, clocks: Clocks) -> ClientFacts:
+    config = load_client(file)
+    probe = partial(probe_all, token=config.token, wall_s=clocks.wall_s, tls=config.tls, cluster_ca=False)
+    voters = probe({url: url for url in config.management_urls}, api.status().target)
+    url = next((url for url, each in voters.items() if each.status == HTTPStatus.OK), None)
+    owner = None if url is None else probe({url: url}, api.workers().target)[url]
+    return ClientFacts(file=file, config=config, voters=voters, owner=owner)
 
 
 def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:

@@ -144,11 +144,16 @@ class WorkerFacts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientFacts:
-    """Observations about a client's configuration file, with probes of the management listeners."""
+    """Observations about a client's configuration file, with probes of the management listeners.
+
+    Attributes:
+        owner: the owner's view of the workers, through the first voter that responded.
+    """
 
     file: Path
     config: ClientConfig
     voters: Mapping[str, Probe]
+    owner: Probe | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -129,6 +129,36 @@ class UncalledForm(Struct, frozen=True):
     says: str
 
 
+StrandedCause = Literal["pool", "kind", "task", "arguments", "user", "version", "drained", "not_started", "slots"]
+
+
+class StrandedForm(Struct, frozen=True, kw_only=True):
+    """The work of a namespace that cannot start for one reason. In a large cluster, the counts lag.
+
+    Attributes:
+        cause: no worker serves the `pool` or target `kind`, has the `task`, accepts the `arguments`, allows the `user`
+            or has a recent enough `version`; all that do are `drained`; attempts keep failing as `not_started`; or runs
+            have waited a minute for free `slots`. Later releases may add causes.
+        subject: the pool, kind, task or user; `*` for several.
+        schedules: enabled schedules.
+        jobs: one-off jobs that are not yet due.
+        runs: runs of schedules and jobs.
+        since: when the oldest of these runs was ready to start; null if none is.
+        example: one schedule or job, as `NAMESPACE/NAME`.
+        says: the reason for the example, and the fix.
+    """
+
+    namespace: str
+    cause: str
+    subject: str
+    schedules: int
+    jobs: int
+    runs: int
+    since: str | None
+    example: str
+    says: str
+
+
 class WorkersForm(Struct, frozen=True):
     """Worker and clock status, known only to the owner.
 
@@ -139,6 +169,7 @@ class WorkersForm(Struct, frozen=True):
         uncalled: task calls that no worker can run; long lists are truncated.
         clock: `ok`, `clock_stepped` or `clock_behind`.
         overloaded: namespaces with more work than the cluster can start, and since when; long lists are truncated.
+        stranded: work that cannot start, or has waited long; long lists are truncated.
     """
 
     workers: list[WorkerForm]
@@ -147,6 +178,7 @@ class WorkersForm(Struct, frozen=True):
     uncalled: list[UncalledForm]
     clock: str
     overloaded: dict[str, str] = {}
+    stranded: list[StrandedForm] | None = None
 
 
 class FreezeForm(Struct, frozen=True):
@@ -177,6 +209,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         refused: see `WorkersForm`; null unless this voter is the owner.
         uncalled: see `WorkersForm`; null unless this voter is the owner.
         overloaded: see `WorkersForm`; null unless this voter is the owner.
+        stranded: see `WorkersForm`; null unless this voter is the owner.
         runs: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000 each.
         waiting_pools: pools in which a run of the caller's namespaces waits for a worker or for capacity.
         blocked_pools: full pools in which attempts await attestation; for a namespace-restricted caller, only those
@@ -213,6 +246,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     refused: dict[str, str] | None
     uncalled: list[UncalledForm] | None
     overloaded: dict[str, str] | None = None
+    stranded: list[StrandedForm] | None = None
     runs: dict[str, int]
     waiting_pools: list[str]
     blocked_pools: list[BlockedPoolForm] = []

@@ -19,7 +19,8 @@ DEFAULT_RETENTION_S: Final = 30 * 86_400
 ClusterEventType: TypeAlias = Literal["no_worker", "voter_away"]
 """Cluster-wide events that a notification rule can subscribe to."""
 EventType: TypeAlias = (
-    Literal["failed", "recovered", "unknown", "missed", "overdue", "endpoint_off", "succeeded"] | ClusterEventType
+    Literal["failed", "recovered", "unknown", "missed", "overdue", "endpoint_off", "succeeded", "stranded"]
+    | ClusterEventType
 )
 """Event types that a notification rule can subscribe to."""
 RUN_STATES: Final = (

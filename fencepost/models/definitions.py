@@ -252,7 +252,7 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
         new_pools: pools that would be created.
         endpoints: endpoints that would be created or changed.
         new_endpoints: endpoints that would be created.
-        warnings: task calls that some or all workers cannot currently run.
+        warnings: targets that some or all workers cannot currently run.
     """
 
     dry_run: Literal[True] = True
@@ -281,7 +281,7 @@ class Applied(Decided):
     """The result of an apply. Pools and endpoints are listed only if they changed.
 
     Attributes:
-        warnings: task calls that some or all workers cannot currently run.
+        warnings: targets that some or all workers cannot currently run.
     """
 
     pools: list[str]

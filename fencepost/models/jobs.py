@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final, Literal
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Name
@@ -95,6 +95,7 @@ class JobChanged(Struct, frozen=True, kw_only=True):
     Attributes:
         created: this request created the job.
         again: this is the stored response to an earlier request with the same Idempotency-Key.
+        warnings: why no connected worker could start the new job; omitted if there are none.
     """
 
     namespace: str
@@ -104,6 +105,7 @@ class JobChanged(Struct, frozen=True, kw_only=True):
     at: str
     created: bool
     again: bool
+    warnings: list[str] | UnsetType = UNSET
     maybe_delivered: bool = False
 
 

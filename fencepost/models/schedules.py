@@ -24,7 +24,7 @@ class BlockedForm(Struct, frozen=True):
     """A condition that blocks a schedule until an operator resolves it.
 
     Attributes:
-        why: `blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its task, or the state of
+        why: `blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its target, or the state of
             the schedule or cluster.
         run_id: the blocking run, if any.
         says: explanation, with the command that resolves the condition.

@@ -18,6 +18,7 @@ from fencepost.process.system import SystemClock
 from fencepost.process.task_engines import task_engines
 from fencepost.worker import errors
 from fencepost.worker.engine import host
+from fencepost.worker.engine.code_version import code_version
 from fencepost.worker.engine.isolated_tasks import check_importable, isolated_names
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_result import EscapingFormatter
@@ -51,8 +52,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
     settings = load_worker(Path(config))
     clock, randomness = SystemClock(), SystemRandom()
     try:
-        tasks = signatures(registered())
-        if not tasks:
+        if not (tasks := signatures(registered())):
             raise Unfit("no tasks are registered: import the modules that use `@task` first")
         check_importable(tasks)
         ledger, folder = open_instance(settings.data_dir, credential=settings.name, clock=clock, randomness=randomness)
@@ -76,6 +76,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
                 serves=KINDS,
                 tasks=[each.form for each in tasks.values()],
                 isolated_tasks=isolated_names(tasks),
+                code_version=code_version(),
                 host=Host(host.machine(), host.boot_id()),
                 output_log=OutputLog(folder, ledger, clock) if settings.log_output else None,
             )

@@ -64,7 +64,10 @@ def check_users(users: Collection[str]) -> None:
         except KeyError:
             raise Unfit(f"users lists {user}, but there is no such user on this host; create or remove it") from None
     if users and os.geteuid() != 0:
-        raise Unfit(f"users lists {', '.join(sorted(users))}, but only a worker that runs as root can switch users")
+        raise Unfit(
+            f"users lists {', '.join(sorted(users))}, but only a worker that runs as root can switch users;"
+            " under systemd, set User=root with `systemctl edit fencepost-worker`"
+        )
 
 
 def _peak_usage(slots: Places, serves: Collection[Kind], cost_by_kind: Mapping[Kind, int]) -> int:

@@ -181,10 +181,12 @@ class ScheduleFollower:
             self._last_event_at = max([self._last_event_at, *(row.at for row in events)])
 
     def report_unrunnable(self) -> None:
-        """Fetch and print the schedules whose task no worker can run, once while the cause lasts; ignore API errors."""
+        """Fetch and print the work that cannot start, once while the cause lasts; ignore API errors."""
         with suppress(Failure):
-            unrunnable = self._client.read(api.status()).value.uncalled or ()
-            messages = {f"{each.name} cannot run: {each.says}" for each in unrunnable}
+            status = self._client.read(api.status()).value
+            messages = {f"{each.name} cannot run: {each.says}" for each in status.uncalled or ()}
+            others = (each for each in status.stranded or () if each.cause in {"not_started", "user", "pool", "kind"})
+            messages |= {f"{each.example} cannot run: {each.says}" for each in others}
             for line in sorted(messages - self._reported_unrunnable):
                 self._write(cell(line))
             self._reported_unrunnable = messages

@@ -21,6 +21,7 @@ from fencepost.process.task_modules import discover_tasks
 from fencepost.worker import errors
 from fencepost.worker.engine import cgroup, forks, host
 from fencepost.worker.engine.base import Engine
+from fencepost.worker.engine.code_version import code_version
 from fencepost.worker.engine.command import CommandEngine
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable
@@ -165,6 +166,8 @@ async def _run_worker(
                 serves=config.serves,
                 tasks=[each.form for each in tasks.values()],
                 isolated_tasks=isolated.names,
+                users=config.users,
+                code_version=code_version() if tasks else "",
                 hands_over=hands_over,
                 host=this_host,
                 pods=pods,

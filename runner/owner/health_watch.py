@@ -2,19 +2,24 @@
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import chain, islice
 from typing import Final, cast
 
 from fencepost.models.common import ClusterEventType
-from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble
+from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, WorkStranded
 from fencepost.runner.ids import is_worker_listed
+from fencepost.runner.owner.stranded import GroupKey
+from fencepost.runner.schedule_spec import STRANDED
 from fencepost.runner.workers.registry import Contact
 
 MIN_DURATION_S: Final = 300.0
 """Shorter problems cause no notification."""
 CHECK_EVERY_S: Final = 5.0
+MAX_CHANGES: Final = 100
+"""Per check; the rest follow in the next."""
 
 HealthProblem = tuple[str, str]
-"""The kind, and the pool or voter."""
+"""The kind, and the pool, voter or group of stranded work."""
 
 
 @dataclass(slots=True, eq=False)
@@ -29,19 +34,31 @@ class HealthWatch:
     _since_s: dict[HealthProblem, float] = field(default_factory=dict)
 
     def update(
-        self, problems: Iterable[HealthProblem], recorded: Collection[HealthProblem], served_s: float
-    ) -> Iterator[ClusterTrouble]:
-        """Schedule the next check; yield ops that record problems lasting `MIN_DURATION_S` and clear resolved ones.
+        self,
+        problems: Iterable[HealthProblem],
+        recorded: Collection[HealthProblem],
+        served_s: float,
+        stranded: Mapping[GroupKey, int] | None = None,
+    ) -> Iterator[ClusterTrouble | WorkStranded]:
+        """Schedule the next check; return ops that record problems lasting `MIN_DURATION_S` and clear resolved ones.
 
-        Iterating also starts timers for new problems and drops those of resolved ones.
+        Args:
+            stranded: the amount of work that cannot start, by group; None until this owner has surveyed it.
         """
         self.next_check_s = served_s + CHECK_EVERY_S
-        self._since_s = {each: self._since_s.get(each, served_s) for each in problems}
-        for each, since_s in sorted(self._since_s.items()):
-            if served_s - since_s >= MIN_DURATION_S and each not in recorded:
-                yield _problem_op(each, is_over=False)
-        for each in sorted(set(recorded) - self._since_s.keys()):
-            yield _problem_op(each, is_over=True)
+        counts = {(STRANDED, "/".join(key)): count for key, count in (stranded or {}).items()}
+        self._since_s = {each: self._since_s.get(each, served_s) for each in (*problems, *counts)}
+        begun = (
+            _problem_op(each, counts.get(each, 0), is_over=False)
+            for each, since_s in sorted(self._since_s.items())
+            if served_s - since_s >= MIN_DURATION_S and each not in recorded
+        )
+        resolved = (
+            _problem_op(each, 0, is_over=True)
+            for each in sorted(set(recorded) - self._since_s.keys())
+            if stranded is not None or each[0] != STRANDED
+        )
+        return islice(chain(begun, resolved), MAX_CHANGES)
 
 
 def find_problems(
@@ -70,7 +87,10 @@ def find_problems(
             yield "no_worker", pool
 
 
-def _problem_op(problem: HealthProblem, *, is_over: bool) -> ClusterTrouble:
+def _problem_op(problem: HealthProblem, count: int, *, is_over: bool) -> ClusterTrouble | WorkStranded:
     """Build the op that records the start or the end of a cluster health problem."""
     kind, subject = problem
+    if kind == STRANDED:
+        namespace, _, group = subject.partition("/")
+        return WorkStranded(namespace, group, count, is_over)
     return ClusterTrouble(cast("ClusterEventType", kind), subject, is_over)

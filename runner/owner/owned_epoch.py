@@ -27,13 +27,15 @@ from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
 from fencepost.runner.owner.quarantine import Quarantine, plan_key
 from fencepost.runner.owner.retention import RetentionScan
+from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.owner.trusted_time import TimeEstimate, with_step_accepted
 from fencepost.runner.planning.due_schedules import NextFireTime
 from fencepost.runner.planning.next_fire_times import NextFireTimes
-from fencepost.runner.workers.assignment import Assignment
+from fencepost.runner.settings import Timing
+from fencepost.runner.workers.assignment import FRESH_POLLS, Assignment
 from fencepost.runner.workers.failure_detector import StateTimer
 from fencepost.runner.workers.output_requests import OutputRequests
-from fencepost.runner.workers.registry import AttemptKey, ServedTime, WorkerRegistry
+from fencepost.runner.workers.registry import AttemptKey, Contact, ServedTime, WorkerRegistry
 from fencepost.runner.workers.run_order import Overtakers
 from fencepost.worker.protocol.kinds import Kind
 
@@ -110,6 +112,7 @@ class OwnedEpoch:
     notification_cursors: tuple[ScanCursor, EndpointKey | None] = (ScanCursor(), None)
     overtakers: Overtakers = field(default_factory=dict)
     health: HealthWatch = field(default_factory=HealthWatch)
+    stranded: StrandedWatch = field(default_factory=StrandedWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
     deadline_check_mono_s: float = 0.0
     silence_unchecked: bool = False
@@ -130,12 +133,20 @@ class OwnedEpoch:
         """The cursor for this turn's retention scan; None if no scan is due."""
         return self.retention.due_cursor(self.served.served_s) if self.may_prune else None
 
+    def connected_workers(self, contact_s: float) -> tuple[Contact, ...]:
+        return tuple(each for each in self.workers if self.served.served_s - each.served_s < contact_s)
+
+    def has_met_workers(self, timing: Timing) -> bool:
+        """Return whether every running worker has had time to poll this owner."""
+        return self.served.served_s >= FRESH_POLLS * timing.poll_s
+
     def next_turn_in_s(self, *, could_commit: bool) -> float | None:
-        """Return the seconds until the next occurrence or pruning, or None to wait for the periodic turn.
+        """Return the seconds until the next occurrence, pruning or survey slice, or None to wait for the periodic turn.
 
         Overdue occurrences and pruning that cannot commit wait for that too.
         """
         waits_s = [self.retention.wait_s(self.served.served_s) if self.may_prune and could_commit else None]
+        waits_s.append(self.stranded.wait_s(self.served.served_s) if could_commit else None)
         for next_ms in (self.fire_times.earliest_ms, self.next_job_ms):
             if self.time_estimate is not None and not self.time_estimate.stepped and next_ms is not None:
                 ahead_ms = next_ms - self.time_estimate.now_ms

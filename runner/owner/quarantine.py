@@ -5,7 +5,15 @@ from typing import Final
 
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, LoseOp
-from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, EndPause, Materialise, Overdue, PinZone, Prune
+from fencepost.runner.checkpoint.ops.schedule_ops import (
+    ClusterTrouble,
+    EndPause,
+    Materialise,
+    Overdue,
+    PinZone,
+    Prune,
+    WorkStranded,
+)
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 
 QUARANTINE_S: Final = 60.0
@@ -23,6 +31,8 @@ def quarantine_key(op: Op) -> QuarantineKey:
             return (kind, op.run_id, str(op.attempt))
         case ClusterTrouble():
             return (kind, op.kind, op.of)
+        case WorkStranded():
+            return (kind, op.namespace, op.group)
         case CloseOp():
             return (kind, op.run_id)
         case _:

@@ -47,7 +47,8 @@ from fencepost.runner.planning.due_schedules import (
 from fencepost.runner.schedule_spec import LATENESS_MS
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers import liveness
-from fencepost.runner.workers.assignment import FRESH_POLLS, Assignment, assign_runs, predict_new_runs
+from fencepost.runner.workers.assignment import Assignment, assign_runs, predict_new_runs
+from fencepost.runner.workers.attempt_history import refusals_among, with_rejection
 from fencepost.runner.workers.failure_detector import (
     is_handed_over,
     is_mass_silence,
@@ -94,6 +95,10 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         cluster_version=owned.cluster_version,
         retention_after=owned.retention_after,
         ended_ms=now_ms - round(timing.linger_s * 1000),
+        connected=owned.connected_workers(timing.contact_s),
+        awaits_workers=owned.first_head.epoch > 0 and not owned.has_met_workers(timing),
+        survey=owned.stranded if owned.has_met_workers(timing) and served_s >= owned.stranded.next_s else None,
+        refusals=refusals_among(entry.op for entry in entries),
     )
 
 
@@ -125,7 +130,7 @@ def update_epoch(owned: OwnedEpoch, view: TurnView, timing: Timing, *, check_dea
     This refreshes attempt timers, scan cursors and fire times, and evicts departed workers.
     It also queues pruning, counts open attempts during shutdown, and after a takeover defers planning for reports.
     """
-    if owned.served.served_s < FRESH_POLLS * timing.poll_s:
+    if not owned.has_met_workers(timing):
         _defer_planning_until_reported(owned, view)
     if check_deadlines:
         owned.attempt_timers = update_timers(owned.attempt_timers, view.attempts, owned.served.served_s)
@@ -245,7 +250,7 @@ def plan_turn(
     caught_up: set[str] = set()
     for entry in entries:
         if type(entry.op) in WORKER_OPS:
-            batch.items.append(BatchItem(entry.op, entry))
+            batch.items.append(BatchItem(with_rejection(entry.op, view.rejections), entry))
         elif (batch.put_back or batch.toggles_freeze) and edited_schedules(entry.op):
             batch.put_back.append(entry)  # edits keep their order, and stay on their side of a freeze
         elif _plan_before_edit(batch, entry, view, owned, caught_up, context.now_ms):
@@ -446,4 +451,7 @@ def _health_ops(view: ClusterView, owned: OwnedEpoch, context: TurnContext, timi
         served_s=served_s,
         contact_s=timing.contact_s,
     )
-    return owned.health.update(problems, view.recorded_problems, served_s)
+    stranded = (
+        None if owned.stranded.latest is None else {key: count for key, (count, _) in owned.stranded.lasting.items()}
+    )
+    return owned.health.update(problems, view.recorded_problems, served_s, stranded)

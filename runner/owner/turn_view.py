@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Head, Pool, Schedule
 from fencepost.runner.checkpoint.tables import coverage, queries
@@ -26,13 +27,16 @@ from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.owner.due_jobs import DueJobs, find_due_jobs
 from fencepost.runner.owner.health_watch import HealthProblem
 from fencepost.runner.owner.retention import ScanResult, scan_expired
+from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.workers.assignment import (
     WorkerCapacity,
     worker_capacities,
 )
+from fencepost.runner.workers.attempt_history import AttemptHistory
 from fencepost.runner.workers.claim_filters import delivery_filter, notification_filters, run_filters
-from fencepost.runner.workers.registry import Contact
+from fencepost.runner.workers.fleet import Fleet
+from fencepost.runner.workers.registry import AttemptKey, Contact
 from fencepost.runner.workers.target_support import TargetSupport
 from fencepost.worker.protocol.kinds import Kind
 
@@ -65,6 +69,10 @@ class TurnQuery:
         attested_runs: runs that queued operations attest or rerun.
         budget: the limit on the owner's own operations, and so on the claimable runs worth reading.
         quarantined_claims: how many of those runs may be unusable.
+        connected: latest polls of all workers in contact.
+        awaits_workers: others may not have polled this owner yet.
+        refusals: queued reports of refused attempts.
+        survey: set if its next slice is due, which the read then counts.
     """
 
     now_ms: int
@@ -85,6 +93,10 @@ class TurnQuery:
     quarantined_claims: int = 0
     enabled_after: str = ""
     notification_cursors: NotificationCursors = (ScanCursor(), None)
+    connected: tuple[Contact, ...] = ()
+    awaits_workers: bool = False
+    refusals: tuple[ReportOp, ...] = ()
+    survey: StrandedWatch | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +138,7 @@ class TurnView:
     resuming: tuple[str, ...] = ()
     jobs: DueJobs = field(default_factory=DueJobs)
     drafts: Mapping[str, Draft] = field(default_factory=dict)
+    rejections: Mapping[AttemptKey, str] = field(default_factory=dict)
 
 
 def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache) -> TurnView:
@@ -139,6 +152,8 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     found, scan_cursors, delivery_cursor = _find_work(db, query, () if head.frozen else with_slots, pools)
     notifications, notification_cursors = _find_notifications(db, query, capacities if notifying else (), pools)
     claimable = _merge_scans(notifications, found)
+    if query.survey is not None:
+        query.survey.advance(db, Fleet(query.connected, queries.drained_workers(db)), query.now_ms, query.served_s)
     edited = {name: queries.schedule_named(db, *name) for name in sorted(query.edited)}
     return TurnView(
         head=head,
@@ -165,14 +180,19 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         drafts=drafts(db, [each.run_id for each in claimable if each.lane == Lane.NOTIFICATION]),
         jobs=find_due_jobs(db, query.now_ms, query.ended_ms),
         expired=_scan_retention(db, query),
+        rejections=_history(db, query).rejections(query.refusals),
     )
+
+
+def _history(db: sqlite3.Connection, query: TurnQuery) -> AttemptHistory:
+    return AttemptHistory(db, query.connected, awaits_workers=query.awaits_workers)
 
 
 def _find_work(
     db: sqlite3.Connection, query: TurnQuery, capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]
 ) -> tuple[list[Claimable], Mapping[Kind, ScanCursor], EndpointKey | None]:
     """Return the ready runs of schedules and jobs for which these workers have a slot, and the next cursors."""
-    support = TargetSupport(db, [each.contact for each in capacities])
+    support = TargetSupport(db, [each.contact for each in capacities], _history(db, query))
     found: list[Claimable] = []
     scan_cursors = dict(query.scan_cursors)  # kinds without a free slot keep their position
     for kind, runs in run_filters(capacities, pools).items():
@@ -192,7 +212,7 @@ def _find_work(
     deliveries, after = find_deliverable(
         db, hooks.served, query.now_ms, after, hooks.by_pool, is_runnable=support.is_runnable, lanes=_WORK
     )
-    return [*map(support.with_extensions, (*found, *deliveries))], scan_cursors, after
+    return [*map(support.with_requirements, (*found, *deliveries))], scan_cursors, after
 
 
 def _find_notifications(
@@ -202,7 +222,7 @@ def _find_notifications(
     if not capacities:
         return [], query.notification_cursors
     exempt = Feature.EXEMPT_NOTIFICATIONS.is_in(query.cluster_version)
-    support = TargetSupport(db, [each.contact for each in capacities])
+    support = TargetSupport(db, [each.contact for each in capacities], _history(db, query))
     (commands, hooks), (cursor, after) = (
         notification_filters(capacities, pools, exempt=exempt),
         query.notification_cursors,
@@ -220,7 +240,7 @@ def _find_notifications(
     deliveries, after = find_deliverable(
         db, hooks.served, query.now_ms, after, hooks.by_pool, is_runnable=support.is_runnable, lanes=ONLY_NOTIFICATIONS
     )
-    return [replace(support.with_extensions(run), exempt=exempt) for run in (*found, *deliveries)], (cursor, after)
+    return [replace(support.with_requirements(run), exempt=exempt) for run in (*found, *deliveries)], (cursor, after)
 
 
 def _merge_scans(notifications: Sequence[Claimable], work: Sequence[Claimable]) -> tuple[Claimable, ...]:

@@ -19,9 +19,9 @@ from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.run_order import NamespaceQueue, Overtakers
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerSlotHolders, pool_slots
 from fencepost.runner.workers.task_fit import accepts_arguments
-from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.frozen_target import target_bytes
-from fencepost.worker.protocol.kinds import Kind, required_capability
+from fencepost.worker.protocol.kinds import Kind, required_capability, user_of
 from fencepost.worker.protocol.slots import Occupancy
 from fencepost.worker.protocol.targets import extensions_of
 
@@ -98,12 +98,21 @@ def worker_capacities(
 
 
 def acceptance_check(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
-    """Return a predicate: does any of these workers accept a run's arguments and target extensions?
+    """Return a predicate: does any of these workers accept a run's arguments, user and target extensions?
 
-    A run with neither always passes, even without workers.
+    A run with none of these always passes, even without workers.
     """
     workers = tuple(contacts)
-    return lambda run: (run.call is None and not run.extensions) or any(_can_run(contact, run) for contact in workers)
+    return lambda run: not (run.call or run.user or run.extensions) or any(can_run(contact, run) for contact in workers)
+
+
+def claimable_with(run_id: str, namespace: str, pool: str, target: Target, schedule_id: str) -> Claimable:
+    """Return the first attempt of a run that is not a webhook delivery."""
+    call = target_bytes(target) if isinstance(target, TaskTarget) else None
+    needs, extensions = required_capability(target), extensions_of(target)
+    return Claimable(
+        run_id, namespace, pool, 1, needs, call, extensions=extensions, schedule_id=schedule_id, user=user_of(target)
+    )
 
 
 def predict_new_runs(
@@ -126,23 +135,10 @@ def predict_new_runs(
         else:
             first, last = 0, int(row.slot_run_id is None)
         starts, target = op.starts_ms or op.due, default_target(row.spec)
-        call = target_bytes(target) if isinstance(target, TaskTarget) else None
-        needs, extensions = required_capability(target), extensions_of(target)
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
             if start_ms <= now_ms:
                 new_run_id = run_id(cluster_id, op.schedule_id, format_timestamp(at_ms), at_ms)
-                predicted.append(
-                    Claimable(
-                        new_run_id,
-                        row.spec.namespace,
-                        row.spec.pool,
-                        1,
-                        needs,
-                        call,
-                        extensions=extensions,
-                        schedule_id=op.schedule_id,
-                    )
-                )
+                predicted.append(claimable_with(new_run_id, row.spec.namespace, row.spec.pool, target, op.schedule_id))
     return predicted
 
 
@@ -206,13 +202,18 @@ def assign_runs(
 def _choose_worker(
     candidate: Claimable, remaining: Iterable[WorkerCapacity], workers: WorkerSlotHolders
 ) -> WorkerCapacity | None:
-    """Return the eligible worker with the most free slots; None if no slot is free or the last one is reserved."""
+    """Return the eligible worker with the most free slots; None if no slot is free or the last one is reserved.
+
+    If the run has failed to start, only the workers on which that happened longest ago, or never, are considered.
+    """
     kind, pool = candidate.kind, candidate.pool
     eligible = [
         (free, each)
         for each in remaining
-        if (free := each.free_for(kind, pool, exempt=candidate.exempt)) > 0 and _can_run(each.contact, candidate)
+        if (free := each.free_for(kind, pool, exempt=candidate.exempt)) > 0 and can_run(each.contact, candidate)
     ]
+    for worker in candidate.failed_on:
+        eligible = [one for one in eligible if one[1].contact.worker != worker] or eligible
     max_free, chosen = max(eligible, key=lambda one: one[0], default=(0, None))
     if max_free != 1 or candidate.exempt:
         return chosen
@@ -238,9 +239,13 @@ def _namespace_queues(
     return deque(NamespaceQueue(waiting[name], overtakers) for name in names)
 
 
-def _can_run(contact: Contact, candidate: Claimable) -> bool:
+def can_run(contact: Contact, candidate: Claimable) -> bool:
     """Return whether the worker supports the run's target and serves its pool and namespace, ignoring slots."""
     if not candidate.extensions <= contact.extensions:
+        return False
+    if not contact.may_allow(candidate.user):
+        return False
+    if contact.code_version in candidate.rejected_by or contact.incarnation in candidate.rejected_by:
         return False
     needs, call = candidate.needs, candidate.call
     is_supported = contact.supports(candidate.kind, needs)

@@ -82,6 +82,8 @@ class Contact:
         reserve: its free slots that only notifications may use.
         leaves: it is shutting down gracefully.
         extensions: the target extensions that it supports (`worker.protocol.targets`).
+        users: the users that it allows; None if it does not list them.
+        code_version: as in its poll, or else its incarnation.
     """
 
     worker: str
@@ -108,6 +110,8 @@ class Contact:
     leaves: bool = False
     extensions: frozenset[str] = frozenset()
     denied_pools: frozenset[str] = frozenset()
+    users: frozenset[str] | None = None
+    code_version: str = ""
 
     def occupancy(self) -> Occupancy | None:
         """Return slot use by kind and pool; None if the worker has only an overall limit."""
@@ -133,6 +137,10 @@ class Contact:
     def supports(self, kind: Kind, needs: str | None) -> bool:
         """Whether the worker can launch a run with this `Run.kind` and `Run.needs`."""
         return needs in self.tasks if kind == "task" else self.accepts_kind(kind)
+
+    def may_allow(self, user: str | None) -> bool:
+        """Whether the worker allows a command's `user`, or is too old to tell."""
+        return user is None or self.users is None or user in self.users
 
     def serves_scope(self, pool: str, namespace: str) -> bool:
         """Whether the worker serves both this pool and this namespace."""
@@ -224,16 +232,14 @@ class WorkerRegistry:
         same = previous if previous is not None and _is_same_process(previous, poll) else None
         if same is not None and poll.number <= same.number:
             return None
-        in_contact = previous is not None and not previous.revoked and served_s - previous.served_s < contact_s
-        if previous is not None and same is None and in_contact:
+        if previous is not None and same is None and not previous.revoked and served_s - previous.served_s < contact_s:
             _refuse_unless_later(previous, poll)
         held, is_known = _merge_held(same, poll)
         if len(held) > HELD_CHECK_THRESHOLD and (same is None or len(held) > len(same.held)):
             self._enforce_held_limit(worker, len(held))
         tasks = self._intern_tasks(worker, poll.tasks)
         if same is None:
-            self._last_sent.pop(worker, None)
-            self.polls.wake(worker, answer=True)
+            self._forget_process(worker)
         contact = self._contacts[worker] = Contact(
             worker=worker,
             pools=_served_pools(pools, poll),
@@ -258,8 +264,15 @@ class WorkerRegistry:
             taken=poll.taken,
             reserve=poll.reserve,
             leaves=poll.leaves,
+            users=None if poll.users is None else frozenset(poll.users),
+            code_version=poll.code_version or poll.incarnation,
         )
         return contact
+
+    def _forget_process(self, worker: str) -> None:
+        """Drop the last response to a worker's previous process, and release its held poll."""
+        self._last_sent.pop(worker, None)
+        self.polls.wake(worker, answer=True)
 
     def _workers_of(self, credential: str) -> list[Contact]:
         """Return the contacts of all workers that use this credential."""

@@ -3,12 +3,11 @@
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
-from itertools import islice
 from typing import Final
 
 import msgspec
 
-from fencepost.models.cluster import ALLOW_POOL_HINT
+from fencepost.models.cluster import StrandedCause
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import TaskTarget
@@ -31,14 +30,20 @@ class TargetProblem:
     """Why some or all connected workers cannot run a target.
 
     Attributes:
+        subject: the pool, task, user or target kind that the cause is about.
         message: the message for users.
-        refused: every worker that has the task rejects the arguments.
         waits: no worker can run it now, so its runs wait. Otherwise they go to the workers that can.
     """
 
+    cause: StrandedCause
+    subject: str
     message: str
-    refused: bool
-    waits: bool
+    waits: bool = True
+
+    @property
+    def refused(self) -> bool:
+        """Whether every worker that has the task rejects the arguments."""
+        return self.cause == "arguments" and self.waits
 
 
 def diagnose_task_call(
@@ -54,7 +59,7 @@ def diagnose_task_call(
     """
     with_task = [each for each in contacts if call.task in each.tasks]
     if not with_task:
-        return TargetProblem(f"no connected worker has the task {call.task}", refused=False, waits=True)
+        return TargetProblem("task", call.task, f"no connected worker has the task {call.task}")
     errors = {
         each.worker: error
         for each in with_task
@@ -63,45 +68,16 @@ def diagnose_task_call(
     eligible = [each.worker for each in with_task if each.worker not in errors]
     if eligible and all(is_worker_listed(each, drained) for each in eligible):
         message = f"task {call.task}: all eligible workers are drained: {', '.join(eligible[:_MAX_LISTED])}"
-        return TargetProblem(message, refused=False, waits=True)
+        return TargetProblem("drained", call.task, message)
     if not errors:
         return None
     worker, reason = next(iter(errors.items()))
     if len(errors) == len(with_task):
-        return TargetProblem(f"task {call.task}: {reason}, according to worker {worker}", refused=True, waits=True)
+        return TargetProblem("arguments", call.task, f"task {call.task}: {reason}, according to worker {worker}")
     others = f"{len(errors)} of the {len(with_task)} workers that have it reject the arguments and will get no runs"
     return TargetProblem(
-        f"task {call.task}: {others}: {reason}, according to worker {worker}", refused=False, waits=False
+        "arguments", call.task, f"task {call.task}: {others}: {reason}, according to worker {worker}", waits=False
     )
-
-
-def denied_pool_problem(pool: str, workers: Collection[str]) -> TargetProblem:
-    """Return the diagnosis for a pool that only workers without permission for it have listed."""
-    names = ", ".join(islice(workers, _MAX_LISTED))
-    message = f"pool {pool} is listed by {names}, whose credential does not allow it: {ALLOW_POOL_HINT}"
-    return TargetProblem(message, refused=False, waits=True)
-
-
-def diagnose_unserved_pool(
-    pool: str, namespace: str, serving: Collection[str], drained: Collection[str]
-) -> TargetProblem | None:
-    """Return why a pool and namespace have no available worker, or None.
-
-    Args:
-        serving: names of the connected workers that serve both.
-        drained: names of workers that receive no new runs.
-    """
-    if not serving:
-        fix = f"start one that does, or invite one with `fencepost worker add NAME --pools {pool}`"
-        message = f"no connected worker serves pool {pool} for namespace {namespace}: {fix}"
-    elif all(is_worker_listed(each, drained) for each in serving):
-        names = ", ".join(islice(serving, _MAX_LISTED))
-        message = (
-            f"all workers serving pool {pool} for namespace {namespace} are drained: {names}; run `fencepost undrain`"
-        )
-    else:
-        return None
-    return TargetProblem(message, refused=False, waits=True)
 
 
 @lru_cache(maxsize=1_024)  # called in each turn for every run and worker instance

@@ -30,14 +30,14 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.replies import result_reply
 from fencepost.runner.management.api.routes import management_routes
-from fencepost.runner.workers.task_fit import TargetProblem
-from fencepost.worker.protocol import CannotTell, OutputPiece, TaskTarget
+from fencepost.worker.protocol import CannotTell, OutputPiece
 from tests.contracts.schema_check import resolved, validation_errors
 from tests.support import occurrences
 from tests.support.incident import NOW_MS, BusyOwner, IncidentDriver, build_incident, voters
 from tests.support.live_management import change, live_cluster
 from tests.support.management import TOKENS, Voter, insert_run
 from tests.support.raw_http import RawResponse, request_bytes, send_raw
+from tests.support.rows import contact
 
 DOCUMENT = document()
 
@@ -67,14 +67,11 @@ class DriverOwner(BusyOwner):
     def __init__(self, incident: IncidentDriver) -> None:
         super().__init__("node1", "node1")
         self.incident = incident
+        self.contacts = (contact("w1"),)  # it has no tasks
         self.piece = OutputPiece("1", 0, "c28gZmFy", may_grow=True, is_known=True)
 
     async def submit(self, op: Op) -> OpResult:
         return self.incident.do(op)
-
-    def diagnose_target(self, target: object, *_: object, **__: object) -> TargetProblem | None:
-        is_call = isinstance(target, TaskTarget)
-        return TargetProblem("no worker has the task", refused=False, waits=True) if is_call else None
 
     async def read_output(self, *_: object, **__: object) -> OutputPiece:
         return self.piece

@@ -26,11 +26,14 @@ from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops import VERSION, Op
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schema import STATEMENTS
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import management_routes, relay_handler
 from fencepost.runner.management.api.service import Management
+from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.schedule_spec import Cron, Every, ScheduleSpec
+from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol import CommandTarget, OutputPiece
 from fencepost.worker.protocol.slots import Places, Taken
@@ -198,6 +201,7 @@ class FakeOwner:
     Attributes:
         written: job output by (run, stream).
         writing: runs whose latest attempt may produce more output.
+        contacts: the connected workers; None while they are unknown.
     """
 
     name: str
@@ -210,6 +214,7 @@ class FakeOwner:
     soonest: list[tuple[int, str]] = field(default_factory=list)
     written: dict[tuple[str, str], bytes] = field(default_factory=dict)
     writing: set[str] = field(default_factory=set)
+    contacts: tuple | None = None
 
     @property
     def is_owner(self) -> bool:
@@ -242,8 +247,11 @@ class FakeOwner:
     def lineage_errors(self) -> dict[str, str]:
         return {}
 
-    def diagnose_target(self, *_: object, **__: object) -> None:
-        return None
+    def fleet(self, drained=()) -> Fleet:
+        return Fleet(self.contacts or (), drained, complete=self.contacts is not None)
+
+    def stranded(self, db):
+        return StrandedWatch().groups(db, self.fleet(queries.drained_workers(db)), queries.head(db).now_ms)
 
     def upcoming(self, until_ms: int, most: int, _namespaces) -> list[str]:
         """Return the IDs of the first schedules in `soonest` that are due by `until_ms`."""

@@ -145,6 +145,8 @@ class FakeWorker:
     serves: list[Kind] | None = None
     tasks: list[TaskForm] = field(default_factory=list)
     extensions: frozenset[str] = field(default_factory=supported_extensions)
+    users: list[str] | None = None
+    code_version: str = ""
 
     @property
     def principal(self) -> Principal:
@@ -172,6 +174,8 @@ class FakeWorker:
             serves=self.serves,
             tasks=self.tasks,
             extensions=sorted(self.extensions),
+            users=self.users,
+            code_version=self.code_version,
         )
 
     async def poll(self, wait_s: float = 0.0) -> PollReply:

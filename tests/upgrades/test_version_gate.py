@@ -7,8 +7,9 @@ import pytest
 from msgspec import UNSET, Meta, UnsetType, defstruct
 
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.ops.versions import SINCE
+from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, SINCE, required_version
 from fencepost.runner.checkpoint.tables import schema
+from fencepost.runner.schedule_spec import OnNews
 from tests.upgrades.formats import describe_sql, describe_structs
 from tests.upgrades.freeze import RELEASES
 
@@ -68,7 +69,7 @@ def test_everything_new_in_a_command_is_gated(release):
         key.__name__ if isinstance(key, type) else f"{key[0].__name__}.{key[1]}"
         for key, feature in SINCE.items()
         if FORMATS[release]["version"] < feature.since <= ops.VERSION
-    }
+    } | {repr(kind) for kind in EVENTS_SINCE if required_version(OnNews((kind,))) > FORMATS[release]["version"]}
     assert list(command_violations(FORMATS[release]["structs"], describe_structs(ops.Command), gated)) == []
 
 

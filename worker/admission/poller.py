@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Collection, Sequence
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
@@ -32,6 +32,7 @@ from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.polling")
+_MAX_USER_CHARS: Final = 64  # no target can name a longer one
 _MAX_EMPTY_REPLIES: Final = 3  # more consecutive immediate replies without new work indicate a busy loop
 
 
@@ -73,6 +74,16 @@ class ClaimHandler(Protocol):
         ...
 
 
+class Offer(NamedTuple):
+    """The work that a worker can take, as in `Poll`. None for `pools` or `serves` means all."""
+
+    pools: Collection[str] | None
+    serves: Collection[Kind] | None
+    tasks: Collection[TaskForm]
+    users: Collection[str]
+    code_version: str
+
+
 class Poller:
     """Sends long polls, one at a time, until the process exits."""
 
@@ -80,9 +91,7 @@ class Poller:
         self,
         *,
         occupied: Occupancy,
-        pools: Collection[str] | None,
-        serves: Collection[Kind] | None,
-        tasks: Collection[TaskForm],
+        offer: Offer,
         ledger: Ledger,
         admission: Admission,
         incarnation: Incarnation,
@@ -91,12 +100,16 @@ class Poller:
         timing: Timing,
         handler: ClaimHandler,
     ) -> None:
-        """Subscribe to ledger changes; polling starts with `run`. None for `pools` or `serves` means all."""
+        """Subscribe to ledger changes; polling starts with `run`."""
+        pools, serves, tasks, users, code_version = offer
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
         self._serves: list[str] = sorted(DEFAULT_KINDS if serves is None else serves)
-        self._tasks = list(tasks)
+        self._tasks, self._code_version = list(tasks), code_version
+        self._users = (
+            sorted(each for each in users if len(each) <= _MAX_USER_CHARS) if len(users) <= MAX_ITEMS else None
+        )
         self._ledger = ledger
         self._listing = HeldListing(ledger, self._poll_entry)
         self._admission = admission
@@ -205,6 +218,8 @@ class Poller:
             taken=self._occupied.taken,
             leaves=self._closed,
             extensions=sorted(supported_extensions()),
+            users=self._users,
+            code_version=self._code_version,
         )
 
     def _max_offered(self) -> int:

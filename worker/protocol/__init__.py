@@ -149,6 +149,8 @@ class Poll(Struct, frozen=True):
         leaves: it is shutting down gracefully and accepts no more work.
         extensions: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`.
         reserve: number of notifications that it can accept beyond `slots`.
+        users: the users that its commands may name; None if it is too old to list them.
+        code_version: equal for workers that have loaded the same code; "" if unknown.
     """
 
     version: Count
@@ -171,6 +173,8 @@ class Poll(Struct, frozen=True):
     leaves: bool = False
     extensions: Annotated[list[Word], Meta(max_length=256)] = []
     reserve: Annotated[int, Meta(ge=0, le=MAX_SLOTS)] = 0
+    users: Annotated[list[Id], Meta(max_length=MAX_ITEMS)] | None = None
+    code_version: Id = ""
 
 
 class Stop(Struct, frozen=True):
@@ -292,7 +296,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
         accepted: the acceptance, unless an `Accept` was already acknowledged.
         reason: None on success. Otherwise `exit` (command), `raised` (task), `remote` (remote engine), `http` (non-2xx
             response), `no_answer` (missing or incomplete response), `timeout`, `refused` (target rejected before
-            launch) or `not_started` (host out of resources or permit void; always retried).
+            launch) or `not_started` (host out of resources, permit void or task not called; always retried).
         tail: for failed work, the end of the output or traceback, or the start of the webhook response; at most
             `MAX_TAIL_BYTES` of UTF-8.
         http_status: webhook response status; None without a response.

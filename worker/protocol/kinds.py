@@ -5,7 +5,7 @@ from typing import Final, Literal, cast
 
 from msgspec import Struct
 
-from fencepost.worker.protocol.targets import Target, TaskTarget
+from fencepost.worker.protocol.targets import CommandTarget, Target, TaskTarget
 
 Kind = Literal["command", "webhook", "task", "remote", "pod"]
 """A target's tag on the wire. Each kind has its own engine."""
@@ -55,6 +55,11 @@ def kind_of(target: Target) -> Kind:
 def endpoint_of(target: Target) -> str | None:
     """Return the name of the endpoint that a target uses, if its kind uses one."""
     return getattr(target, "endpoint", None)
+
+
+def user_of(target: Target) -> str | None:
+    """Return the user that a worker must allow to run a target, if any."""
+    return target.user if isinstance(target, CommandTarget) else None
 
 
 def required_capability(target: Target) -> str | None:

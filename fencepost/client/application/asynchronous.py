@@ -36,6 +36,7 @@ class AsyncJob:
 
     Attributes:
         created: the submission that returned this handle created the job, rather than finding it.
+        warnings: why no worker could start the job when it was created.
         _existed: a submission returned this handle, so a missing job may have run.
     """
 
@@ -44,6 +45,7 @@ class AsyncJob:
     id: str
     created: bool = field(default=False, compare=False)
     _existed: bool = field(default=False, repr=False, compare=False)
+    warnings: tuple[str, ...] = field(default=(), repr=False, compare=False)
 
     async def status(self) -> JobForm:
         """Fetch the job's current state, or raise `NotFound`."""
@@ -78,7 +80,7 @@ def _job_method(
 
     async def submit(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncJob:
         job = await self._run(operation(self._operations, *args, **kwargs))
-        return AsyncJob(self, job.namespace, job.id, job.created, _existed=True)
+        return AsyncJob(self, job.namespace, job.id, job.created, _existed=True, warnings=tuple(job.warnings or ()))
 
     update_wrapper(submit, operation)
     return submit

@@ -37,6 +37,7 @@ class Job:
 
     Attributes:
         created: the submission that returned this handle created the job, rather than finding it.
+        warnings: why no worker could start the job when it was created.
         _existed: a submission returned this handle, so a missing job may have run.
     """
 
@@ -45,6 +46,7 @@ class Job:
     id: str
     created: bool = field(default=False, compare=False)
     _existed: bool = field(default=False, repr=False, compare=False)
+    warnings: tuple[str, ...] = field(default=(), repr=False, compare=False)
 
     def status(self) -> JobForm:
         """Fetch the job's current state, or raise `NotFound`."""
@@ -77,7 +79,7 @@ def _job_method(
 
     def submit(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Job:
         job = self._run(operation(self._operations, *args, **kwargs))
-        return Job(self, job.namespace, job.id, job.created, _existed=True)
+        return Job(self, job.namespace, job.id, job.created, _existed=True, warnings=tuple(job.warnings or ()))
 
     update_wrapper(submit, operation)
     return submit

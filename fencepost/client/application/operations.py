@@ -1,9 +1,11 @@
 """The client's operations, written once for the blocking and the asyncio client."""
 
+import logging
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
+from functools import lru_cache
 from typing import Final, Literal, NotRequired, TypedDict, TypeVar, Unpack
 
 import msgspec
@@ -115,7 +117,7 @@ class Operations:
             "retention_s": to_whole_units("retention", options.get("retention")),
         }
         call = Change(SUBMIT_JOB.path, JobChanged, body=to_json(without_none(body)).encode())
-        return self.retrier.change(call, options.get("key"))
+        return _logging_warnings(self.retrier.change(call, options.get("key")))
 
     def job_status(self, namespace: str, job_id: str) -> Steps[JobForm]:
         """Fetch a job's current state."""
@@ -244,3 +246,17 @@ class Operations:
         call = api.runs(schedule=schedule, state=state, since=first, until=last, before=cursor or None, limit=PAGE_ROWS)
         page = yield from self.retrier.read(call)
         return [row for row in page.value if isinstance(row, RunForm)], page.next_page
+
+
+def _logging_warnings(submission: Steps[JobChanged]) -> Steps[JobChanged]:
+    job = yield from submission
+    for warning in job.warnings or ():
+        _log_once(job.namespace, warning)
+    return job
+
+
+@lru_cache(maxsize=128)  # a batch of jobs has the same warning for each
+def _log_once(namespace: str, warning: str) -> None:
+    logging.getLogger("fencepost.client").warning(
+        "a job submitted to namespace %s cannot start yet: %s", namespace, warning
+    )

@@ -37,7 +37,15 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseO
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED, AcceptClock, ForgetOperations, Note
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, EndPause, Materialise, Overdue, PinZone, Prune
+from fencepost.runner.checkpoint.ops.schedule_ops import (
+    ClusterTrouble,
+    EndPause,
+    Materialise,
+    Overdue,
+    PinZone,
+    Prune,
+    WorkStranded,
+)
 from fencepost.runner.checkpoint.records import Pool, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries, schema
 from fencepost.runner.checkpoint.tables.cache import Cache
@@ -240,6 +248,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     Overdue: notifications.mark_overdue,
     PinZone: pin_zone.pin_zone,
     ClusterTrouble: notifications.on_cluster_problem,
+    WorkStranded: notifications.on_work_stranded,
     CloseOp: cancel.expire_run,
     ForgetOperations: idempotency.prune_results,
     ClaimOp: admission.claim,

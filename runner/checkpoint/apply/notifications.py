@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, 
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Overdue
+from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Overdue, WorkStranded
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
@@ -35,7 +35,7 @@ from fencepost.runner.checkpoint.tables.notifications import (
     is_alert,
 )
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import STRANDED, OnNews, ScheduleSpec
 from fencepost.worker.protocol import INTERRUPTED, CommandTarget, Target, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
@@ -134,19 +134,40 @@ def mark_overdue(commit: Commit, op: Overdue) -> OpResult:
 
 def on_cluster_problem(commit: Commit, op: ClusterTrouble) -> OpResult:
     """Record and notify the start or end of a cluster problem, once even across failovers."""
-    subject = (op.kind, op.of)
-    if (subject in queries.cluster_problems(commit.tables)) is not op.is_over:
+    if not _record_problem(commit, (op.kind, op.of), is_over=op.is_over):
         return OpResult("done", detail={"unchanged": True})
-    if op.is_over:
-        commit.tables.execute("DELETE FROM troubles WHERE kind = ? AND of = ?", subject)
-    else:
-        commit.tables.execute("INSERT INTO troubles (kind, of, since_ms) VALUES (?, ?, ?)", (*subject, commit.now_ms))
     event = NotificationEvent(op.kind, "", op.of, commit.now_ms, is_over=op.is_over)
     commit.emit(event)
     for rule in commit.cache.rules(None):
         if isinstance(rule.spec.trigger, OnNews) and op.kind in rule.spec.trigger.kinds:
             _add_to_batch(commit, rule, event)
     return OpResult("done")
+
+
+def on_work_stranded(commit: Commit, op: WorkStranded) -> OpResult:
+    """Record and notify that a group of work cannot start, or can again, once even across failovers."""
+    if not _record_problem(commit, (STRANDED, f"{op.namespace}/{op.group}"), is_over=op.is_over):
+        return OpResult("done", detail={"unchanged": True})
+    event = NotificationEvent(
+        STRANDED,
+        op.namespace,
+        op.group,
+        commit.now_ms,
+        count=op.count,
+        reason=op.group.partition("/")[0],
+        is_over=op.is_over,
+    )
+    commit.emit(event)
+    _notify_rules(commit, op.namespace, event)
+    return OpResult("done")
+
+
+def _record_problem(commit: Commit, subject: tuple[str, str], *, is_over: bool) -> bool:
+    """Store or delete a lasting problem; return whether that changed anything."""
+    if is_over:
+        return commit.tables.execute("DELETE FROM troubles WHERE kind = ? AND of = ?", subject).rowcount > 0
+    insert = "INSERT OR IGNORE INTO troubles (kind, of, since_ms) VALUES (?, ?, ?)"
+    return commit.tables.execute(insert, (*subject, commit.now_ms)).rowcount > 0
 
 
 def on_endpoint_state_changed(commit: Commit, endpoint: Endpoint) -> None:
@@ -288,17 +309,22 @@ def _subscribes(rule: ScheduleSpec, event: NotificationEvent) -> bool:
 
     Endpoint failure and recovery events skip rules that send to that endpoint or have `body = "events"`.
     Otherwise they match rules for `endpoint_off`, or for `failed` on all schedules. PagerDuty rules imply `recovered`.
+    `failed` on all schedules implies `stranded` in the same way.
     """
     trigger = rule.trigger
     assert isinstance(trigger, OnNews)
     kinds = {*trigger.kinds, "recovered"} if trigger.service == "pagerduty" else {*trigger.kinds}
+    watches_failures = FAILED in kinds and trigger.schedules == "*"
+    if event.kind == STRANDED:
+        is_implied = watches_failures and trigger.body != "events" and (not event.is_over or "recovered" in kinds)
+        return STRANDED in kinds or is_implied
     if event.kind not in {"endpoint_failing", "endpoint_recovered"}:
         return event.kind in kinds and (event.kind == "endpoint_off" or fnmatchcase(event.of, trigger.schedules))
     if (rule.namespace, rule.endpoint) == (event.namespace, event.of):
         return False  # it could arrive only once it is no longer true
     if trigger.body == "events":
         return False  # its event types are frozen in contracts/openapi/scheduler.yaml
-    watches_endpoints = "endpoint_off" in kinds or (FAILED in kinds and trigger.schedules == "*")
+    watches_endpoints = "endpoint_off" in kinds or watches_failures
     return watches_endpoints and (event.kind == "endpoint_failing" or "recovered" in kinds)
 
 

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
@@ -10,12 +11,15 @@ from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_hi
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Attempt, Run, RunState
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.attempt_commands import (
     NOT_CONSUMED,
+    NOT_STARTED,
+    REFUSED,
+    Decision,
     Denied,
     Facts,
     Granted,
@@ -42,6 +46,9 @@ from fencepost.worker.protocol import (
     Quiet,
 )
 
+MAX_NOT_STARTED: Final = 10
+"""Attempts that did not start which a run keeps: the first and the latest. The backoff needs at least eight."""
+
 AttemptReport = AnyReport | Lose | Resume
 _REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED_STOPPED}
 _FINAL_REPORTS: Final = (Finish, ConfirmStopped)
@@ -53,6 +60,9 @@ def report(commit: Commit, op: ReportOp) -> OpResult:
     An acceptance embedded in a final report is applied first.
     """
     last = op.report
+    if op.rejected_by is not UNSET and isinstance(last, Finish) and last.reason == REFUSED:
+        last = replace(last, reason=NOT_STARTED)
+        return _apply_reports(commit, last.run_id, last.attempt, op.worker, last, rejected_by=op.rejected_by)
     if not isinstance(last, _FINAL_REPORTS) or last.accepted is None:
         return _apply_reports(commit, last.run_id, last.attempt, op.worker, last)
     # Apply the embedded acceptance first, as if it had been sent separately.
@@ -77,7 +87,9 @@ def resume(commit: Commit, op: ResumeOp) -> OpResult:
     return _apply_reports(commit, op.run_id, op.attempt, op.worker, Resume(op.incarnation, op.ledger))
 
 
-def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *reports: AttemptReport) -> OpResult:
+def _apply_reports(
+    commit: Commit, run_id: str, n: int, worker: str | None, *reports: AttemptReport, rejected_by: str | None = None
+) -> OpResult:
     """Apply reports in order to attempt `n`, store any change, and return the result of the last report.
 
     A missing attempt, or another worker's, yields `no_such_run`. `worker` is None for the owner's own reports.
@@ -109,8 +121,14 @@ def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *rep
         attempt = reported
         if attempt != before:
             changed_by = each
+    if rejected_by is not None and attempt.state is not first.state:
+        attempt = replace(attempt, rejected_by=rejected_by)
     if changed_by is not None:
         _store_reported(commit, run, history, attempt, changed_by, _audit_cause(commit, worker, changed_by))
+    return _result_of(decision, before, attempt)
+
+
+def _result_of(decision: Decision, before: Attempt, attempt: Attempt) -> OpResult:
     match decision:
         case Moved() | Granted() | PermitExists():
             return OpResult("recorded", again=attempt == before)
@@ -142,6 +160,23 @@ def _store_reported(
     write_transition(commit, run, history, after, cause, min_retry_delay_ms=retry_after_ms or 0)
     if is_delivery and isinstance(report, Finish):
         endpoints.record_delivery_result(commit, run, reported)
+    if reported.reason == NOT_STARTED and status.state is RunState.PENDING and commit.has(Feature.BOUNDED_ATTEMPTS):
+        _drop_repeated_failures(commit, run.run_id)
+
+
+def _drop_repeated_failures(commit: Commit, run_id: str) -> None:
+    """Delete attempts beyond `MAX_NOT_STARTED`, since they repeat without limit while their cause lasts.
+
+    None of them began its work, and the newest attempt stays, so no number is reused. Rejections stay to route the run.
+    """
+    failures = [
+        each.n
+        for each in commit.cache.attempts(run_id)
+        if (each.state, each.reason, each.rejected_by) == (AttemptState.FAILED, NOT_STARTED, None)
+    ]
+    for n in failures[1 : 1 - MAX_NOT_STARTED]:
+        commit.cache.delete_attempt(run_id, n)
+        commit.mark_changed(f"attempt:{run_id}.{n}")
 
 
 def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> Cause:

@@ -37,6 +37,7 @@ Op = (
     | schedule_ops.EndPause
     | schedule_ops.PinZone
     | schedule_ops.ClusterTrouble
+    | schedule_ops.WorkStranded
     | attempt_ops.ClaimOp
     | attempt_ops.AdmitOp
     | attempt_ops.FenceOp

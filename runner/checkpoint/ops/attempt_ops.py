@@ -69,10 +69,12 @@ class ReportOp(Struct, frozen=True, gc=False, tag="report"):
 
     Attributes:
         worker: name of the worker, as it authenticated.
+        rejected_by: the worker's code version, if the report is a refusal and another version may accept the run.
     """
 
     worker: str
     report: AnyReport
+    rejected_by: str | UnsetType = UNSET
 
 
 class LastPoll(Struct, frozen=True):

@@ -97,3 +97,9 @@ class Feature(Enum):
     """A pause can hold a schedule's runs, and its result counts the Pending ones."""
     CANCEL_IF_PENDING = 3
     """A cancellation can be limited to a run that is still Pending."""
+    REJECTED_ARGUMENTS = 3
+    """A refusal uses no retry while another version of the workers' code may accept the run."""
+    BOUNDED_ATTEMPTS = 3
+    """A run keeps only the first and the latest of its attempts that did not start."""
+    STRANDED_WORK = 3
+    """Work that cannot start raises the event `stranded`."""

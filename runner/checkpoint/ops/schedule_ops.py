@@ -218,6 +218,20 @@ class ClusterTrouble(Struct, frozen=True, tag="cluster_trouble"):
     is_over: bool
 
 
+class WorkStranded(Struct, frozen=True, tag="work_stranded"):
+    """Report that a namespace's work has been unable to start for some time, or that this is over.
+
+    Attributes:
+        group: CAUSE/SUBJECT, such as `task/billing.charge`.
+        count: the schedules, jobs and runs affected.
+    """
+
+    namespace: str
+    group: str
+    count: int
+    is_over: bool
+
+
 ScheduleChange = Apply | SetEnabled | Delete | DeleteEndpoint | EnableEndpoint | Trigger | Backfill
 
 ROUTES: Final = (

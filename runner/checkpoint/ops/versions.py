@@ -21,8 +21,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     SetEnabled,
     SkipSlice,
     Trigger,
+    WorkStranded,
 )
-from fencepost.runner.schedule_spec import Manual, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import STRANDED, Manual, OnNews, ScheduleSpec
 from fencepost.worker.protocol import ConfirmStopped, Interruption, Quiet
 from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 
@@ -44,6 +45,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (AddCredential, "rate_limit"): Feature.SCOPED_CREDENTIALS,
     (Operation, "targets"): Feature.SCOPED_CREDENTIALS,
     (Apply, "force"): Feature.ONE_SHOT_RUNS_ONCE,
+    WorkStranded: Feature.STRANDED_WORK,
     SkipSlice: Feature.COVERAGE,
     (Backfill, "include_skipped"): Feature.COVERAGE,
     (Backfill, "force"): Feature.COVERAGE,
@@ -54,6 +56,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     RenderedNotification: Feature.STORED_FACTS,
     (ClaimOp, "notification"): Feature.STORED_FACTS,
     (LoseOp, "last_poll"): Feature.STORED_FACTS,
+    (ReportOp, "rejected_by"): Feature.REJECTED_ARGUMENTS,
     (Line, "fields"): Feature.STORED_FACTS,
     (WebhookTarget, "method"): Feature.WEBHOOK_OPTIONS,
     (WebhookTarget, "secret_fields"): Feature.WEBHOOK_OPTIONS,
@@ -66,6 +69,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (CancelOp, "only_pending"): Feature.CANCEL_IF_PENDING,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
+EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK}
+"""The same for the event types that a rule can subscribe to."""
 
 
 def downgrade(op: Op, version: int) -> Op:
@@ -77,6 +82,8 @@ def downgrade(op: Op, version: int) -> Op:
             op = replace(op, report=replace(report, interrupted=UNSET))
         case _:
             pass
+    if type(op) is ReportOp and not Feature.REJECTED_ARGUMENTS.is_in(version):
+        op = replace(op, rejected_by=UNSET)
     match None if Feature.STORED_FACTS.is_in(version) else op:
         case ClaimOp():
             return replace(op, notification=UNSET)
@@ -94,6 +101,8 @@ def required_version(value: object) -> int:
         kind = type(value)
         fields = {name: getattr(value, name) for name in kind.__struct_fields__}
         features = (SINCE.get(kind), *(SINCE.get((kind, name)) for name, each in fields.items() if each is not UNSET))
+        if isinstance(value, OnNews):
+            features += tuple(map(EVENTS_SINCE.get, value.kinds))
         own = (feature.since for feature in features if feature is not None)
         return max((FIRST_VERSION, *own, *map(required_version, fields.values())))
     if isinstance(value, tuple | list | dict):

@@ -27,6 +27,8 @@ NOT_CONSUMED: Final = "not_consumed"
 """Reason of an attempt that its own incarnation fenced durably before it consumed the permit."""
 NOT_STARTED: Final = "not_started"
 """Reason of an attempt that its worker did not start, for certain, for no fault of the work."""
+REFUSED: Final = "refused"
+"""Reason of an attempt whose target was rejected before the launch. It uses a retry."""
 CANNOT_TELL: Final = "cannot_tell"
 """Reason of an attempt whose worker cannot observe its outcome."""
 

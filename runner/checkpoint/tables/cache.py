@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, with_attempt
-from fencepost.runner.checkpoint.tables import queries, routine_events, slot_queue
+from fencepost.runner.checkpoint.tables import events, queries, routine_events, slot_queue
 from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount, RunCounts
@@ -314,6 +314,13 @@ class Cache:
         elif key not in self._changes.new_attempts:
             self._changes.attempts.setdefault(key, before)
         self._cached.attempts[attempt.run_id] = with_attempt(others, attempt)
+
+    def delete_attempt(self, run_id: str, n: int) -> None:
+        """Flush, then delete a finished attempt with its audit events."""
+        db = self.tables()
+        self._cached.attempts[run_id] = tuple(each for each in self.attempts(run_id) if each.n != n)
+        db.execute("DELETE FROM attempts WHERE run_id = ? AND n = ?", (run_id, n))
+        events.delete_of_attempt(db, run_id, n)
 
     def put_endpoint(self, endpoint: Endpoint) -> None:
         """Replace the cached endpoint; the next flush writes its circuit breaker state."""

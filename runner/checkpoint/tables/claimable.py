@@ -57,7 +57,9 @@ _NEXT_SCHEDULE: Final = (
     " AND waits.schedule_id > "
 )
 _SUPPORTED: Final = "instr(:does, char(10) || IFNULL(runs.needs, '') || char(10)) > 0"
-_CALL: Final = "IIF(runs.needs NOT GLOB '@*', (SELECT target FROM payloads WHERE payloads.digest = runs.digest), NULL)"
+_TARGET: Final = "(SELECT target FROM payloads WHERE payloads.digest = runs.digest)"
+_CALL: Final = f"IIF(runs.needs NOT GLOB '@*', {_TARGET}, NULL)"
+_MAY_NAME_USER: Final = f"""runs.needs IS NULL AND instr({_TARGET}, CAST('"user":"' AS BLOB)) > 0"""
 _QUEUE_HEAD: Final = (
     f"SELECT line.run_id FROM runs AS line WHERE line.schedule_id = heads.schedule_id AND {IN_SLOT_QUEUE}"
     " AND line.state = 'Pending' ORDER BY line.run_id LIMIT 1"
@@ -68,7 +70,7 @@ _HEADS: Final = f"""
         UNION ALL SELECT ({_NEXT_SCHEDULE} heads.schedule_id) FROM heads WHERE heads.schedule_id IS NOT NULL
         LIMIT :limit)
     SELECT heads.schedule_id, {LANE}, runs.run_id, runs.namespace, runs.pool,
-        {NEXT_ATTEMPT}, runs.needs, {_CALL}
+        {NEXT_ATTEMPT}, runs.needs, {_CALL}, {_MAY_NAME_USER}
     FROM heads JOIN schedules ON schedules.schedule_id = heads.schedule_id
     LEFT JOIN runs ON runs.run_id = COALESCE(schedules.slot_run_id, ({_QUEUE_HEAD}))
         AND schedules.held_ms IS NULL
@@ -80,7 +82,7 @@ _HEADS: Final = f"""
     WHERE heads.schedule_id IS NOT NULL"""
 _CONCURRENT: Final = f"""
     SELECT runs.not_before_ms, {_SUPPORTED}, runs.schedule_id, runs.run_id, runs.namespace, runs.pool,
-        {NEXT_ATTEMPT}, runs.needs, {_CALL}
+        {NEXT_ATTEMPT}, runs.needs, {_CALL}, {_MAY_NAME_USER}
     FROM runs INDEXED BY runs_by_lane
     WHERE {IN_LANE} AND {LANE} = :lane AND {NOT_DELIVERY} AND {NOT_HELD}
         AND runs.pool = :pool AND runs.namespace = :namespace
@@ -98,11 +100,15 @@ class Claimable(Struct, frozen=True, gc=False):
         attempt: the number that its next attempt gets.
         needs: as in `Run.needs`.
         call: the encoded task target; None for other work.
+        may_name_user: the target must be read to find `user`.
         endpoint: the endpoint name of a webhook delivery; None for other work.
         extensions: those that its target uses; filled in only where they matter (`workers.target_support`).
         exempt: a notification that needs no slot of its pool, and may use a worker's reserve.
         endpoint_slots: how many deliveries to its endpoint may start now, across lanes; None for other work.
         is_probe: its endpoint's circuit breaker is open.
+        user: the user that a command names.
+        failed_on: the workers on which its latest attempts did not start, newest first.
+        rejected_by: the code versions to avoid, because they refused it.
     """
 
     run_id: str
@@ -111,6 +117,7 @@ class Claimable(Struct, frozen=True, gc=False):
     attempt: int
     needs: str | None = None
     call: bytes | None = None
+    may_name_user: bool = False
     endpoint: str | None = None
     extensions: frozenset[str] = frozenset()
     lane: int = Lane.SCHEDULE
@@ -118,6 +125,9 @@ class Claimable(Struct, frozen=True, gc=False):
     exempt: bool = False
     endpoint_slots: int | None = None
     is_probe: bool = False
+    user: str | None = None
+    failed_on: tuple[str, ...] = ()
+    rejected_by: frozenset[str] = frozenset()
 
     @property
     def kind(self) -> Kind:

@@ -61,6 +61,12 @@ def delete_of_runs(db: sqlite3.Connection, run_ids: Sequence[str]) -> None:
     db.execute(_DELETE_ROUTINE, (_encoder.encode(keys).decode(),))
 
 
+def delete_of_attempt(db: sqlite3.Connection, run_id: str, attempt: int) -> None:
+    db.execute("DELETE FROM events WHERE run_id = ? AND attempt = ?", (run_id, attempt))
+    if (key := run_key(run_id)) is not None:
+        db.execute(f"DELETE FROM routine_events WHERE {OF_RUN} AND attempt = ?", (*key, attempt))
+
+
 def newest_of_attempt_ms(db: sqlite3.Connection, run_id: str, attempt: int) -> int | None:
     """Return the time of an attempt's latest event; None if it has none."""
     newest = (

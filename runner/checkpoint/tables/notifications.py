@@ -35,6 +35,7 @@ SUBJECT_TYPES: Final = {
     **dict.fromkeys(("endpoint_off", "endpoint_failing", "endpoint_recovered"), "endpoint"),
     "no_worker": "pool",
     "voter_away": "voter",
+    "stranded": "group",
 }
 """The subject of each kind of event, if not a schedule."""
 _COVERING: Final = (

@@ -37,7 +37,7 @@ from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
 from fencepost.runner.management.definitions.schedule import command_warning, spec_of
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
-from fencepost.runner.management.forms.blocked import describe_missing_worker
+from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.fact_text import describe_keys
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import (
@@ -55,6 +55,8 @@ from fencepost.runner.schedule_spec import (
 
 SLICE: Final = 50
 """Schedules checked against the stored state between yields to the event loop."""
+_MAX_REPEATED: Final = 5
+"""More schedules with the same problem share one warning."""
 
 
 def check_request(body: ApplyBody, principal: Principal) -> None:
@@ -247,15 +249,20 @@ def _check_targets(pairs: Sequence[tuple[ScheduleSpec, Schedule | None]], diagno
     Raises:
         Problem: 422 if every worker with the task rejects the arguments of a new or changed schedule.
     """
-    warnings = []
+    affected = defaultdict[str, list[str]](list)
     for spec, row in pairs:
-        problem = None if has_required_params(spec) else diagnose(default_target(spec), spec.pool, spec.namespace)
-        if problem is None:
+        problem = diagnose(default_target(spec), spec.pool, spec.namespace)
+        if problem is None or (problem.cause == "arguments" and has_required_params(spec)):
             continue
         if problem.refused and not _is_unchanged(spec, row):
             message = f"call: {problem.message}; first deploy a worker that accepts these arguments"
             raise _invalid(f"schedule {_full_name(spec)}", message)
-        warnings.append(f"{_full_name(spec)}: {describe_missing_worker(problem) if problem.waits else problem.message}")
+        affected[describe_problem(problem)].append(_full_name(spec))
+    warnings = [
+        f"{name}: {message}"
+        for message, names in affected.items()
+        for name in (names if len(names) <= _MAX_REPEATED else [f"{names[0]} and {len(names) - 1} more"])
+    ]
     return [*warnings, *filter(None, (command_warning(spec) for spec, _ in pairs))]
 
 

@@ -12,7 +12,7 @@ from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.models.cluster import StatusForm
+from fencepost.models.cluster import StatusForm, StrandedForm
 from fencepost.models.queries import DEFAULT_SCHEDULE_LIMIT
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import schedule_health
@@ -204,6 +204,8 @@ class _StatusCollector(Collector):
             yield _labelled_gauge(
                 "fencepost_namespace_overloaded", help_text, "namespace", dict.fromkeys(form.overloaded, 1)
             )
+        if form.stranded is not None:
+            yield from _stranded_gauges(form.stranded, self._wall_s)
         if form.clock is not None:
             stepped = form.clock == ClockState.STEPPED.value
             yield _gauge("fencepost_clock_stepped", "1 while a clock step pauses planning.", float(stepped))
@@ -211,6 +213,25 @@ class _StatusCollector(Collector):
             yield _gauge(
                 "fencepost_clock_behind", "1 while the clocks are behind the checkpoint's time.", float(behind)
             )
+
+
+def _stranded_gauges(groups: Iterable[StrandedForm], wall_s: float) -> Iterator[GaugeMetricFamily]:
+    stranded = GaugeMetricFamily(
+        "fencepost_stranded_work",
+        "Schedules, jobs and runs that cannot start.",
+        labels=["namespace", "cause", "subject"],
+    )
+    waits = GaugeMetricFamily(
+        "fencepost_slot_wait_seconds",
+        "The longest current wait for a free slot, if over a minute.",
+        labels=["namespace", "pool"],
+    )
+    for each in groups:
+        if each.cause != "slots":
+            stranded.add_metric([each.namespace, each.cause, each.subject], each.schedules + each.jobs + each.runs)
+        elif each.since is not None:
+            waits.add_metric([each.namespace, each.subject], wall_s - datetime.fromisoformat(each.since).timestamp())
+    yield from (stranded, waits)
 
 
 def _gauge(name: str, help_text: str, value: float) -> GaugeMetricFamily:

@@ -12,9 +12,10 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
 from fencepost.runner.ports import Node
-from fencepost.runner.workers.task_fit import TargetProblem
-from fencepost.worker.protocol import OutputPiece, StreamName, Target
+from fencepost.runner.workers.fleet import Fleet
+from fencepost.worker.protocol import OutputPiece, StreamName
 from fencepost.worker.protocol.slots import Places, Taken
 
 T = TypeVar("T")
@@ -137,14 +138,12 @@ class Owner(Protocol):
         """Return why workers of another cluster or a later generation are refused, by the names of their credentials."""
         ...
 
-    def diagnose_target(
-        self, target: Target | None, pool: str, namespace: str, *, drained: Collection[str]
-    ) -> TargetProblem | None:
-        """Return why some or all workers cannot run a target, or None.
+    def fleet(self, drained: Collection[str] = ()) -> Fleet:
+        """Return the connected workers, to diagnose why they cannot run a target."""
+        ...
 
-        Args:
-            target: None to check only that a worker serves the pool.
-        """
+    def stranded(self, db: sqlite3.Connection) -> Mapping[GroupKey, StrandedGroup]:
+        """Return the work that cannot start, in order."""
         ...
 
     def upcoming(self, until_ms: int, limit: int, namespaces: Collection[str] | None) -> Sequence[str]:

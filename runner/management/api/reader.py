@@ -74,7 +74,7 @@ class Reader:
         """Run a read's query with the arguments that it asks for."""
         arguments: dict[str, object] = {"now_ms": self.clock.wall_ms()} if read.needs_clock else {}
         if read.needs_diagnosis:
-            arguments["diagnose"] = partial(self.owner.diagnose_target, drained=queries.drained_workers(db))
+            arguments["diagnose"] = self.owner.fleet(queries.drained_workers(db)).diagnose
         if read.needs_commit:
             arguments["commit"] = Commit.read_only(db, self.clock.wall_ms(), self.node.status().cluster_version)
         return read.query(db, **arguments)

@@ -66,12 +66,14 @@ class Change:
         extra_fields: further fields of a successful response.
         join_fields: derives further fields of the response from the owner's configuration, before the commit.
         result_fields: derives further fields of the answer from the committed result.
+        warnings: derives warnings about the workers from the committed result.
     """
 
     build: Callable[[Operation, NewId], Op]
     extra_fields: Mapping[str, object] = field(default_factory=dict)
     join_fields: Callable[[JoinConfig], Mapping[str, object]] = lambda _: {}
     result_fields: Callable[[Mapping[str, Any]], Mapping[str, object]] = lambda _: {}
+    warnings: Callable[[Mapping[str, Any], DiagnoseTarget], list[str]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -247,9 +247,10 @@ class Management:
             log.warning("change outcome unknown")
             raise outcome_unknown("Leadership was lost while the change was pending") from error
         log.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
-        return result_reply(
-            result, model, {**change.extra_fields, **change.result_fields(result.detail), **join_fields}
-        )
+        fields = {**change.extra_fields, **change.result_fields(result.detail), **join_fields}
+        if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet().diagnose)):
+            fields["warnings"] = warnings
+        return result_reply(result, model, fields)
 
     def _enforce_rate_limit(self, principal: Principal) -> None:
         """Charge one change to the credential's rate limit, or raise a 429. Standard input is exempt.

@@ -2,7 +2,6 @@
 
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from functools import cache
 from itertools import islice
 from typing import Final
 
@@ -16,6 +15,7 @@ from fencepost.models.cluster import (
     HeldUpForm,
     PlacesForm,
     StatusForm,
+    StrandedForm,
     TroubledForm,
     UncalledForm,
     VoterForm,
@@ -27,30 +27,26 @@ from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
-from fencepost.runner.checkpoint.tables.planned import WorkScope, pending_task_jobs, task_schedules
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
 from fencepost.runner.management.api.run_totals import run_totals
-from fencepost.runner.management.forms.blocked import describe_missing_worker
+from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
+from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
 from fencepost.worker.protocol.slots import Places, Taken
 
 MAX_LISTED: Final = 100
-MAX_CHECKED_TASKS: Final = 1_000
-"""Task schedules checked per status request; the same limit applies to jobs."""
-JOBS_PER_SCOPE: Final = 20
-"""Pending jobs checked per pool and namespace."""
 MAX_CLOCK_AGE_S: Final = 10.0
 
 
 def workers_form(
     db: sqlite3.Connection, owner: Owner, principal: Principal, valid_workers: Collection[str]
 ) -> WorkersForm:
-    """Return the owner's view of its workers, tasks without a worker, overloaded namespaces and clock state.
+    """Return the owner's view of its workers, stranded work, overloaded namespaces and clock state.
 
-    It also lists refused workers and undrained ones that have not polled. Tasks and namespaces stop at `MAX_LISTED`.
+    It also lists refused workers and undrained ones that have not polled. The other lists stop at `MAX_LISTED`.
 
     Args:
         valid_workers: the names of valid worker credentials; other workers are omitted.
@@ -60,10 +56,13 @@ def workers_form(
     unseen = sorted(
         {*valid_workers} - {_credential(each.name) for each in workers} - queries.drained_workers(db).keys()
     )
-    unserved_tasks = list(islice(_tasks_without_worker(db, owner, principal), MAX_LISTED))
+    groups = {key: group for key, group in owner.stranded(db).items() if may_access(principal, key.namespace)}
+    unserved_tasks = list(islice(_uncalled_forms(groups), MAX_LISTED))
+    waits_last = sorted(groups, key=lambda key: key.cause == "slots")
+    stranded = [_stranded_form(key, groups[key]) for key in waits_last[:MAX_LISTED]]
     visible = (each for each in owner.overloaded().items() if may_access(principal, each[0]))
     overloaded = {name: format_timestamp(since_ms // 1000 * 1000) for name, since_ms in islice(visible, MAX_LISTED)}
-    return WorkersForm(workers, unseen, refused, unserved_tasks, owner.clock_state(), overloaded)
+    return WorkersForm(workers, unseen, refused, unserved_tasks, owner.clock_state(), overloaded, stranded)
 
 
 def _credential(worker: str) -> str:
@@ -71,27 +70,21 @@ def _credential(worker: str) -> str:
     return worker.partition("/")[0]
 
 
-def _tasks_without_worker(db: sqlite3.Connection, owner: Owner, principal: Principal) -> Iterator[UncalledForm]:
-    """Yield the accessible task schedules and Pending jobs that no worker can run, checking a bounded number.
+def _uncalled_forms(groups: Mapping[GroupKey, StrandedGroup]) -> Iterator[UncalledForm]:
+    for key, group in groups.items():
+        yield from (UncalledForm(f"{key.namespace}/{name}", describe_problem(why)) for name, why in group.uncalled)
 
-    Of a namespace's jobs that wait for the same reason, only the first is reported.
-    """
-    drained = queries.drained_workers(db)
 
-    @cache
-    def missing_worker(scope: WorkScope, digest: str) -> str | None:
-        """Explain why no worker can run a target, or return None. Many schedules may share one target."""
-        problem = owner.diagnose_target(queries.target(db, digest), scope.pool, scope.namespace, drained=drained)
-        return describe_missing_worker(problem) if problem is not None and problem.waits else None
-
-    for scope, name, digest in task_schedules(db, MAX_CHECKED_TASKS):
-        if may_access(principal, scope.namespace) and (why := missing_worker(scope, digest)) is not None:
-            yield UncalledForm(f"{scope.namespace}/{name}", why)
-    first_jobs: dict[tuple[str, str], str] = {}
-    for scope, name, digest in islice(pending_task_jobs(db, JOBS_PER_SCOPE), MAX_CHECKED_TASKS):
-        if may_access(principal, scope.namespace) and (why := missing_worker(scope, digest)) is not None:
-            first_jobs.setdefault((scope.namespace, why), name)
-    yield from (UncalledForm(f"{namespace}/{name}", why) for (namespace, why), name in first_jobs.items())
+def _stranded_form(key: GroupKey, group: StrandedGroup) -> StrandedForm:
+    return StrandedForm(
+        **key._asdict(),
+        schedules=group.counts["schedule"],
+        jobs=group.counts["job"],
+        runs=group.counts["run"],
+        since=None if group.since_ms is None else format_timestamp(group.since_ms // 1000 * 1000),
+        example=f"{key.namespace}/{group.example.name}",
+        says=group.message,
+    )
 
 
 def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
@@ -208,6 +201,7 @@ def status_form(
         refused=None if owner_view is None else owner_view.refused,
         uncalled=None if owner_view is None else owner_view.uncalled,
         overloaded=None if owner_view is None else owner_view.overloaded,
+        stranded=None if owner_view is None else owner_view.stranded,
         runs=totals.by_state,
         waiting_pools=totals.waiting_pools,
         blocked_pools=[each for each in _blocked_pools(db) if namespaces is None or each.name in totals.waiting_pools],

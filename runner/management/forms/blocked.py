@@ -61,7 +61,7 @@ def blocked_form(
     if uncertain is not None:
         return _form_from_advice("blocked", describe_blocker(uncertain), uncertain.run_id)
     return (
-        _form_from_advice("no_task", Advice(describe_missing_worker(problem), "see {}", "fencepost status"))
+        _form_from_advice("no_task", Advice(describe_problem(problem), "see {}", "fencepost status"))
         if problem is not None and problem.waits
         else None
     )
@@ -81,9 +81,9 @@ def _form_from_advice(
     return BlockedForm(why, run_id, str(advice), advice.summary, advice.command)
 
 
-def describe_missing_worker(problem: TargetProblem) -> str:
-    """Explain that a schedule's runs wait because no worker can run its task."""
-    return f"{problem.message}; its runs wait for a compatible worker"
+def describe_problem(problem: TargetProblem) -> str:
+    """Explain why workers cannot run a target, and whether its runs wait as a result."""
+    return f"{problem.message}; its runs wait for a compatible worker" if problem.waits else problem.message
 
 
 def describe_blocker(run: Run) -> Advice:

@@ -11,6 +11,7 @@ REJECTED = {"suffrage": "not_accepted"}
 LOW = {"disk_low": True}
 FULL = LOW | {"disk_full": True}
 SILENT = {"name": "w1", "last_contact_s": 30.0}
+STRANDED = {"namespace": "shop", "cause": "task", "schedules": 0, "jobs": 0, "runs": 3}
 DRAINED = {"name": "w1", "drained": "2026-01-01T00:00:00Z"}
 
 
@@ -92,7 +93,9 @@ def test_healthy_states(fields):
         ({"workers": [DRAINED], "waiting_pools": ["gpu"]}, "pool_stalled", "`fencepost undrain w1`"),
         ({"workers": [{"pools": ["default"]}], "waiting_pools": ["gpu"]}, "pool_stalled", "--pools gpu"),
         ({"overloaded": {"reports": "2026-01-01T00:00:00Z"}}, "overloaded", "reports (since 2026"),
-        ({"uncalled": [{}] * 7}, "no_task " * 6, "2 more"),
+        ({"uncalled": [{}] * 7, "stranded": None}, "no_task " * 6, "2 more"),
+        ({"stranded": [STRANDED] * 7}, "stranded " * 6, "2 more groups"),
+        ({"stranded": [STRANDED | {"cause": "slots", "since": "noon"}]}, "long_wait", "since noon: 3 runs in shop"),
         ({"troubled": [{"name": "a/b", "by": "failed"}] * 7}, "unhealthy_schedules", "a/b (failed) and 2 more"),
         ({"untold": ["ops/on-call"]}, "notification", "ops/on-call"),
     ],

@@ -289,3 +289,13 @@ async def test_failing_endpoints_are_reported():
 def test_a_worker_that_cannot_store_output_is_wrong():
     text = told(worker(*[SILENT] * len(WORKER.admission_urls), output_error="/w/output has no free space"))
     assert "wrong  worker.toml: job output is lost, because /w/output has no free space: make " in text
+
+
+async def test_work_that_cannot_start_is_a_problem_and_a_long_wait_is_a_note():
+    workers = decoded(await cluster()[0].ask("GET", "/v1/workers"))
+    group = {"namespace": "shop", "subject": "mail", "schedules": 1, "jobs": 150, "runs": 0, "since": None}
+    groups = [group | {"cause": each, "example": "shop/digest", "says": "why"} for each in ("task", "slots")]
+    owner = Probe(outcome="answered", status=200, body=workers | {"stranded": groups})
+    found = [each for each in evaluate([replace(client(owner), owner=owner)]) if each.check == "work"]
+    assert [each.verdict for each in found] == ["wrong", "note"]
+    assert found[0].says == "1 schedule, 150 scheduled jobs in shop (such as shop/digest) cannot start: why"

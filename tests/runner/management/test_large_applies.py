@@ -4,6 +4,7 @@ import pytest
 
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.apply import SLICE
+from fencepost.runner.workers.fleet import Fleet
 from tests.support.occurrences import HOURLY, JOB, ScheduleDriver, at
 
 
@@ -88,7 +89,7 @@ async def test_validation_reads_in_slices_and_a_late_error_refuses_everything(mo
         return await read(query)
 
     monkeypatch.setattr(site.owner.node, "read", count_per_read)
-    monkeypatch.setattr(site.live, "diagnose_target", lambda *_, **__: diagnosed.append(diagnosed.pop() + 1))
+    monkeypatch.setattr(Fleet, "diagnose", lambda *_, **__: diagnosed.append(diagnosed.pop() + 1))
     *valid, last = hourly(2 * SLICE + 1, "job")
     reply = await site.post("apply", {"schedules": [*valid, last | {"pool": "missing"}]})
     assert (max(diagnosed), sum(diagnosed)) == (SLICE, 2 * SLICE + 1)

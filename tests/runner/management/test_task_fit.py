@@ -1,6 +1,5 @@
 """Warnings about a task call that no connected worker accepts, at `apply` and afterwards."""
 
-from collections.abc import Collection
 from typing import Any
 
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
@@ -8,8 +7,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.workers.registry import Contact
-from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
-from fencepost.worker.protocol import Accept, Target, TaskTarget
+from fencepost.worker.protocol import Accept
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.live_management import LiveOwner, change, live_cluster, trigger_and_admit
 from tests.support.management import TENANT, decoded
@@ -26,11 +24,7 @@ CALL: dict[str, Any] = {
 
 def programs(live: LiveOwner, *contacts: Contact) -> None:
     """Let these workers be in contact."""
-
-    def trouble(target: Target, *_: str, drained: Collection[str]) -> TargetProblem | None:
-        return diagnose_task_call(target, contacts, drained) if isinstance(target, TaskTarget) else None
-
-    live.diagnose_target = trouble
+    live.contacts = contacts
 
 
 async def test_apply_rejects_arguments_no_worker_accepts_and_warns_without_workers() -> None:
@@ -162,3 +156,33 @@ async def test_status_reports_one_pending_job_per_missing_task() -> None:
     for n in (1, 2):
         await change(owner, "/v1/jobs/cancel", {"namespace": "acme", "id": str(n)}, 10 + n)
     assert decoded(await owner.ask("GET", "/v1/status"))["uncalled"] == []
+
+
+async def test_a_submission_warns_if_no_worker_could_start_the_new_job():
+    owner, follower, live = live_cluster()
+    programs(live, contact("w1", tasks={"close": CLOSE}))
+
+    async def warnings(n, job_id, args):
+        job = {"namespace": "demo", "id": job_id, "call": {"task": "close", "args": args}, "delay_ms": 60_000}
+        return decoded(await change(follower, "/v1/jobs", job, n)).get("warnings")
+
+    assert await warnings(1, "a", {"month": "May"}) is None
+    mismatch = "task close: args.month: expected string, got integer, according to worker w1"
+    assert await warnings(2, "b", {"month": 5}) == [f"{mismatch}; the job waits for a compatible worker"]
+    assert await warnings(3, "b", {"month": 5}) is None, "the job exists, and may have finished"
+    metrics = (await owner.ask("GET", "/metrics")).body.decode()
+    assert 'fencepost_stranded_work{cause="arguments",namespace="demo",subject="close"} 1.0' in metrics
+    await change(owner, "/v1/jobs", {"namespace": "acme", "id": "c", "call": {"task": "private"}}, 4)
+    assert "private" not in str(decoded(await owner.ask("GET", "/v1/status", principal=TENANT)))
+
+
+async def test_apply_warns_about_a_user_and_once_about_a_pool_without_workers():
+    owner, _, live = live_cluster()
+    programs(live, contact("w1", users=frozenset(), pools=frozenset({"default"})))
+    command = {"namespace": "demo", "every_s": 60, "command": {"argv": ["true"]}}
+    schedules = [command | {"name": f"train{n}", "pool": "gpu"} for n in range(8)]
+    schedules.append(command | {"name": "dump", "command": {"argv": ["true"], "user": "<@all>\n"}})
+    done = await change(owner, "/v1/apply", {"pools": [{"name": "gpu", "limit": 1}], "schedules": schedules}, 1)
+    pool, user = decoded(done)["warnings"]
+    assert pool.startswith("demo/train0 and 7 more: no connected worker serves pool gpu for namespace demo")
+    assert user.startswith("demo/dump: no connected worker allows the user ??all??: add it to `users`")

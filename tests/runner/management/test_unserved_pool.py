@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Collection
-from functools import partial
 
 from fencepost.runner.management.api.resources import runs
 from fencepost.runner.schedule_spec import PoolSpec
@@ -12,7 +11,7 @@ from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, 
 
 
 def waits_for(one: Voter, run_id: str, drained: Collection[str] = ()) -> str:
-    told = runs.show_run(one.log.db, OPERATOR, run_id, diagnose=partial(one.runner.diagnose_target, drained=drained))
+    told = runs.show_run(one.log.db, OPERATOR, run_id, diagnose=one.runner.fleet(drained).diagnose)
     assert told.waits_for is not None
     return told.waits_for
 

@@ -2,8 +2,13 @@
 
 import pytest
 
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.waiting import read_waiting
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
+from fencepost.runner.schedule_spec import At
+from fencepost.worker.protocol import TaskTarget
 from tests.support.checkpoint import CheckpointDriver, spec
 
 A_CALL = 10  # steps of SQLite's machine
@@ -47,3 +52,21 @@ def steps_of_a_look(waiting: int, *, looks: bool) -> int:
 @pytest.mark.slow
 def test_a_turn_reads_the_same_with_thousands_of_waiting_runs(looks: bool) -> None:
     assert steps_of_a_look(500, looks=looks) <= steps_of_a_look(20, looks=looks) + 10 * A_CALL
+
+
+def test_a_slice_of_the_survey_reads_the_same_however_much_work_there_is():
+    def steps(jobs, source):
+        driver = CheckpointDriver()
+        driver.acquire()
+        driver.apply(*(spec(f"s{n}", schedule_id=f"s{n}") for n in range(jobs)))
+        for n in range(2 * jobs):
+            job = spec(f"job:{n}", trigger=At((0,)), schedule_id=f"j{n}", target=TaskTarget("mail", {"to": n}))
+            driver.do(SubmitJob(Operation("app", f"job{n}", "digest"), job, 60_000 * (n % 2), bounded=False))
+        db, calls = driver.db, []
+        db.set_progress_handler(lambda: calls.append(1), A_CALL)
+        found, _ = read_waiting(db, (source, -1, ""), 5, driver.now_ms)
+        assert len(found) == 5
+        return len(calls)
+
+    for source in range(3):  # schedules, jobs that are not due, and Pending runs
+        assert steps(100, source) <= steps(10, source) + 2

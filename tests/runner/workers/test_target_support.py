@@ -1,7 +1,6 @@
 """A worker never receives a target with a field that it does not support."""
 
 import asyncio
-from functools import partial
 
 import pytest
 
@@ -62,14 +61,12 @@ def test_a_run_waits_for_an_upgraded_worker_and_shows_why(monkeypatch, target, f
                 await trigger_run(one)
             await poll_without_claims(old)
             (run_id,) = one.log.db.execute("SELECT MIN(run_id) FROM runs WHERE state = 'Pending'").fetchone()
-            shown = runs.show_run(
-                one.log.db, OPERATOR, run_id, diagnose=partial(one.runner.diagnose_target, drained=())
-            )
+            shown = runs.show_run(one.log.db, OPERATOR, run_id, diagnose=one.runner.fleet().diagnose)
             assert f"supports {kind_of(target)}.{field}: upgrade Fencepost on worker w1" in shown.waits_for
 
             claim = await FakeWorker(one, "w2", "i2", "l2", slots=2, tasks=TASKS).claim()
             assert (claim.binding.run_id, claim.binding.attempt, claim.target) == (run_id, 1, target)
-            assert one.runner.diagnose_target(target, "default", "demo", drained=()) is None
-            assert one.runner.diagnose_target(target, "default", "demo", drained=["w2"]).waits
+            assert one.runner.fleet().diagnose(target, "default", "demo") is None
+            assert one.runner.fleet(["w2"]).diagnose(target, "default", "demo").waits
 
     simulate(scenario)

@@ -1,9 +1,9 @@
 """One-off jobs: submit, get and list."""
 
 import sqlite3
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -23,6 +23,7 @@ from fencepost.runner.management.api.replies import TITLES, not_found
 from fencepost.runner.management.api.request_kinds import (
     CHEAP_ROWS_PER_STEP,
     Change,
+    DiagnoseTarget,
     Page,
     ParsedRequest,
     Read,
@@ -32,6 +33,7 @@ from fencepost.runner.management.definitions.job import NO_DEADLINE_S, job_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
+from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import TaskTarget
 
 router: Final = Router()
@@ -50,13 +52,20 @@ def post_job(request: Request) -> ParsedRequest:
     delay_ms = (body.delay_ms or 0) if body.at is None else None
     bounded = request.principal.namespaces is not None
     return Change(
-        lambda operation, new_id: SubmitJob(operation, replace(spec, schedule_id=new_id()), delay_ms, bounded)
+        lambda operation, new_id: SubmitJob(operation, replace(spec, schedule_id=new_id()), delay_ms, bounded),
+        warnings=partial(_submission_warnings, spec),
     )
 
 
 @router.get(GET_JOB)
 def get_job(request: Request, query: JobQuery) -> ParsedRequest:
     return Read(partial(find_job, principal=request.principal, namespace=query.namespace, caller_id=query.id))
+
+
+def _submission_warnings(spec: ScheduleSpec, result: Mapping[str, Any], diagnose: DiagnoseTarget) -> list[str]:
+    """Warn if no worker could start a new job. It is accepted anyway, since the worker may be deployed next."""
+    problem = diagnose(spec.target, spec.pool, spec.namespace) if result.get("created") else None
+    return [f"{problem.message}; the job waits for a compatible worker"] if problem and problem.waits else []
 
 
 @router.get(LIST_JOBS)

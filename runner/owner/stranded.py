@@ -1,0 +1,187 @@
+"""Counts the work that cannot start, by cause, for `status`, the metrics and notifications.
+
+Each job has its own arguments, so no index can count those that the workers reject. The owner therefore surveys all
+waiting work in slices, and `status` surveys a small cluster itself.
+"""
+
+import sqlite3
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from fencepost.models.cluster import StrandedCause
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.waiting import FAILED_STARTS, START, Position, Waiting, read_waiting
+from fencepost.runner.ids import is_job
+from fencepost.runner.schedule_spec import LATENESS_MS
+from fencepost.runner.workers.fleet import Fleet
+from fencepost.runner.workers.task_fit import TargetProblem
+from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol.kinds import kind_of
+
+SLICE_ROWS: Final = 500
+SLICE_INTERVAL_S: Final = 0.2
+MIN_REST_S: Final = 5.0
+"""Between surveys. After a longer survey, the owner rests as long as it took."""
+LONG_WAIT_MS: Final = LATENESS_MS
+RELAPSE_S: Final = 60.0
+"""Failures to start are over only after this long, because a survey can fall between two runs."""
+MAX_SUBJECTS: Final = 20
+"""Groups per namespace. Further work is counted by cause alone, under the subject `OTHERS`."""
+OTHERS: Final = "*"
+MAX_NAMED: Final = 100
+_OF_RUNS: Final = frozenset[StrandedCause]({"not_started", "slots"})
+"""Causes that the workers' polls do not show."""
+
+
+class GroupKey(NamedTuple):
+    """Identifies a `StrandedGroup`; `cause` and `subject` are those of its `TargetProblem`."""
+
+    namespace: str
+    cause: StrandedCause
+    subject: str
+
+
+@dataclass(slots=True)
+class StrandedGroup:
+    """The work of one namespace that cannot start for one reason.
+
+    Attributes:
+        example: the first that was found, which `message` describes.
+        uncalled: name and problem of the first schedules, and the first Pending job, whose task no worker can call.
+        since_ms: when the oldest run became ready.
+    """
+
+    example: Waiting
+    message: str
+    counts: Counter[str] = field(default_factory=Counter)
+    uncalled: list[tuple[str, TargetProblem]] = field(default_factory=list)
+    since_ms: int | None = None
+
+    def add(self, work: Waiting, problem: TargetProblem, ready_ms: int | None) -> None:
+        self.counts[work.what] += 1
+        if isinstance(work.target, TaskTarget) and problem.cause not in _OF_RUNS and len(self.uncalled) < MAX_NAMED:
+            has_job = bool(self.uncalled) and is_job(self.uncalled[-1][0])
+            if work.what == "schedule" or (work.what == "run" and is_job(work.name) and not has_job):
+                self.uncalled.append((work.name, problem))
+        if ready_ms is not None:
+            self.since_ms = min(ready_ms, self.since_ms or ready_ms)
+
+
+@dataclass(slots=True)
+class Survey:
+    """One pass over the waiting work.
+
+    Attributes:
+        earlier_turns: the previous survey's `turns`.
+        turns: since when each queued run has had its schedule's overlap slot. The checkpoint does not store this.
+        position: where to continue; None once complete.
+    """
+
+    earlier_turns: Mapping[str, int]
+    turns: dict[str, int] = field(default_factory=dict)
+    groups: dict[GroupKey, StrandedGroup] = field(default_factory=dict)
+    position: Position | None = START
+    slices: int = 0
+    _subjects: Counter[str] = field(default_factory=Counter)
+
+    def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int) -> None:
+        """Count the next slice."""
+        assert self.position is not None, "the survey is complete"
+        found, self.position = read_waiting(db, self.position, SLICE_ROWS, now_ms)
+        self.slices += 1
+        frozen = queries.head(db).frozen
+        for work in found:
+            ready_ms = None if frozen else self._ready_ms(work, now_ms)
+            if (problem := _worker_problem(work, fleet) or _run_problem(work, ready_ms, now_ms)) is not None:
+                self._group(work, problem).add(work, problem, ready_ms)
+
+    def _ready_ms(self, work: Waiting, now_ms: int) -> int | None:
+        if work.run_id is None or work.ready_ms is None or work.ready_ms > now_ms:
+            return None
+        if not work.was_queued:
+            return work.ready_ms
+        self.turns[work.run_id] = self.earlier_turns.get(work.run_id, now_ms)
+        return max(work.ready_ms, self.turns[work.run_id])
+
+    def _group(self, work: Waiting, problem: TargetProblem) -> StrandedGroup:
+        key = GroupKey(work.namespace, problem.cause, problem.subject)
+        if key not in self.groups and self._subjects[key.namespace] >= MAX_SUBJECTS:
+            key = key._replace(subject=OTHERS)
+        if key not in self.groups:
+            self._subjects[key.namespace] += 1
+            self.groups[key] = StrandedGroup(work, problem.message)
+        return self.groups[key]
+
+
+@dataclass(slots=True, eq=False)
+class StrandedWatch:
+    """Paces the owner's surveys and keeps the last result.
+
+    Attributes:
+        latest: the last complete survey.
+        next_s: served time of the next slice.
+        lasting: the amount of work in each group that is worth a notification, with when it was last seen.
+    """
+
+    latest: Survey | None = None
+    next_s: float = 0.0
+    lasting: dict[GroupKey, tuple[int, float]] = field(default_factory=dict)
+    _current: Survey | None = None
+
+    def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, served_s: float) -> None:
+        """Survey one slice and schedule the next."""
+        survey = self._current = self._current or self._new_survey()
+        survey.advance(db, fleet, now_ms)
+        self.next_s = served_s + SLICE_INTERVAL_S
+        if survey.position is None:
+            self.latest, self._current = survey, None
+            self.next_s = served_s + max(MIN_REST_S, survey.slices * SLICE_INTERVAL_S)
+            self.lasting = {
+                key: seen
+                for key, seen in self.lasting.items()
+                if key.cause == "not_started" and served_s - seen[1] < RELAPSE_S
+            } | {key: (group.counts.total(), served_s) for key, group in survey.groups.items() if key.cause != "slots"}
+
+    def wait_s(self, served_s: float) -> float | None:
+        """Return the time until the next slice of a survey in progress."""
+        return None if self._current is None else max(self.next_s - served_s, 0.01)
+
+    def groups(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int) -> dict[GroupKey, StrandedGroup]:
+        """Return what cannot start now, reading at most one slice; nothing until all workers have had time to poll.
+
+        If there is more, the counts are those of the last survey, or of as much as the first one has covered.
+        """
+        if not fleet.complete:
+            return {}
+        survey = self.latest
+        if survey is None or survey.slices == 1:
+            fresh = self._new_survey()
+            fresh.advance(db, fleet, now_ms)
+            survey = fresh if fresh.position is None else self._current or fresh
+        return {
+            key: group
+            for key, group in sorted(survey.groups.items())
+            if key.cause in _OF_RUNS or _worker_problem(group.example, fleet) is not None
+        }
+
+    def _new_survey(self) -> Survey:
+        return Survey({} if self.latest is None else self.latest.turns)
+
+
+def _worker_problem(work: Waiting, fleet: Fleet) -> TargetProblem | None:
+    problem = fleet.diagnose(work.target, work.pool, work.namespace)
+    return problem if problem is not None and problem.waits and not (problem.refused and work.lacks_params) else None
+
+
+def _run_problem(work: Waiting, ready_ms: int | None, now_ms: int) -> TargetProblem | None:
+    """Return why a run does not start although a worker fits it. Workers' error text needs `show`'s permission."""
+    if work.failed_on is not None:
+        subject = work.target.task if isinstance(work.target, TaskTarget) else kind_of(work.target)
+        failure = f"the last {FAILED_STARTS} attempts failed before the work began, most recently on {work.failed_on}"
+        return TargetProblem("not_started", subject, f"{failure}; `fencepost show {work.run_id}` has the error")
+    if ready_ms is not None and now_ms - ready_ms >= LONG_WAIT_MS:
+        message = f"waiting for a free slot in pool {work.pool}; `fencepost show {work.run_id}` names the limit"
+        return TargetProblem("slots", work.pool, message)
+    return None

@@ -1,0 +1,108 @@
+"""Explains why the connected workers cannot start a target. Every warning, status line and alert about that uses this."""
+
+import re
+from collections.abc import Collection, Hashable, Iterator, Sequence
+from typing import Final
+
+from fencepost.models.cluster import ALLOW_POOL_HINT
+from fencepost.runner.ids import is_worker_listed
+from fencepost.runner.workers.registry import Contact
+from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
+from fencepost.worker.protocol import Target, TaskTarget
+from fencepost.worker.protocol.kinds import kind_of, required_capability, user_of
+from fencepost.worker.protocol.targets import extensions_of
+
+_MAX_LISTED: Final = 5
+
+
+class Fleet:
+    """The connected workers at one moment. Targets with the same requirements are checked only once."""
+
+    def __init__(self, connected: Collection[Contact], drained: Collection[str] = (), *, complete: bool = True) -> None:
+        """Unless `complete`, some workers may not have polled yet, and only rejected arguments are reported."""
+        self.complete = complete
+        self._connected, self._drained = connected, drained
+        self._problems: dict[Hashable, TargetProblem | None] = {}
+        self._with_choices: dict[str, set[str]] = {}
+
+    def diagnose(self, target: Target | None, pool: str, namespace: str) -> TargetProblem | None:
+        """Return why some or all workers cannot run a target, or None. Without a target, check only the pool."""
+        key = (pool, namespace, *(() if target is None else self._requirements(target)))
+        if key not in self._problems:
+            serving = [each for each in self._connected if each.serves_scope(pool, namespace)]
+            # An application's embedded workers come and go with it, so the task is the better clue while none is up.
+            names_task = isinstance(target, TaskTarget) and (serving or not self._connected)
+            problem = None if names_task else self._diagnose_pool(pool, namespace, serving)
+            if problem is None and target is not None:
+                problem = self._diagnose_target(target, serving)
+            self._problems[key] = problem if self.complete or (problem is not None and problem.refused) else None
+        return self._problems[key]
+
+    def _requirements(self, target: Target) -> Iterator[Hashable]:
+        """Yield everything about a target on which its diagnosis depends."""
+        yield from (kind_of(target), user_of(target), extensions_of(target))
+        if isinstance(target, TaskTarget):
+            yield target.task
+            with_choices = self._parameters_with_choices(target.task)
+            yield from (
+                (name, repr(each) if name in with_choices else type(each)) for name, each in target.args.items()
+            )
+
+    def _parameters_with_choices(self, task: str) -> set[str]:
+        if task not in self._with_choices:
+            forms = {each.tasks[task] for each in self._connected if task in each.tasks}
+            self._with_choices[task] = {
+                one.name for form in forms for one in form.parameters if one.choices is not None
+            }
+        return self._with_choices[task]
+
+    def _undrained(self, workers: Sequence[Contact]) -> list[Contact]:
+        return [each for each in workers if not is_worker_listed(each.worker, self._drained)]
+
+    def _diagnose_pool(self, pool: str, namespace: str, serving: Sequence[Contact]) -> TargetProblem | None:
+        scope = f"pool {pool} for namespace {namespace}"
+        if self._undrained(serving):
+            return None
+        denied = [
+            each
+            for each in self._connected
+            if pool in each.denied_pools and (each.namespaces is None or namespace in each.namespaces)
+        ]
+        if serving:
+            message = f"all workers serving {scope} are drained: {_names(serving)}; run `fencepost undrain`"
+        elif denied:
+            message = (
+                f"pool {pool} is listed by {_names(denied)}, whose credential does not allow it: {ALLOW_POOL_HINT}"
+            )
+        else:
+            fix = f"start one that does, or invite one with `fencepost worker add NAME --pools {pool}`"
+            message = f"no connected worker serves {scope}: {fix}"
+        return TargetProblem("pool", pool, message)
+
+    def _diagnose_target(self, target: Target, serving: Sequence[Contact]) -> TargetProblem | None:
+        """Narrow the workers by one requirement after another, and report the first that leaves none."""
+        kind, user = kind_of(target), user_of(target)
+        available = [each for each in serving if not each.takes_nothing]  # not shutting down or out of disk space
+        problem = diagnose_task_call(target, available, self._drained) if isinstance(target, TaskTarget) else None
+        if problem is not None and problem.waits:
+            return problem
+        capable = [each for each in serving if each.supports(kind, required_capability(target))]
+        if not capable:
+            return TargetProblem("kind", kind, f"no connected worker of its pool has {kind} in `serves`")
+        allowed = [each for each in capable if each.may_allow(user)]
+        if user is not None and not allowed:
+            fix = "add it to `users` in worker.toml, on a worker that runs as root"
+            name = re.sub(r"[^\w.$-]", "?", user, flags=re.ASCII)  # it reaches chat messages and mail headers
+            return TargetProblem("user", name, f"no connected worker allows the user {name}: {fix}")
+        undrained, used = self._undrained(allowed), extensions_of(target)
+        if not undrained:
+            return TargetProblem("drained", kind, f"all eligible workers are drained: {_names(allowed)}")
+        if not any(used <= each.extensions for each in undrained):
+            missing, name = ", ".join(sorted(used - undrained[0].extensions)), undrained[0].worker
+            message = f"no available worker supports {missing}: upgrade Fencepost on worker {name}"
+            return TargetProblem("version", kind, message)
+        return problem
+
+
+def _names(workers: Sequence[Contact]) -> str:
+    return ", ".join(each.worker for each in workers[:_MAX_LISTED])
