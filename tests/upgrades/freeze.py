@@ -17,7 +17,7 @@ from tests.support.releases import export_source
 HERE = Path(__file__).parent
 RELEASES = HERE / "releases"
 MANIFEST = "SHA256SUMS"
-RECORDER = ("formats.py", "messages.py", "record.py", "replay.py", "scenarios.py")
+RECORDER = ("formats.py", "log_recorder.py", "messages.py", "record.py", "replay.py", "scenarios.py")
 
 
 def checksums(folder: Path) -> str:
@@ -33,17 +33,24 @@ def install_recorder(source: Path) -> None:
         (source / "tests" / "upgrades" / name).write_text((HERE / name).read_text().replace("tests.support", support))
 
 
+def run_recorder(commit: str, module: str, out: Path) -> None:
+    """Run a module of the recorder inside a release's source tree. It writes to the folder `out`."""
+    with tempfile.TemporaryDirectory() as work:
+        source = Path(work, "source")
+        export_source(commit, source)
+        install_recorder(source)
+        command = [sys.executable, "-m", f"tests.upgrades.{module}", out]
+        subprocess.run(command, cwd=source, env={**ENVIRON, "PYTHONPATH": str(source)}, check=True)
+
+
 def freeze(commit: str) -> None:
     folder = RELEASES / commit
     if folder.exists():
         sys.exit(f"{folder} exists, and a release's fixtures are never regenerated")
     with tempfile.TemporaryDirectory() as work:
-        source, recorded = Path(work, "source"), Path(work, "recorded")
-        export_source(commit, source)
-        install_recorder(source)
+        recorded = Path(work, "recorded")
         recorded.mkdir()
-        command = [sys.executable, "-m", "tests.upgrades.record", recorded]
-        subprocess.run(command, cwd=source, env={**ENVIRON, "PYTHONPATH": str(source)}, check=True)
+        run_recorder(commit, "record", recorded)
         (recorded / MANIFEST).write_text(checksums(recorded))
         shutil.copytree(recorded, folder)
 

@@ -1,30 +1,25 @@
 """Write a release's fixtures. `freeze.py` runs this inside an export of the release's source tree."""
 
 import json
-import lzma
 import shutil
 import sys
 import tarfile
 import tempfile
-from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
-from unittest.mock import patch
 
 import msgspec
 import pytest
 
 import fencepost
-from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from fencepost.runner.checkpoint.apply.restore import restore
 from fencepost.worker.protocol import PollReply
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.side_effects import WAIT_FOR_RELEASE, release_jobs
 from tests.upgrades.formats import describe_formats
+from tests.upgrades.log_recorder import LogRecorder
 from tests.upgrades.messages import sent, with_workers
-from tests.upgrades.replay import Log, replay
-from tests.upgrades.scenarios import SCENARIOS
+from tests.upgrades.replay import replay, save_logs
 
 SUITES = (
     "tests/runner/checkpoint",
@@ -125,46 +120,9 @@ command.argv = ["sh", "-c", "{script}"]
 )
 
 
-class LogRecorder:
-    """A pytest plugin that records what the release's own tests apply to each state machine."""
-
-    def __init__(self):
-        self.logs = {}
-
-    @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_protocol(self, item):
-        with self.recording(f"{item.path.stem}::{item.originalname}"):
-            return (yield)
-
-    @contextmanager
-    def recording(self, name):
-        by_database, apply = {}, Checkpoint.apply
-
-        def record_command(machine, db, command):
-            result = apply(machine, db, command)
-            by_database.setdefault(db, Log(machine._cluster_id, [])).steps.append(("command", command))
-            return result
-
-        def record_restore(db, declared):
-            result = restore(db, declared)
-            if db in by_database:
-                by_database[db].steps.append(("restore", msgspec.msgpack.encode(declared)))
-            return result
-
-        with (
-            patch.object(Checkpoint, "apply", record_command),
-            patch("tests.support.checkpoint.restore", record_restore),
-        ):
-            yield
-        self.logs.setdefault(name, []).extend(by_database.values())
-
-
 def record_logs():
     recorder = LogRecorder()
-    for scenario, cases in SCENARIOS.items():
-        for case in cases:
-            with recorder.recording(f"scenarios::{scenario.__name__}({', '.join(map(str, case))})"):
-                scenario(*case)
+    recorder.record_scenarios()
     assert pytest.main(["-q", "--timeout=0", *SUITES], plugins=[recorder]) == 0
     logs, seen = {}, set()
     for test, recorded in recorder.logs.items():
@@ -259,7 +217,7 @@ def record(out):
     write_json(out / "targets.json", record_targets())
     with tempfile.TemporaryDirectory() as folder:
         record_cluster(Path(folder), out)
-    (out / "logs.msgpack.xz").write_bytes(lzma.compress(msgspec.msgpack.encode(record_logs())))
+    save_logs(out, record_logs())
 
 
 if __name__ == "__main__":

@@ -40,6 +40,10 @@ def load_logs(folder: Path) -> dict[str, Log]:
     return msgspec.msgpack.decode(lzma.decompress((folder / "logs.msgpack.xz").read_bytes()), type=dict[str, Log])
 
 
+def save_logs(folder: Path, logs: dict[str, Log]) -> None:
+    (folder / "logs.msgpack.xz").write_bytes(lzma.compress(msgspec.msgpack.encode(logs)))
+
+
 def replay(log: Log) -> Log:
     """Return the log with the results and rows that this build produces."""
     machine, results = Checkpoint(log.cluster_id), []

@@ -1,5 +1,7 @@
 """Scenarios whose logs a release records, in addition to those of its own tests.
 
+`test_replay.py` also runs them in the previous release, so a scenario added here covers that release too.
+
 They assert nothing: the release's results, including its refusals and its mistakes, are the expected values.
 """
 
@@ -187,6 +189,18 @@ def job_after_restore(kind, state, freeze):
         driver.do(CloseOp(run_id))
 
 
+def resubmission_after_restore(kind, conflicts):
+    """Retry a submission that the backup lacks, while it has a job with that ID whose retention has since ended."""
+    driver = webhook_checkpoint(RULE)
+    run_id = submit(driver, **JOBS[kind]).detail["run_id"]
+    driver.finish(run_id, launch(driver, run_id))
+    driver.now_ms = 2 * HOUR_MS
+    lost = submission(driver, **({"call": TARGETS["task"]} if conflicts else JOBS[kind]))
+    driver.now_ms = 3 * HOUR_MS
+    driver.restore()
+    driver.do(lost)
+
+
 def expired_keys(kind):
     """Repeat a submission after its key was forgotten, before and after its job is pruned."""
     driver = webhook_checkpoint(RULE)
@@ -246,7 +260,8 @@ def notification_in_a_full_pool(kind, by_command, frees):
         driver.attest(run_id)
         n = launch(driver, notification)
         launch(driver, submit(driver, "next").detail["run_id"])
-        driver.lose(notification, n)
+        if n:
+            driver.lose(notification, n)
 
 
 def edit_to_an_equal_value(field, before, after):
@@ -332,6 +347,7 @@ SCENARIOS = {
     cancellation: product(KINDS, ("pending", "claimed", "success", "exit", "stopped_with_0")),
     pause: product(("command", "task", "webhook"), PAUSES),
     job_after_restore: product(JOBS, ("scheduled", "pending", "running", "finished"), BOTH),
+    resubmission_after_restore: product(JOBS, BOTH),
     expired_keys: product(JOBS),
     circuit_breaker: product(DELIVERY_FAILURES, BOTH),
     rejected_notification: product(DELIVERY_FAILURES),

@@ -13,12 +13,14 @@ import msgspec
 import pytest
 
 from fencepost.runner.checkpoint import legacy_text, ops
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol.targets import Target, extensions_of
 from tests.support.releases import PREVIOUS
-from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze
+from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze, run_recorder
+from tests.upgrades.log_recorder import LogRecorder
 from tests.upgrades.replay import load_logs, replay
 
 PINNED = {
@@ -37,8 +39,8 @@ def logs_of(release):
     return load_logs(RELEASES / release)
 
 
-def assert_same_replay(release, prefix=""):
-    for name, recorded in logs_of(release).items():
+def assert_same_replay(logs, prefix=""):
+    for name, recorded in logs.items():
         if name.startswith(prefix) and (replayed := replay(recorded)) != recorded:
             for step, (now, then) in enumerate(zip(replayed.results, recorded.results, strict=True)):
                 assert msgspec.msgpack.decode(now) == msgspec.msgpack.decode(then), f"{name}: result of step {step}"
@@ -49,7 +51,44 @@ def assert_same_replay(release, prefix=""):
 
 @each_release
 def test_logs_replay_to_the_same_results_and_rows(release):
-    assert_same_replay(release)
+    assert_same_replay(logs_of(release))
+
+
+@pytest.mark.host
+def test_scenarios_replay_as_the_previous_release_runs_them(tmp_path, monkeypatch):
+    run_recorder(PREVIOUS, "log_recorder", tmp_path)
+    logs = load_logs(tmp_path)
+    assert_same_replay(logs)
+    monkeypatch.setattr(Feature.STALE_SUBMISSIONS, "since", 2)  # which the frozen logs would not reveal
+    with pytest.raises(AssertionError, match="resubmission_after_restore"):
+        assert_same_replay(logs, "scenarios::resubmission")
+
+
+@pytest.mark.extended
+def test_this_build_can_record_the_scenarios():
+    recorder = LogRecorder()
+    recorder.record_scenarios()
+    assert {"Rerun", "Redeliver", "PinZone"} <= set().union(
+        *(replay(log).operations() for (log,) in recorder.logs.values())
+    )
+
+
+@pytest.mark.parametrize(
+    ("feature", "scenario"),
+    [
+        (Feature.CONCURRENT_JOB_RERUNS, "outcome(task_job"),
+        (Feature.DELIVERY_FAULTS, "circuit_breaker"),
+        (Feature.EXACT_EDITS, "edit_to_an_equal_value"),
+        (Feature.EXEMPT_NOTIFICATIONS, "notification_in_a_full_pool"),
+        (Feature.HELD_RUNS, "pause"),
+        (Feature.JOBS_RECOVER, "outcome(task_job"),
+        (Feature.MAYBE_DELIVERED, "job_after_restore"),
+    ],
+)
+def test_replay_detects_a_version_3_behavior_in_version_2(monkeypatch, feature, scenario):
+    monkeypatch.setattr(feature, "since", 2)
+    with pytest.raises(AssertionError, match=r": (result|rows) of"):
+        assert_same_replay(logs_of("bd6db154"), f"scenarios::{scenario}")
 
 
 @pytest.mark.parametrize(("release", "count"), [("3f39708", 34), ("bd6db154", 40)])
@@ -65,13 +104,13 @@ def test_replay_detects_a_reworded_notification(monkeypatch):
         legacy_text._TEXTS, "failed", legacy_text._TEXTS["failed"].replace("its run of", "run scheduled for")
     )
     with pytest.raises(AssertionError, match=r"test_notices::.*: (result|rows) of"):
-        assert_same_replay("3f39708", "test_notices")
+        assert_same_replay(logs_of("3f39708"), "test_notices")
 
 
 def test_replay_detects_a_reworded_audit_event(monkeypatch):
     monkeypatch.setitem(legacy_text.EVENT_EVIDENCE, "blocked", "run {run_id} is unfinished")
     with pytest.raises(AssertionError, match="rows of events"):
-        assert_same_replay("3f39708", "test_stories")
+        assert_same_replay(logs_of("3f39708"), "test_stories")
 
 
 def test_version_1_notifications_keep_their_text():
