@@ -77,6 +77,12 @@ def test_invariant_21_fails_under_the_rules_of_bd6db154(monkeypatch, name, viola
         assert f"invariant 21: {violation}" in run_plan(replace(saved_plan(name), version=2)).violations
 
 
+def test_oracle_detects_a_refusal_by_one_release_under_cluster_version_2():
+    with logs_silenced():
+        violations = run_plan(replace(saved_plan("one_release_rejects_the_arguments"), version=2)).violations
+    assert "was refused although a worker accepts its arguments" in "\n".join(violations)
+
+
 @pytest.mark.slow
 def test_a_plan_with_task_threads_replays_exactly():
     with logs_silenced():

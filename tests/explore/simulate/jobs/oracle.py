@@ -51,6 +51,7 @@ class Job:
     launches: int = 0
     reruns: int = 0
     overridden: bool = False
+    may_be_refused: bool = False
 
     def may_be_pruned(self, now_s):
         """Whether its retention can have ended."""
@@ -117,6 +118,7 @@ class Oracle:
             self.jobs[job_id] = Job(**settings, due_s=due_s, first_try_s=first_try_s)
             self._created.add((job_id, token, first_try_s))
             self.jobs[job_id].open_window(due_s)
+            self._allow_refusal(self.jobs[job_id])
         else:
             expected = known and ("duplicate" if known.token == token else "job_conflict")
             self.require(outcome == expected, f"{job_id} was answered {outcome}, not {expected}")
@@ -150,10 +152,22 @@ class Oracle:
             job.may_have_ended(self._now_s() - 1)
 
     def fitting_worker_left(self):
+        """Until it is back, the other worker's refusal of a task's arguments is final."""
         self._left_s.append(self._now_s())
+        for job in self.jobs.values():
+            self._allow_refusal(job)
+
+    def _allow_refusal(self, job):
+        """Record that a task may finish without a launch, if it is due before the fitting worker is back."""
+        back_s = max(self._left_s[-1], self._stepped_s) + RESTART_S if self._left_s else 0
+        if job.kind != "webhook" and max(job.due_s, self._now_s()) <= back_s:
+            job.may_be_refused = True
+            job.may_have_ended(self._now_s())
 
     def clock_stepped(self):
         self._stepped_s = self._now_s()
+        for job in self.jobs.values():
+            self._allow_refusal(job)
 
     def snapshot(self):
         """Return a copy of what a backup now holds."""
@@ -289,11 +303,13 @@ class Oracle:
         job, state = self.jobs[job_id], shown.get("state")
         executions = self._executions[job.token]
         self.counts["pruned"] += state is None
-        self.require(executions or job.cancelled or job.in_doubt or job.deadline_s or job.reruns, f"{job_id} never ran")
+        is_excused = job.cancelled or job.in_doubt or job.deadline_s or job.reruns or job.may_be_refused
+        self.require(executions or is_excused, f"{job_id} never ran")
         self.require(state or job.may_be_pruned(self._now_s()), f"{job_id} was removed too early")
         self.require(self.is_settled(job_id, shown), f"invariant 11: {job_id} is still {state}")
         completed, warns = any(each.completed for each in executions), shown.get("maybe_delivered")
-        self.require(state != "Skipped" or not executions or warns, f"{job_id} ran, but is Skipped")
+        has_lost_rerun = job.token in self._reopened and job.in_doubt  # a restore keeps a finished job as it was
+        self.require(state != "Skipped" or not executions or warns or has_lost_rerun, f"{job_id} ran, but is Skipped")
         if job.kind == "webhook" and completed and job.token not in self._reopened:
             self.require(state in {None, "Succeeded"} or warns, f"invariant 21: {job_id} was delivered, but is {state}")
         for violation in promises.check_completion(state, completed=completed, returned=False, warns=False):

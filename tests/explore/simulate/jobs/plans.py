@@ -35,7 +35,7 @@ def _workflows(random, job_id, tokens, *, restores):
     cancel, retry = ("cancel", job_id, random.random() < 0.15), ("retry", random.randrange(100))
     rerun, wait = ("rerun", job_id, random.random() < 0.25), ("wait", 30)
     drain, kill = ("drain", random.choice(WORKERS)), ("kill", random.choice(WORKERS))
-    deploy = ("deploy", random.choice(("unloadable", "without tasks")))
+    deploy = ("deploy", random.choice(("strict", "unloadable", "without tasks")))
     restore = ("restore", random.random() < 0.3)
     recovery = [
         [later, ("backup",), wait, restore, retry, ("attest",), ("unfreeze",), rerun],

@@ -5,8 +5,10 @@ import json
 import threading
 from dataclasses import dataclass
 from types import SimpleNamespace
+from typing import Annotated
 
 import aiohttp
+from msgspec import Meta
 
 from tests.explore.simulate.jobs.execution import Execution
 from tests.explore.simulate.loop import INCARNATION
@@ -116,7 +118,7 @@ class Application:
     def tasks(self, release):
         """Return the tasks that a release advertises, and those that it can call."""
         current = {"blocking": self.blocking, "async": self.awaited}
-        strict = dict.fromkeys(current, _takes_text)
+        strict = dict.fromkeys(current, _rejects_every_token)
         releases = {"current": (current, current), "strict": (strict, strict), "unloadable": (current, {})}
         return releases.get(release, ({}, {}))
 
@@ -201,8 +203,9 @@ class Application:
         self._observer.ended(execution)
 
 
-def _takes_text(run, token: str, script: list):
-    raise AssertionError(f"run {run.id} was called with {token!r} and {script!r}, but every token is a number")
+def _rejects_every_token(run, token: Annotated[int, Meta(lt=0)], script: list):
+    """The owner sees only the type of an argument, so it takes a worker to reject the value."""
+    raise AssertionError(f"run {run.id} was called with {token} and {script}")
 
 
 class _Response:
