@@ -11,7 +11,7 @@ from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import PAGE, Shell, add_change, add_output_options
 from fencepost.client import api
 from fencepost.client.formatting import plural
-from fencepost.errors import Exit, Failure, InputError, Uncertain
+from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.runs import CANCEL_RUN, CancelBody, RunForm
 
 _MOVED_ON: Final = frozenset({"terminal", "not_pending", "no_such_run"})
@@ -88,5 +88,9 @@ def _cancel_all(runs: Sequence[RunForm], arguments: Namespace, shell: Shell) -> 
             break
     lines = [f"{run_id} {state}" for run_id, state in states.items()]
     value = [{"run_id": run_id, "state": state} for run_id, state in states.items()]
-    shell.show_local(arguments, value, [*lines, f"cancelled {plural(len(states), 'run')}"])
+    summary = f"cancelled {plural(len(states), 'run')}"
+    try:
+        shell.show_local(arguments, value, [*lines, summary])
+    except OutputError as error:  # the exit code describes the changes
+        shell.warn(f"{summary}, but {error}")
     return code

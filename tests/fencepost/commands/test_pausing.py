@@ -1,6 +1,7 @@
 """`disable`, `delete` and `cancel --schedule` against the real state machine."""
 
 import asyncio
+import errno
 import html
 import json
 import re
@@ -10,9 +11,10 @@ from random import Random
 
 import pytest
 
+from fencepost.cli.shell import Shell
 from fencepost.client.sync import Client
 from fencepost.commands import cancel
-from fencepost.errors import Failure, InputError, Uncertain
+from fencepost.errors import Failure, InputError, OutputError, Uncertain
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.tables import queries
@@ -153,6 +155,14 @@ def test_an_error_reports_the_progress(queue, monkeypatch, error):
             queue.cli(CANCEL)
         assert "--key" not in raised.value.advice()
     assert queue.cli(CANCEL).endswith("cancelled 2 runs")
+
+
+def test_a_closed_pipe_does_not_hide_the_cancellations(queue, monkeypatch):
+    def fail(*_):
+        raise OutputError(BrokenPipeError(errno.EPIPE, "Broken pipe"))
+
+    monkeypatch.setattr(Shell, "show_local", fail)
+    assert queue.warnings(CANCEL) == ["cancelled 4 runs, but the output could not be written: Broken pipe"]
 
 
 @pytest.mark.parametrize(
