@@ -61,6 +61,7 @@ async def test_a_kind_is_applied_exported_audited_and_shown(tmp_path, kind):
     await run(f"apply -f {path}")
     edited = FILE.format(target.replace("OLD", "NEW"))
     path.write_text(edited)
+    assert (await run(f"apply --dry-run -f {path}")).answer["differences"] == {"demo/tick": ["target"]}
     await run(f"apply -f {path}")
 
     exported, key = (await run("show demo/tick")).text, target.partition(" ")[0]
