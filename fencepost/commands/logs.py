@@ -108,11 +108,11 @@ def _summarize(attempt: AttemptInFull, output: str) -> str:
 
 
 def _result_code(attempt: AttemptInFull) -> str:
-    """Return the HTTP status, timeout or nonzero exit code; empty if there is none."""
+    """Return the HTTP status, the reason for a stop or a nonzero exit code; empty if there is none."""
     if attempt.http_status is not None:
         return f"HTTP {attempt.http_status}"
-    if attempt.reason == "timeout":  # its exit code is only that of the signal that killed it
-        return "timeout"
+    if attempt.reason in {"timeout", "interrupted", "possibly_complete"}:  # an exit code only reflects the stop request
+        return attempt.reason.replace("_", " ")
     return f"exit code {attempt.exit_code}" if attempt.exit_code else ""
 
 

@@ -24,6 +24,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 )
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue
 from fencepost.runner.checkpoint.records import AttemptState
+from fencepost.runner.checkpoint.states.attempt import was_attested
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.owner.edits import changed_rows, edited_schedules
 from fencepost.runner.owner.health_watch import find_problems
@@ -292,7 +293,7 @@ def _with_worker_contact(op: Op, view: TurnView, owned: OwnedEpoch, timing: Timi
         case AttestOp():
             attempts = [each for each in view.attested_runs[op.run_id] if each.n == op.attempt]
         case Rerun():
-            attempts = [each for each in view.attested_runs[op.run_id] if each.state is AttemptState.QUIESCED]
+            attempts = [each for each in view.attested_runs[op.run_id] if was_attested(each)]
         case AttestIncarnationOp():
             evidence = liveness.describe_last_contact(workers, op.worker, op.incarnation, served_s, timing)
             attempts = [each for row in op.attempts for each in view.attested_runs[row.run_id] if each.n == row.attempt]

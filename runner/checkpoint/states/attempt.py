@@ -260,6 +260,11 @@ def was_launched(attempt: Attempt) -> bool:
     return attempt.state not in {_CLAIMED, _NOT_LAUNCHED} and not proved_not_started(attempt)
 
 
+def was_attested(attempt: Attempt) -> bool:
+    """Return whether only an attestation or a host proof shows that the attempt has stopped."""
+    return attempt.state is _QUIESCED and attempt.reason != INTERRUPTED
+
+
 def proved_not_started(attempt: Attempt) -> bool:
     """Return whether the worker proved that the job never started, through no fault of the job. This uses no retry."""
     return attempt.state in {_FAILED, _CANCELLED} and attempt.reason in {NOT_CONSUMED, NOT_STARTED}

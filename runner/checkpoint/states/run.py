@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import attempt_commands as commands
-from fencepost.runner.checkpoint.states.attempt import EXIT, UNCERTAIN, proved_not_started, was_launched
+from fencepost.runner.checkpoint.states.attempt import EXIT, UNCERTAIN, proved_not_started, was_attested, was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import NO_FACTS
 from fencepost.runner.checkpoint.states.attempt_numbers import last_attempt_number, with_attempt
 from fencepost.worker.protocol import INTERRUPTED, POSSIBLY_COMPLETE
@@ -340,7 +340,7 @@ def _status_after_cancel(history: RunHistory) -> RunStatus:
 
 def _quiesced_if_attested(history: RunHistory, status: RunStatus) -> RunStatus:
     """Return Quiesced for a Cancelled run with an attested attempt if `strict_cancel`: its stop is unconfirmed."""
-    attested = any(map(_was_attested, history.attempts))
+    attested = any(map(was_attested, history.attempts))
     return RunStatus(_QUIESCED) if status.state is _CANCELLED and attested and history.strict_cancel else status
 
 
@@ -361,14 +361,9 @@ def _finished_status(last: Attempt) -> RunStatus:
     return RunStatus(RunState(last.state.value), last.reason if keeps_reason else None)
 
 
-def _was_attested(attempt: Attempt) -> bool:
-    """Return whether only an attestation or a host proof shows that the attempt has stopped."""
-    return attempt.state is AttemptState.QUIESCED and attempt.reason != INTERRUPTED
-
-
 def _is_attested(history: RunHistory) -> bool:
     """Return whether an attempt since the last reopen was attested."""
-    return any(_was_attested(each) and each.n > history.reopened_after for each in history.attempts)
+    return any(was_attested(each) and each.n > history.reopened_after for each in history.attempts)
 
 
 def _unconfirmed_status_or(history: RunHistory, otherwise: RunStatus) -> RunStatus:

@@ -1,0 +1,181 @@
+"""The outcome table with real voters, workers, tasks and commands, also across releases."""
+
+import os
+import shutil
+import signal
+from contextlib import contextmanager
+from itertools import product
+from typing import NamedTuple
+
+import pytest
+
+from fencepost import Client
+from tests.support.processes import HANG_S, ROOT, STABLE_OWNER, Cluster, wait_for
+from tests.support.releases import release_build
+
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
+
+TIMEOUT_S = 8
+"""Long enough for an interpreter to start on a loaded host."""
+SCHEDULE = """
+[[schedule]]
+namespace = "test"
+name = "{name}"
+every = "365d"
+retry = {{ attempts = 2, backoff = "1h", max = "1h" }}
+{target}
+"""
+
+
+class State(NamedTuple):
+    run: str
+    attempt: str
+    reason: str | None
+    reported_result: str | None = None
+
+
+SUCCEEDED = State("Succeeded", "Succeeded", None)
+POSSIBLY_COMPLETE = State("Cancelled", "Cancelled", "possibly_complete", "succeeded")
+GAVE_UP = State("Cancelled", "Cancelled", "stopped_early", "failed")
+INTERRUPTED = State("Quiesced", "Quiesced", "interrupted")
+TIMED_OUT = State("Pending", "Failed", "timeout")
+TASKS = {
+    "finishes": {"cancel": SUCCEEDED, "timeout": SUCCEEDED, "shutdown": SUCCEEDED},
+    "raises": {"cancel": GAVE_UP, "timeout": TIMED_OUT, "shutdown": State("Pending", "Failed", "raised")},
+    "returns": {"cancel": POSSIBLY_COMPLETE, "timeout": INTERRUPTED, "shutdown": INTERRUPTED},
+}
+
+
+class Case(NamedTuple):
+    kind: str
+    reaction: str
+    cause: str
+
+    @property
+    def name(self):
+        return "-".join(self)
+
+    @property
+    def target(self):
+        if self.kind == "command":
+            trap = "trap 'exit 0' TERM; " if self.reaction == "returns" else ""
+            key, work = "command", f'command.shell = "{trap}echo $$ >> {self.name}.started; sleep 600 & wait"'
+        else:
+            reaction = "" if self.kind == "leaves-thread" else f', reaction = "{self.reaction}"'
+            key, work = "call", f'call.task = "stop.{self.kind}"\ncall.args = {{ name = "{self.name}"{reaction} }}'
+        return work + (f'\n{key}.timeout = "{TIMEOUT_S}s"' if self.cause == "timeout" else "")
+
+
+KINDS = ("blocking", "async", "blocking-isolated", "async-isolated")
+EXPECTED = {
+    **{
+        Case(kind, reaction, cause): TASKS[reaction][cause]
+        for kind, reaction, cause in product(KINDS, TASKS, ("timeout", "cancel", "shutdown"))
+        if (kind, reaction) != ("async", "finishes")
+    },
+    Case("command", "returns", "cancel"): POSSIBLY_COMPLETE,
+    Case("command", "returns", "timeout"): TIMED_OUT,
+    Case("command", "raises", "cancel"): GAVE_UP,
+    Case("command", "raises", "timeout"): TIMED_OUT,
+    Case("leaves-thread", "finishes", "timeout"): SUCCEEDED,
+    Case("leaves-thread", "finishes", "none"): SUCCEEDED,
+}
+
+
+@contextmanager
+def cluster_of(folder, voters, worker=ROOT):
+    """Run a voter of each given build, and a worker with the tasks of `stop_app`."""
+    oldest = next((build for build in (*voters, worker) if build != ROOT), None)
+    cluster = Cluster(folder, len(voters), init_with=oldest).set_timing(**STABLE_OWNER)
+    config = cluster.dir / "worker.toml"
+    config.write_text("slots = 64\n" + config.read_text().replace("\nslots", "\n#slots"))
+    cluster.set_timing("worker", drain_s=0.1, flush_s=30)
+    shutil.copy(ROOT / "tests" / "support" / "stop_app.py", folder)
+    try:
+        for name, build in zip(cluster.voters, voters, strict=True):
+            cluster.start(name, program=build)
+        wait_for("the voters", lambda: all(map(cluster.is_ready, cluster.voters)))
+        cluster.start("worker", program=worker, options=["--tasks", "stop_app"])
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+def launches(cluster, case):
+    path = cluster.folder / f"{case.name}.started"
+    return [int(pid) for pid in path.read_text().split()] if path.exists() else []
+
+
+def start(cluster, cases):
+    with Client.from_config(cluster.dir / "operator.toml") as client:
+        runs = {case: client.trigger(f"test/{case.name}").run_id for case in cases}
+    wait_for("the launches", lambda: all(launches(cluster, case) for case in cases))
+    return runs
+
+
+def run_cases(cluster, cases):
+    """Start each case, stop it by its cause, and return its run. The worker is shut down at the end."""
+    cluster.apply("".join(SCHEDULE.format(name=case.name, target=case.target) for case in cases))
+    runs = start(cluster, [case for case in cases if case.cause == "timeout"])  # first, so that they start in time
+    runs |= start(cluster, [case for case in cases if case.cause != "timeout"])
+    for case, run_id in runs.items():
+        if case.cause == "cancel":
+            assert cluster.cli("cancel", run_id).returncode == 0
+        elif case.cause == "shutdown" and case.kind.endswith("isolated"):
+            os.kill(launches(cluster, case)[0], signal.SIGTERM)
+    until_shutdown = {runs[case] for case in cases if case.cause == "shutdown" and not case.kind.endswith("isolated")}
+    running = ("Active", "Cancelling")
+    wait_for(
+        "the stops", lambda: {run["run_id"] for run in cluster.runs() if run["state"] in running} == until_shutdown
+    )
+    worker = cluster.processes.pop("worker")
+    worker.terminate()
+    assert worker.wait(HANG_S) == 0
+    assert [case for case in cases if len(launches(cluster, case)) != 1] == []
+    return {case: cluster.json("show", run_id) for case, run_id in runs.items()}
+
+
+def state_of(run):
+    (attempt,) = run["attempts"]
+    return State(run["state"], attempt["state"], attempt["reason"], run.get("reported_result"))
+
+
+def assert_rerun_needs_override_only_after_success(cluster, runs):
+    for run in runs.values():
+        if run["state"] != "Pending":
+            needs_override = run["state"] == "Succeeded" or run["reported_result"] == "succeeded"
+            plain = cluster.cli("rerun", run["run_id"])
+            assert (plain.returncode != 0, "--succeeded" in plain.stderr) == (needs_override,) * 2, plain.stderr
+
+
+def test_each_reaction_to_each_stop_request(tmp_path):
+    with cluster_of(tmp_path, [ROOT]) as cluster:
+        runs = run_cases(cluster, list(EXPECTED))
+        assert {case: state_of(run) for case, run in runs.items()} == EXPECTED
+        assert all(run["started"] for run in runs.values() if run["state"] == "Cancelled")
+        assert "left running: thread" in runs["leaves-thread", "finishes", "none"]["attempts"][0]["evidence"]
+        assert_rerun_needs_override_only_after_success(cluster, runs)
+
+
+@pytest.mark.host
+@pytest.mark.parametrize("new_voters", [0, 2])
+def test_a_new_worker_at_cluster_version_2_causes_no_false_success_or_retry(tmp_path, new_voters):
+    cases = [case for case in EXPECTED if case.kind.startswith("blocking")]
+    with cluster_of(tmp_path, [*[ROOT] * new_voters, release_build("bd6db154")]) as cluster:
+        if new_voters:
+            cluster.kill("node3")
+            wait_for("an upgraded owner", lambda: cluster.owner() in {"node1", "node2"})
+        assert cluster.json("status")["cluster_version"] <= 2
+        states = {case: run["state"] for case, run in run_cases(cluster, cases).items()}
+    assert states == {case: EXPECTED[case].run.replace("Quiesced", "Unknown") for case in cases}
+
+
+@pytest.mark.host
+def test_the_rerun_guard_covers_an_old_workers_cancelled_work(tmp_path):
+    cases = [Case(kind, "finishes", "cancel") for kind in ("blocking", "blocking-isolated")]
+    expected = dict.fromkeys([*cases, Case("command", "returns", "cancel")], POSSIBLY_COMPLETE)
+    expected[Case("async", "raises", "cancel")] = GAVE_UP
+    with cluster_of(tmp_path, [ROOT], worker=release_build("bd6db154")) as cluster:
+        runs = run_cases(cluster, list(expected))
+        assert {case: state_of(run) for case, run in runs.items()} == expected
+        assert_rerun_needs_override_only_after_success(cluster, runs)
