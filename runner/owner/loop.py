@@ -9,10 +9,9 @@ import contextlib
 from collections.abc import Callable, Sequence
 from typing import Final
 
-import structlog
-
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.ports import Clock, Status
+from fencepost.log import get_logger
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
@@ -35,7 +34,7 @@ _ENDS_EPOCH: Final = frozenset({NotAppliedReason.NOT_LEADER, NotAppliedReason.CL
 _NEEDS_DISK_SPACE: Final[frozenset[type[Op]]] = frozenset({Apply, Trigger, Backfill, Rerun, Redeliver, Note, SubmitJob})
 """Rejected while disk space is low. Includes `Note`, which unauthenticated callers can cause at will."""
 
-_log = structlog.get_logger("runner.loop")
+_log = get_logger("runner.loop")
 
 
 class Loop:

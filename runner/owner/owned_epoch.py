@@ -4,8 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
 from fencepost.runner.checkpoint.ops.credential_ops import RevokeCredential
@@ -48,7 +47,7 @@ KEY_PRUNE_BACKLOG_INTERVAL_S: Final = 2.0
 
 _SCHEDULE: Final = "schedule:"  # prefix of schedule rows in a result's `changed` list
 
-_log = structlog.get_logger("runner.loop")
+_log = get_logger("runner.loop")
 
 
 # Applying a command blocks heartbeats. One that outlasts the election timeout would depose each leader in turn.

@@ -4,10 +4,9 @@ import asyncio
 import math
 from typing import Final, NoReturn
 
-import structlog
-
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.ports import Clock
+from fencepost.log import get_logger
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import result_of
 from fencepost.runner.checkpoint.records import Head
@@ -27,7 +26,7 @@ TRANSFER_S: Final = 2.0  # leadership transfer timeout; a transfer normally take
 # The watchdog counts its own wake-ups, so it ignores a stall of the whole process, which Raft detects.
 WATCHDOG_CHECKS: Final = 4
 
-_log = structlog.get_logger("runner.ownership")
+_log = get_logger("runner.ownership")
 
 
 class Ownership:

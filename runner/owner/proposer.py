@@ -7,10 +7,10 @@ are applied in order and see the same rows as they would in one command.
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-import structlog
 from msgspec import Struct
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
+from fencepost.log import get_logger
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult, result_of
@@ -32,7 +32,7 @@ _UPGRADING: Final = "the cluster is being upgraded, and not all voters support t
 
 _BISECT_ON: Final = frozenset({NotAppliedReason.FAILED_TRIAL, NotAppliedReason.TOO_LARGE})
 
-_log = structlog.get_logger("runner.proposing")
+_log = get_logger("runner.proposing")
 
 
 class BatchItem(Struct, frozen=True, gc=False):

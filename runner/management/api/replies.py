@@ -5,12 +5,12 @@ from types import MappingProxyType
 from typing import Final
 
 import msgspec
-import structlog
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import CONTENT_TYPE, Certainty, Problem
 from fencepost.cluster.ports import Status
+from fencepost.log import get_logger
 from fencepost.models.common import LOST_RESULT_CODES
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -54,7 +54,7 @@ UNPROCESSABLE: Final = frozenset(
     }
 )
 
-_log = structlog.get_logger("runner.management")
+_log = get_logger("runner.management")
 
 
 def json_reply(form: object, *, stale_index: int | None = None, next_page: str | None = None) -> Reply:

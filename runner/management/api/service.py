@@ -11,8 +11,6 @@ from functools import partial
 from typing import Final
 from urllib.parse import urlencode
 
-import structlog
-
 from fencepost.cluster.api.relay import RelayRequest, ReplyLost, Unreachable
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Authenticator, Principal
@@ -20,6 +18,7 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.load_limits import LoopBudget, RateLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Randomness
+from fencepost.log import get_logger
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
@@ -58,7 +57,7 @@ CHANGES_PER_S: Final = 10.0
 LOW_DISK_CHANGES_PER_S: Final = 0.1
 """The rate for namespace-scoped credentials while disks are nearly full; a few MiB per day."""
 
-_log = structlog.get_logger("runner.management")
+_log = get_logger("runner.management")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
