@@ -1,7 +1,7 @@
 """Limits, enumerations and base types shared by the API's resources and the scheduler."""
 
 from enum import StrEnum
-from typing import Annotated, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final, Literal, TypeAlias, get_args
 
 from msgspec import Meta, Struct
 
@@ -23,17 +23,15 @@ EventType: TypeAlias = (
     | ClusterEventType
 )
 """Event types that a notification rule can subscribe to."""
-RUN_STATES: Final = (
-    "Pending",
-    "Active",
-    "Cancelling",
-    "Unknown",
-    "Succeeded",
-    "Failed",
-    "Cancelled",
-    "Quiesced",
-    "Skipped",
-)
+_KnownRunState: TypeAlias = Literal[
+    "Pending", "Active", "Cancelling", "Unknown", "Succeeded", "Failed", "Cancelled", "Quiesced", "Skipped"
+]
+RUN_STATES: Final[tuple[str, ...]] = get_args(_KnownRunState)
+if TYPE_CHECKING:  # type checkers catch a misspelled state, but a newer server may send one that is not listed
+    RunStateName: TypeAlias = _KnownRunState
+    JobStateName: TypeAlias = Literal["Scheduled", _KnownRunState]
+else:
+    RunStateName = JobStateName = str
 Overlap: TypeAlias = Literal["skip", "queue_one", "queue_all", "cancel_previous", "allow"]
 Gap = Literal["next", "skip"]
 Fold = Literal["first", "last", "both"]

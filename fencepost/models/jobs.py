@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.common import Name
+from fencepost.models.common import JobStateName, Name
 from fencepost.models.definitions import RetryBody
 from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
 
@@ -72,7 +72,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
 
     namespace: str
     id: str
-    state: str
+    state: JobStateName
     reason: str | None
     run_id: str | None
     at: str
@@ -100,7 +100,7 @@ class JobChanged(Struct, frozen=True, kw_only=True):
 
     namespace: str
     id: str
-    state: str
+    state: JobStateName
     run_id: str | None
     at: str
     created: bool

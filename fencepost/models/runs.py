@@ -8,7 +8,7 @@ from typing import Final, Literal
 from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.common import AuditText, Decided, RunId
+from fencepost.models.common import AuditText, Decided, RunId, RunStateName
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
 
@@ -87,7 +87,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
     triggered_at: str | UnsetType = UNSET
     run_id: str
     idempotency_key: str
-    state: str
+    state: RunStateName
     reason: str | None
     caught_up: str | None
     late_s: float | None
@@ -300,7 +300,7 @@ class RunMoved(Decided):
     """The run's new state."""
 
     run_id: str
-    state: str
+    state: RunStateName
 
 
 CANCEL_RUN: Final = Mutation("/v1/cancel", CancelBody, RunMoved, Subject.RUN)

@@ -5,7 +5,7 @@ from typing import Final, Literal
 from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.common import Decided, Launch, Name, Overlap, ScheduleName
+from fencepost.models.common import Decided, Launch, Name, Overlap, RunStateName, ScheduleName
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
 from fencepost.models.params import ParamValues
 
@@ -205,7 +205,7 @@ class Triggered(Decided):
     """
 
     run_id: str
-    state: str | UnsetType = UNSET
+    state: RunStateName | UnsetType = UNSET
     reason: str | UnsetType | None = UNSET
     blocked_by: str | UnsetType = UNSET
     cancelled: list[str] | UnsetType = UNSET

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from fencepost.models.common import JobStateName
 from fencepost.models.jobs import SCHEDULED
 from fencepost.runner import ids
 from fencepost.runner.checkpoint.records import Run, RunState
@@ -59,7 +60,7 @@ class Job(Struct, frozen=True, gc=False):
         """Derive the ID that the job's run has or would have."""
         return ids.run_id(cluster_id, self.spec.schedule_id, ids.format_timestamp(self.at_ms), self.at_ms)
 
-    def state(self, run: Run | None) -> str:
+    def state(self, run: Run | None) -> JobStateName:
         """Return the state of the job's run, or Scheduled or Cancelled if it has none."""
         if run is not None:
             return run.state.value

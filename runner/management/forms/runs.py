@@ -9,6 +9,7 @@ from typing import TypedDict
 from msgspec import UNSET, UnsetType
 
 from fencepost import deprecated
+from fencepost.models.common import RunStateName
 from fencepost.models.definitions import RetryBody
 from fencepost.models.runs import (
     AttemptForm,
@@ -39,7 +40,7 @@ class _RunFields(TypedDict):
     triggered_at: str | UnsetType
     run_id: str
     idempotency_key: str
-    state: str
+    state: RunStateName
     reason: str | None
     caught_up: str | None
     late_s: float | None
