@@ -4,7 +4,8 @@ import inspect
 import logging
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, fields, is_dataclass, replace
 from functools import partial
 from importlib import import_module
 from pathlib import PurePath
@@ -13,14 +14,19 @@ from typing import Any, Final, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
+from fencepost.worker.engine.parameter_form import describe_parameter
 from fencepost.worker.engine.task_result import describe_exception
 from fencepost.worker.errors import Unfit
-from fencepost.worker.protocol.task_form import MAX_PARAMETERS, Parameter, Shape, TaskForm
+from fencepost.worker.protocol.argument_fit import fit_arguments
+from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.task import Function
 
 _NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
 _FIRST: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
-_SHAPES: Final = frozenset(get_args(Shape))
+_PYDANTIC_PACKAGES: Final = frozenset({"pydantic", "pydantic_core", "annotated_types"})
+_META_CONSTRAINTS: Final = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
+MAX_NESTED_BYTES: Final = 128 * 1024
+"""The limit on the descriptions of all tasks with nested types, which every poll carries."""
 _LAZY: Final[dict[str, Any]] = (
     {"annotation_format": import_module("annotationlib").Format.FORWARDREF} if sys.version_info >= (3, 14) else {}
 )
@@ -50,6 +56,15 @@ class Signature:
     form: TaskForm
     package: str
     _converters: Mapping[str, Converter]
+    _defaults: Mapping[str, Callable[[], object]]
+    _full_form: TaskForm
+
+    def describe_dropped(self, args: Mapping[str, object]) -> str:
+        """Return a note on the nested fields that `convert_arguments` discards; empty if there are none."""
+        fit = fit_arguments(args, self._full_form)
+        more = fit.dropped - len(fit.dropped_paths)
+        paths = ", ".join(each[:100] for each in fit.dropped_paths) + (f" and {more} more" if more else "")
+        return f"dropped undeclared fields: {paths}" if fit.dropped else ""
 
     def convert_arguments(self, args: Mapping[str, object]) -> dict[str, object]:
         """Convert JSON arguments to the annotated types.
@@ -61,11 +76,11 @@ class Signature:
             if each.required and each.name not in args:
                 raise BadArguments(f"missing argument `{each.name}`")
         converted = {}
-        for name, value in args.items():
+        for name in dict.fromkeys([*args, *self._defaults]):
             if name not in self._converters:
                 raise BadArguments(f"unknown argument `{name}`")
             try:
-                converted[name] = self._converters[name](value)
+                converted[name] = self._converters[name](args[name]) if name in args else self._defaults[name]()
             except BaseException as fault:  # validators are user code, and may raise anything
                 raise BadArguments(f"argument `{name}`: {describe_exception(fault)}") from fault
         return converted
@@ -77,7 +92,17 @@ def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:
     Raises:
         Unfit: a task requires a parameter that a schedule cannot supply.
     """
-    return MappingProxyType({name: _build_signature(name, function) for name, function in sorted(tasks.items())})
+    built, bytes_left = {}, MAX_NESTED_BYTES
+    for name, function in sorted(tasks.items()):
+        built[name] = task = _build_signature(name, function)
+        size = sum(len(msgspec.json.encode(each.types)) for each in task.form.parameters if each.types)
+        if size <= bytes_left:
+            bytes_left -= size
+            continue
+        _log.warning("task %s: its nested types are too large to advertise, so they do not affect routing", name)
+        plain = tuple(msgspec.structs.replace(each, types=()) for each in task.form.parameters)
+        built[name] = replace(task, form=TaskForm(name, plain))
+    return MappingProxyType(built)
 
 
 def _build_signature(name: str, function: Function) -> Signature:
@@ -86,21 +111,26 @@ def _build_signature(name: str, function: Function) -> Signature:
     Such a parameter is omitted if it has a default. A synchronous wrapper of an `async def` is made awaitable.
     """
     inner = _unwrap_function(function)
-    described, converters = [], {}
+    described, converters, defaults = [], {}, {}
     for each in _task_parameters(name, function):
         kind = _evaluate_annotation(name, each, getattr(inner, "__globals__", {}))
+        required, default = each.default is each.empty, None
+        if _is_field(each.default):
+            kind, default = import_module("fencepost.worker.engine.pydantic_types").apply_field(kind, each.default)
+            required = default is None
+        _require_one_validator(name, each.name, kind)
         try:
-            converters[each.name], schema = (
-                _pydantic_converter(kind) if _uses_pydantic(kind) else _msgspec_converter(kind)
-            )
+            converters[each.name], schema, coerces = _converter(kind, function)
         except Exception as fault:
-            if each.default is not each.empty:
+            if not required and default is None:
                 continue  # schedules cannot set it, and the default applies
             raise Unfit(
                 f"task {name}: parameter {each.name} has type {inspect.formatannotation(kind)}, which cannot be read"
                 f" from JSON ({describe_exception(fault)}); change the type or give it a default"
             ) from fault
-        described.append(_describe_parameter(each, schema, schema.get("$defs", {})))
+        if default is not None:
+            defaults[each.name] = default
+        described.append(describe_parameter(each.name, schema, required=required, coerces=coerces))
     try:
         form = msgspec.convert(msgspec.to_builtins(TaskForm(name, tuple(described))), TaskForm)  # as the owner will
     except msgspec.ValidationError as fault:
@@ -111,7 +141,7 @@ def _build_signature(name: str, function: Function) -> Signature:
 
         function, is_async = adapt_wrapper(function), True
     package = str(getattr(inner, "__module__", "")).partition(".")[0]
-    return Signature(function, is_async, form, package, converters)
+    return Signature(function, is_async, form, package, converters, defaults, form)
 
 
 def _unwrap_function(function: Function) -> Function:
@@ -160,18 +190,55 @@ def _evaluate_annotation(task: str, parameter: inspect.Parameter, namespace: dic
         return Any
 
 
+def _nested_annotations(kind: object, seen: dict[int, object]) -> Iterator[object]:
+    """Yield a type and everything in it: arguments, metadata, fields and their defaults. Models are not entered."""
+    if id(kind) in seen:
+        return
+    seen[id(kind)] = kind  # keeps the ID in use
+    yield kind
+    inner = [*get_args(kind), get_origin(kind), getattr(kind, "__value__", None), getattr(kind, "__supertype__", None)]
+    if isinstance(kind, type) and not hasattr(kind, "__get_pydantic_core_schema__"):
+        with suppress(Exception):  # the converter reports an annotation that cannot be evaluated
+            inner += get_type_hints(kind, include_extras=True).values()
+        inner += [each.default for each in fields(kind) if _is_field(each.default)] if is_dataclass(kind) else []
+    for each in inner:
+        yield from _nested_annotations(each, seen)
+
+
+def _is_field(value: object) -> bool:
+    """Return whether a value is a `pydantic.Field(...)`, without importing pydantic."""
+    return isinstance(value, getattr(sys.modules.get("pydantic.fields"), "FieldInfo", ()))
+
+
 def _uses_pydantic(kind: object) -> bool:
-    """Return whether the type, or any nested type argument, defines a Pydantic schema."""
-    return hasattr(kind, "__get_pydantic_core_schema__") or any(map(_uses_pydantic, get_args(kind)))
+    """Return whether a type contains a pydantic type, constraint or validator, which msgspec would ignore."""
+    return any(
+        hasattr(each, "__get_pydantic_core_schema__")
+        or hasattr(each, "__pydantic_validator__")
+        or any(base.__module__.partition(".")[0] in _PYDANTIC_PACKAGES for base in type(each).__mro__)
+        for each in _nested_annotations(kind, {})
+    )
 
 
-def _pydantic_converter(kind: object) -> tuple[Converter, dict[str, Any]]:
-    """Return a converter and a schema. It validates in JSON mode, where strict models accept dates as strings.
+def _require_one_validator(task: str, parameter: str, kind: object) -> None:
+    """Raise Unfit if a type needs pydantic but has msgspec constraints, which pydantic would ignore."""
+    metas = (each for each in _nested_annotations(kind, {}) if isinstance(each, msgspec.Meta))
+    if any(getattr(each, name) is not None for each in metas for name in _META_CONSTRAINTS) and _uses_pydantic(kind):
+        raise Unfit(
+            f"task {task}: parameter {parameter} is validated by pydantic, which ignores its msgspec.Meta constraints;"
+            " write them with pydantic.Field"
+        )
 
-    The schema is left empty: pydantic coerces values, so the owner would reject arguments that the model accepts.
-    """
-    adapter = import_module("pydantic").TypeAdapter(kind)
-    return lambda value: adapter.validate_json(msgspec.json.encode(value)), {}
+
+def _converter(kind: object, function: Function) -> tuple[Converter, dict[str, Any], bool]:
+    """Return the converter for a type, its JSON Schema, and whether the converter coerces other JSON types."""
+    if not _uses_pydantic(kind):
+        return *_msgspec_converter(kind), False
+    if hasattr(function, "raw_function"):  # `pydantic.validate_call`, whose validators must not run twice
+        with suppress(TypeError):
+            return *_msgspec_converter(kind), False
+    convert, schema = import_module("fencepost.worker.engine.pydantic_types").pydantic_converter(kind)
+    return convert, schema, True
 
 
 def _msgspec_converter(kind: object) -> tuple[Converter, dict[str, Any]]:
@@ -179,7 +246,9 @@ def _msgspec_converter(kind: object) -> tuple[Converter, dict[str, Any]]:
     if get_origin(kind) in {Union, UnionType} and str in get_args(kind):  # msgspec rejects `str | Path`
         kind = Union[tuple(each for each in get_args(kind) if not _is_path(each))]  # noqa: UP007 - built at run time
     schema = msgspec.json.schema(kind, schema_hook=_path_schema)
-    return partial(msgspec.convert, type=kind, dec_hook=lambda path_type, value: path_type(value)), schema
+    return partial(
+        msgspec.convert, type=kind, str_keys=True, dec_hook=lambda path_type, value: path_type(value)
+    ), schema
 
 
 def _is_path(kind: object) -> bool:
@@ -192,41 +261,3 @@ def _path_schema(kind: type) -> dict[str, Any]:
     if not _is_path(kind):
         raise TypeError(f"{inspect.formatannotation(kind)} is not supported")
     return {"type": "string"}
-
-
-def _describe_parameter(
-    parameter: inspect.Parameter, schema: Mapping[str, Any], definitions: Mapping[str, Any]
-) -> Parameter:
-    """Return a parameter's name, JSON types, choices and whether it is required, for the owner to check arguments."""
-    parts = list(_schema_alternatives(schema, definitions))
-    shapes = {each for part in parts for each in _json_types(part)}
-    choices = [each for part in parts for each in part.get("enum", ())]
-    is_enum = all("enum" in part for part in parts) and len(choices) <= MAX_PARAMETERS
-    return Parameter(
-        parameter.name,
-        shapes=tuple(sorted(shapes)) if shapes <= _SHAPES else None,
-        choices=tuple(choices) if is_enum and all(isinstance(each, str | int) for each in choices) else None,
-        required=parameter.default is inspect.Parameter.empty,
-    )
-
-
-def _schema_alternatives(schema: Mapping[str, Any], definitions: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """Yield the alternatives of a JSON Schema, flattening `anyOf` and resolving `$ref` in `definitions`."""
-    if "$ref" in schema:
-        yield from _schema_alternatives(definitions[schema["$ref"].rpartition("/")[2]], definitions)
-    elif "anyOf" in schema:
-        for each in schema["anyOf"]:
-            yield from _schema_alternatives(each, definitions)
-    else:
-        yield schema
-
-
-def _json_types(schema: Mapping[str, Any]) -> set[Any]:
-    """Return the JSON types of a schema; the set contains None if they are unknown."""
-    if "enum" in schema:
-        return {
-            "string" if isinstance(each, str) else "integer" if isinstance(each, int) else None
-            for each in schema["enum"]
-        }
-    kind = schema.get("type")
-    return {"integer", "number"} if kind == "number" else {kind if isinstance(kind, str) else None}

@@ -1,15 +1,52 @@
-"""Task signatures as a worker advertises them, so that the owner can validate a schedule's arguments."""
+"""Task signatures as a worker advertises them, so that the owner can validate arguments and choose a version."""
 
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
 MAX_PARAMETERS: Final = 100
+MAX_TYPES: Final = 1_000
 
 Name = Annotated[str, Meta(max_length=64)]
 Choice = Annotated[str, Meta(max_length=1024)] | Annotated[int, Meta(ge=-(1 << 53) + 1, lt=1 << 53)]
+Choices = Annotated[tuple[Choice, ...], Meta(max_length=MAX_PARAMETERS)]
 Shape = Literal["string", "integer", "number", "boolean", "array", "object", "null"]
 """The JSON types."""
+Shapes = Annotated[tuple[Shape, ...], Meta(max_length=7)]
+TypeIndex = Annotated[int, Meta(ge=0, lt=MAX_TYPES)]
+
+
+class NestedField(Struct, frozen=True, omit_defaults=True):
+    """A declared field of an object.
+
+    Attributes:
+        type: an index into `Parameter.types`; None for any value.
+    """
+
+    name: Annotated[str, Meta(max_length=1024)]
+    type: TypeIndex | None = None
+    required: bool = False
+
+
+class ValueType(Struct, frozen=True, omit_defaults=True):
+    """One alternative of a type. Each index refers to `Parameter.types`, and None accepts anything.
+
+    Attributes:
+        fields: an object's declared fields.
+        positions: the types of a tuple's elements.
+        items: the type of all other elements or values.
+        undeclared: what happens to an object's other keys.
+    """
+
+    shapes: Shapes | None = None
+    choices: Choices | None = None
+    fields: Annotated[tuple[NestedField, ...], Meta(max_length=MAX_TYPES)] = ()
+    positions: Annotated[tuple[TypeIndex | None, ...], Meta(max_length=MAX_TYPES)] = ()
+    items: TypeIndex | None = None
+    undeclared: Literal["kept", "dropped", "refused"] = "kept"
+
+
+Alternatives = Annotated[tuple[ValueType, ...], Meta(max_length=MAX_PARAMETERS)]
 
 
 class Parameter(Struct, frozen=True):
@@ -19,12 +56,17 @@ class Parameter(Struct, frozen=True):
         shapes: accepted types; None for any.
         choices: accepted values; None for any value of an accepted type.
         required: the parameter has no default.
+        types: the parameter's type, followed by those nested in it; empty if unknown or if `shapes` says it all. They
+            only decide between versions of a task.
+        coerces: the worker may also accept values of other JSON types than `types` lists.
     """
 
     name: Name
-    shapes: Annotated[tuple[Shape, ...], Meta(max_length=7)] | None = None
-    choices: Annotated[tuple[Choice, ...], Meta(max_length=MAX_PARAMETERS)] | None = None
+    shapes: Shapes | None = None
+    choices: Choices | None = None
     required: bool = True
+    types: Annotated[tuple[Alternatives, ...], Meta(max_length=MAX_TYPES)] = ()
+    coerces: bool = False
 
 
 class TaskForm(Struct, frozen=True, cache_hash=True):

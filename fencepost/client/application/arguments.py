@@ -1,12 +1,11 @@
 """Converts Python arguments to their API form. Invalid ones raise TypeError or ValueError before anything is sent."""
 
-import json
 import math
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import TypeAlias
 
-import msgspec
+from fencepost.client.application.values import to_json as to_json
 
 Duration: TypeAlias = timedelta | float
 """A timedelta or a number of seconds."""
@@ -47,15 +46,6 @@ def split_name(schedule: str) -> tuple[str, str]:
     if not (namespace and name):
         raise ValueError(f"invalid schedule name {schedule!r}; use NAMESPACE/NAME, such as 'shop/report'")
     return namespace, name
-
-
-def to_json(value: object) -> str:
-    """Return compact JSON that is identical for equal values in every process.
-
-    Raises ValueError for NaN or infinity, which msgspec would send as null.
-    """
-    plain = msgspec.to_builtins(value, str_keys=True, order="deterministic")
-    return json.dumps(plain, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
 
 
 def to_webhook_body(body: object) -> str:

@@ -8,11 +8,15 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
+from typing import Annotated, NamedTuple, NewType
 
+import annotated_types
+import msgspec
 import pydantic
 import pytest
 
 from fencepost.worker.engine.signature import BadArguments, signatures
+from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.task_form import Parameter
 from tests.support.tasks import outcome_of, start, until
 
@@ -60,6 +64,86 @@ def test_arguments_are_converted(kind, given, expected):
 def test_an_invalid_argument_is_named(kind, given):
     with pytest.raises(BadArguments, match="argument `value`"):
         taking(kind).convert_arguments({"value": given})
+
+
+@pydantic.dataclasses.dataclass
+class Even:
+    n: int
+
+    @pydantic.field_validator("n")
+    @classmethod
+    def _check(cls, n):
+        assert n % 2 == 0
+        return n
+
+
+@dataclass
+class Line:
+    quantity: "pydantic.PositiveInt"
+    then: "Line | None" = None
+
+
+@dataclass
+class Limited:
+    n: int = pydantic.Field(default=1, le=10)
+
+
+class Pair(NamedTuple):
+    n: pydantic.PositiveInt
+
+
+@pytest.mark.parametrize(
+    ("kind", "valid", "expected", "invalid"),
+    [
+        (pydantic.PositiveInt, 5, 5, -5),
+        (pydantic.conint(gt=0), 5, 5, -5),
+        (Annotated[int, pydantic.Field(ge=1, le=10)], 10, 10, 999),
+        (Annotated[int, annotated_types.Lt(3)], 2, 2, 3),
+        (Annotated[int, msgspec.Meta(lt=3)], 2, 2, 3),
+        (Annotated[str, pydantic.StringConstraints(pattern="^[a-z]+$")], "x", "x", "../X"),
+        (Annotated[str, pydantic.AfterValidator(int)], "7", 7, "seven"),
+        (dict[str, list[pydantic.PositiveInt]] | None, {"a": [1]}, {"a": [1]}, {"a": [0]}),
+        (NewType("Count", pydantic.PositiveInt), 1, 1, 0),
+        (Even, {"n": 2}, Even(2), {"n": 3}),
+        (Line, {"quantity": 1}, Line(1), {"quantity": 1, "then": {"quantity": 0}}),
+        (Limited, {}, Limited(1), {"n": 11}),
+        (Pair, [1], Pair(1), [0]),
+    ],
+)
+def test_constraints_are_enforced_outside_models(kind, valid, expected, invalid):
+    assert taking(kind).convert_arguments({"value": valid}) == {"value": expected}
+    with pytest.raises(BadArguments, match="argument `value`"):
+        taking(kind).convert_arguments({"value": invalid})
+
+
+def test_a_field_supplies_the_default_and_constraints():
+    def work(
+        run,
+        order: int = pydantic.Field(gt=0),
+        days: int = pydantic.Field(default=30, le=90),
+        tags: list[str] = pydantic.Field(default_factory=list),  # noqa: B008 - the form under test
+    ): ...
+
+    task = signatures({"work": work})["work"]
+    assert [each.required for each in task.form.parameters] == [True, False, False]
+    task.convert_arguments({"order": 1})["tags"].append("from an earlier run")
+    assert task.convert_arguments({"order": 1}) == {"order": 1, "days": 30, "tags": []}
+    for invalid in ({}, {"order": 0}, {"order": 1, "days": 91}):
+        with pytest.raises(BadArguments):
+            task.convert_arguments(invalid)
+
+
+def test_constraints_that_pydantic_would_ignore_stop_the_worker():
+    with pytest.raises(Unfit, match=r"ignores its msgspec\.Meta constraints"):
+        taking(Annotated[list[Report], msgspec.Meta(max_length=1)])
+
+
+async def test_validate_call_runs_its_validators_once(tmp_path):
+    @pydantic.validate_call
+    def work(_run, cents: Annotated[int, pydantic.AfterValidator(lambda euros: 100 * euros)]):
+        return cents
+
+    assert (await outcome_of(tmp_path, work, cents=2)).evidence == "returned 200"
 
 
 def test_unused_annotations_and_injected_defaults_are_ignored(caplog):

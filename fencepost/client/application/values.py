@@ -1,0 +1,166 @@
+"""Encodes Python values as JSON that a task's parameter types read back, and compares them with stored JSON."""
+
+import json
+import sys
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import fields, is_dataclass
+from datetime import datetime, time
+from decimal import Decimal
+from pathlib import PurePath
+from typing import Any, Final, NamedTuple
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+_SPELLED_MANY_WAYS: Final = (Decimal, datetime, time)
+"""Equal values of these types can have different JSON, such as `10.5` and `10.50`. Each is sent as it is."""
+
+
+class _Key(NamedTuple):
+    """A dictionary key, with the text that JSON has for it."""
+
+    text: str
+    value: object
+
+
+def to_json(value: object) -> str:
+    """Return compact JSON that does not depend on the order of a dictionary or set.
+
+    Raises:
+        TypeError: a value has no JSON form.
+        ValueError: a number is NaN or infinite, which msgspec would send as null.
+    """
+    try:
+        return _encode(_flatten(value))
+    except RecursionError:
+        raise ValueError("a value contains itself or is nested too deeply") from None
+
+
+def equals_json(value: object, stored: object) -> bool:
+    """Return whether decoded JSON stands for a value equal to `value`. Strings must match exactly."""
+    return _equals(_flatten(value), stored)
+
+
+def _flatten(value: object) -> object:
+    """Reduce a value to lists, dictionaries by `_Key`, JSON scalars and `_SPELLED_MANY_WAYS`."""
+    if value is None or type(value) in {str, int, float, bool, *_SPELLED_MANY_WAYS}:
+        return value
+    if _is_model(value):
+        return _flatten_model(value)
+    if isinstance(value, Mapping):
+        keyed = {_Key(_key_text(key), key): _flatten(each) for key, each in value.items()}
+        if len({key.text for key in keyed}) < len(keyed):
+            raise ValueError("two keys of a dictionary are the same in JSON, like 1 and '1'; use keys of one type")
+        return dict(sorted(keyed.items(), key=lambda item: item[0].text))
+    if isinstance(value, list | tuple | set | frozenset):
+        return _flatten_set(value) if isinstance(value, set | frozenset) else list(map(_flatten, value))
+    if is_dataclass(value) and not isinstance(value, type):
+        named = ((each.name, getattr(value, each.name, msgspec.UNSET)) for each in fields(value))
+        return {_Key(name, name): _flatten(each) for name, each in named if each is not msgspec.UNSET}
+    return _with_keys(
+        msgspec.to_builtins(
+            value, str_keys=True, order="deterministic", builtin_types=_SPELLED_MANY_WAYS, enc_hook=_encode_other
+        )
+    )
+
+
+def _with_keys(plain: object) -> object:
+    if isinstance(plain, dict):
+        return {_Key(_key_text(key), key): _with_keys(each) for key, each in plain.items()}
+    return list(map(_with_keys, plain)) if isinstance(plain, list | tuple) else plain
+
+
+def _flatten_set(members: Iterable[Any]) -> list[object]:
+    """Return a set's members in their own order if they have one, and otherwise in that of their JSON."""
+    flat = sorted(((each, _flatten(each)) for each in members), key=lambda pair: _encode(pair[1]))
+    with suppress(TypeError):
+        flat = sorted(flat, key=lambda pair: pair[0])
+    return [each for _, each in flat]
+
+
+def _is_model(value: object) -> bool:
+    return isinstance(value, getattr(sys.modules.get("pydantic.main"), "BaseModel", ()))
+
+
+def _comparable(value: Any) -> object:  # noqa: ANN401 - pydantic is optional
+    """Return a model's content without private attributes, and with times that compare equal across zones."""
+    if _is_model(value):
+        return type(value), _comparable(dict(value))
+    if is_dataclass(value):
+        return type(value), [_comparable(getattr(value, each.name)) for each in fields(value)]
+    if isinstance(value, dict):
+        return {key: _comparable(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return list(map(_comparable, value))
+    return value.isoformat() if isinstance(value, datetime) else value
+
+
+def _flatten_model(model: Any) -> object:  # noqa: ANN401 - pydantic is optional
+    """Return the first dump of a pydantic model from which its class rebuilds it; raise TypeError if there is none."""
+    for by_alias in (True, False):
+        for mode in ("python", "json"):  # the first keeps sets and decimals, which can then be sorted and compared
+            with suppress(TypeError, ValueError):
+                flat = _flatten(model.model_dump(mode=mode, by_alias=by_alias, round_trip=True, warnings=False))
+                if _comparable(type(model).model_validate_json(_encode(flat))) == _comparable(model):
+                    return flat
+    raise TypeError(
+        f"{type(model).__name__} would not arrive unchanged, for example because of a secret, an excluded field or a"
+        " validator that changes valid values; pass a dictionary of its input instead"
+    )
+
+
+def _encode_other(value: object) -> object:
+    if isinstance(value, PurePath):
+        return str(value)
+    if isinstance(value, ZoneInfo) and value.key is not None:
+        return value.key
+    if type(value).__module__ in {"pydantic.networks", "pydantic_core._pydantic_core", "ipaddress"}:
+        return str(value)
+    raise TypeError(
+        f"{type(value).__name__} cannot be sent as JSON; convert it, for example to a string or a dataclass"
+    )
+
+
+def _key_text(key: object) -> str:
+    if type(key) is str:
+        return key
+    (text,) = msgspec.to_builtins({key: None}, str_keys=True, enc_hook=_encode_other)
+    return str(text)
+
+
+def _encode(flat: object) -> str:
+    return json.dumps(_to_builtins(flat), allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+
+
+def _to_builtins(flat: object) -> object:
+    if isinstance(flat, dict):
+        return {key.text: _to_builtins(each) for key, each in flat.items()}
+    if isinstance(flat, list):
+        return list(map(_to_builtins, flat))
+    return msgspec.to_builtins(flat) if isinstance(flat, _SPELLED_MANY_WAYS) else flat
+
+
+def _equals(flat: object, stored: object) -> bool:
+    if isinstance(flat, dict):
+        return isinstance(stored, dict) and _equal_items(flat, stored)
+    if isinstance(flat, list):
+        return isinstance(stored, list) and len(flat) == len(stored) and all(map(_equals, flat, stored))
+    if isinstance(flat, _SPELLED_MANY_WAYS):
+        with suppress(msgspec.ValidationError, ArithmeticError):
+            # Python never finds a time that DST repeats equal to one in another zone, so both sides are decoded.
+            sent, found = (msgspec.convert(each, type(flat)) for each in (_to_builtins(flat), stored))
+            return _to_builtins(flat) == stored or sent == found
+        return False
+    return flat == stored and isinstance(flat, bool) == isinstance(stored, bool)
+
+
+def _equal_items(flat: dict[_Key, object], stored: dict[str, object]) -> bool:
+    unmatched = dict(stored)
+    for key, each in flat.items():
+        text: str | None = key.text
+        if text not in unmatched and isinstance(key.value, _SPELLED_MANY_WAYS):
+            text = next((other for other in unmatched if _equals(key.value, other)), None)
+        if text is None or text not in unmatched or not _equals(each, unmatched.pop(text)):
+            return False
+    return not unmatched

@@ -1,0 +1,104 @@
+"""Describes a parameter to the owner, given the JSON Schema of its type."""
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, Literal, get_args
+
+import msgspec
+from msgspec.structs import replace
+
+from fencepost.worker.protocol.task_form import MAX_PARAMETERS, NestedField, Parameter, Shape, ValueType
+
+Schema = Mapping[str, Any]
+
+_SHAPES: Final = frozenset(get_args(Shape))
+
+
+def describe_parameter(name: str, schema: Schema, *, required: bool, coerces: bool) -> Parameter:
+    """Return a parameter's description. Nested types that exceed the protocol's limits are left out.
+
+    If the worker `coerces` values, it lists no top-level types, for which the owner would reject acceptable arguments.
+    """
+    table = _TypeTable(schema.get("$defs", {}))
+    parts = list(table.alternatives(schema))
+    plain = Parameter(name, required=required)
+    if not coerces:
+        plain = replace(plain, shapes=_shapes(parts), choices=_choices(parts))
+        if plain.shapes is not None and not {"array", "object"}.intersection(plain.shapes):
+            return plain
+    table.index(schema)
+    nested = replace(plain, types=tuple(table.types), coerces=coerces)
+    try:
+        return msgspec.convert(msgspec.to_builtins(nested), Parameter)  # as the owner will
+    except msgspec.ValidationError:
+        return plain
+
+
+class _TypeTable:
+    """Builds `Parameter.types`, in which a repeated or recursive type appears once."""
+
+    def __init__(self, definitions: Schema) -> None:
+        self.types: list[tuple[ValueType, ...]] = []
+        self._definitions = definitions
+        self._indexes: dict[str, int] = {}
+
+    def index(self, schema: object) -> int | None:
+        """Add a type and those nested in it; return its index, or None if it accepts anything."""
+        if not schema or not isinstance(schema, Mapping):
+            return None
+        key = json.dumps({k: v for k, v in schema.items() if k not in {"title", "description", "default"}}, default=str)
+        if key not in self._indexes:
+            self._indexes[key] = len(self.types)
+            self.types.append(())
+            self.types[self._indexes[key]] = tuple(map(self._describe, self.alternatives(schema)))
+        return self._indexes[key]
+
+    def alternatives(self, schema: Schema, seen: frozenset[str] = frozenset()) -> Iterator[Schema]:
+        """Yield the members of a union, or the schema itself, with references resolved."""
+        if (reference := schema.get("$ref")) is not None:
+            if reference not in seen:
+                yield from self.alternatives(
+                    self._definitions.get(reference.rpartition("/")[2], {}), seen | {reference}
+                )
+        elif members := schema.get("anyOf") or schema.get("oneOf"):
+            for each in members:
+                yield from self.alternatives(each, seen)
+        else:
+            yield {**schema, "enum": [schema["const"]]} if "const" in schema else schema
+
+    def _describe(self, schema: Schema) -> ValueType:
+        required = schema.get("required", ())
+        fields = (NestedField(k, self.index(v), k in required) for k, v in schema.get("properties", {}).items())
+        others = schema.get("items", schema.get("additionalProperties"))
+        if others is None and len(patterns := schema.get("patternProperties", {})) == 1:
+            (others,) = patterns.values()
+        undeclared: Literal["kept", "dropped", "refused"] = "kept"
+        if others is False or ("prefixItems" in schema and schema.get("maxItems") == len(schema["prefixItems"])):
+            undeclared = "refused"
+        elif others is None and ("properties" in schema or "prefixItems" in schema):
+            undeclared = "dropped"
+        positions = tuple(map(self.index, schema.get("prefixItems", ())))
+        return ValueType(
+            _shapes([schema]), _choices([schema]), tuple(fields), positions, self.index(others), undeclared
+        )
+
+
+def _shapes(parts: list[Schema]) -> tuple[Shape, ...] | None:
+    shapes = {each for part in parts for each in _json_types(part)}
+    return tuple(sorted(shapes)) if shapes <= _SHAPES else None
+
+
+def _choices(parts: list[Schema]) -> tuple[str | int, ...] | None:
+    choices = [each for part in parts for each in part.get("enum", ())]
+    is_enum = all("enum" in part for part in parts) and len(choices) <= MAX_PARAMETERS
+    return tuple(choices) if is_enum and all(type(each) in {str, int} for each in choices) else None
+
+
+def _json_types(schema: Schema) -> set[Any]:
+    """Return the JSON types of a schema; the set contains None if they are unknown."""
+    if "enum" in schema:
+        return {{str: "string", int: "integer", bool: "boolean"}.get(type(each)) for each in schema["enum"]}
+    if schema.get("format") == "decimal":
+        return {"string", "integer", "number"}
+    kind = schema.get("type")
+    return {"integer", "number"} if kind == "number" else {kind if isinstance(kind, str) else None}
