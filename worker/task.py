@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from types import MappingProxyType
 from typing import Any, Concatenate, Final, Literal, ParamSpec, TypeVar
+from urllib.parse import unquote
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
 
@@ -24,11 +25,13 @@ class StopRequest:
     Attributes:
         was_seen: the task read `Run.cancelled` as true, or the request reached it in another way.
         has_returned: the function has finished; only its hooks and tracked work can still be running.
+        fails_for: `timeout` or `shutdown`, if the request is known to be one of those and so fails the attempt.
     """
 
     is_set = False
     was_seen = False
     has_returned = False
+    fails_for = ""
 
 
 IN_HOOK_EXIT: Final = ContextVar("fencepost_in_hook_exit", default=False)
@@ -47,6 +50,7 @@ class Run:
         attempt: the attempt number, from 1. Restoring the cluster from a backup skips a million.
         deadline: when the timeout expires, UTC; None without a timeout.
         task: the name given to `@task`.
+        job_id: the `id` given to `submit`; None for a run of a schedule.
     """
 
     id: str
@@ -56,6 +60,7 @@ class Run:
     attempt: int = 1
     deadline: datetime | None = None
     task: str = ""
+    job_id: str | None = None
     _cancelled: StopRequest = field(default_factory=StopRequest, repr=False)
 
     @property
@@ -85,6 +90,11 @@ class Run:
     def cancel(self) -> None:
         """Set `cancelled`. For the worker, and for tests of a task."""
         self._cancelled.is_set = True
+
+
+def job_id_of(schedule: str) -> str | None:
+    """Return the caller's ID if a schedule name is that of a one-off job, as `runner.ids.job_name` builds it."""
+    return unquote(schedule.removeprefix("job:")) if schedule.startswith("job:") else None
 
 
 def stop_request(run: Run) -> StopRequest:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.process.embedded import run_embedded
-from fencepost.worker.engine.task_process import IN_TASK_PROCESS
+from fencepost.worker.engine.task_log import IN_TASK_PROCESS
 
 # `atexit` handlers run after thread pools have stopped accepting jobs, which would fail the tasks being drained.
 _before_exit: Final = getattr(threading, "_register_atexit", atexit.register)

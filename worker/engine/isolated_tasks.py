@@ -14,22 +14,22 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine import host
+from fencepost.worker.engine import host, task_log
 from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.command import STOP_CAUSES, CommandEngine, CommandWork, command_outcome
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import Record
-from fencepost.worker.engine.signature import BadArguments, Signature
+from fencepost.worker.engine.signature import Signature
+from fencepost.worker.engine.task_attempt import accept_arguments, log_if_failed, task_outcome
 from fencepost.worker.engine.task_exit import EXIT_SAW_STOP, RESULT, RETURNED
 from fencepost.worker.engine.task_process import REQUEST, UNCALLED, Request, import_object
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.engine.tasks import task_outcome
 from fencepost.worker.errors import Unfit
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
-from fencepost.worker.task import Function, isolated_modules, registered_hooks, registered_setups
+from fencepost.worker.task import Function, isolated_modules, job_id_of, registered_hooks, registered_setups
 
 _BOOTSTRAP: Final = (
     "import sys; _, _, folder, *sys.path[:] = sys.argv; del sys.argv[1:];"
@@ -44,6 +44,7 @@ class _StoredResult(msgspec.Struct):
     """The result file. Releases before 0.3 wrote only the first three fields.
 
     Attributes:
+        logged: as in `Result`.
         signalled: the process received SIGTERM before the task finished.
         saw_stop: that request reached the task.
         finished_mono_s: when the task finished, on `CLOCK_MONOTONIC`.
@@ -52,9 +53,18 @@ class _StoredResult(msgspec.Struct):
     succeeded: bool
     evidence: str
     tail: Annotated[str, msgspec.Meta(max_length=MAX_TAIL_BYTES)]
+    logged: bool = False
     signalled: bool = False
     saw_stop: bool = False
     finished_mono_s: float = float("inf")
+
+
+class _StoredRequest(msgspec.Struct):
+    """The fields of `Request` that the worker reads back."""
+
+    task: str = "?"
+    job_id: str | None = None
+    dropped: str = ""
 
 
 def isolated_names(tasks: Mapping[str, Signature]) -> frozenset[str]:
@@ -100,38 +110,38 @@ class IsolatedTaskEngine:
         assert isinstance(target, TaskTarget), "engines get targets of their kind"
         folder = self._output.directory(*key)
         try:
-            self._write_request(target, folder)
+            self._write_request(target, task_log.AttemptName(*key, target.task, job_id_of(claim.schedule)), folder)
         except Refused:
             capability.spend(*key)
             raise
         argv = (sys.executable, "-u", "-c", _BOOTSTRAP, target.task, str(folder), *map(str, sys.path))  # name: for ps
         command = CommandTarget(argv, env={**os.environ}, timeout_ms=target.timeout_ms)
         try:
-            return IsolatedWork(await self._commands.submit(capability, replace(claim, target=command)), folder)
+            return IsolatedWork(await self._commands.submit(capability, replace(claim, target=command)), folder, key)
         except Refused as refusal:  # the command line and environment are the worker's, not the job's
             raise TemporarilyRefused(f"cannot start the task's process: {refusal}") from refusal
 
     def reattach(self, ref: WorkRef) -> "IsolatedWork | None":
         """Resume observing a process that an earlier incarnation started (see `base.Engine`)."""
         work = self._commands.reattach(ref)
-        return None if work is None else IsolatedWork(work, self._output.directory(ref.run_id, ref.attempt))
+        key = ref.run_id, ref.attempt
+        return None if work is None else IsolatedWork(work, self._output.directory(*key), key)
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the keeper's late outcome combined with the task's result file, or None if there is none yet."""
         record = self._commands.late_record(ref)
-        return None if record is None else isolated_outcome(record, self._output.directory(ref.run_id, ref.attempt))
+        key = ref.run_id, ref.attempt
+        return None if record is None else _conclude(record, self._output.directory(*key), key)
 
     def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report which processes of the attempt are alive (see `base.Engine`)."""
         return self._commands.check_liveness(ref)
 
-    def _write_request(self, target: TaskTarget, folder: Path) -> None:
+    def _write_request(self, target: TaskTarget, run: task_log.AttemptName, folder: Path) -> None:
         """Validate the arguments and create the task's request and marker files, unless the request exists. Raises Refused."""
+        _, dropped = accept_arguments(self._tasks[target.task], target, run)
         try:
-            self._tasks[target.task].convert_arguments(target.args)
             module, setups, hooks = _required_imports(target.task)
-        except BadArguments as fault:
-            raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault
         except Unfit as fault:
             raise TemporarilyRefused(str(fault)) from fault
         request = Request(
@@ -142,6 +152,8 @@ class IsolatedTaskEngine:
             hooks=hooks,
             deadline_ms=None if target.timeout_ms is None else self._clock.wall_ms() + target.timeout_ms,
             lock=self._lock,
+            job_id=run.job_id,
+            dropped=dropped,
         )
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -158,6 +170,7 @@ class IsolatedWork:
 
     _command: CommandWork
     _folder: Path
+    _key: tuple[str, int]
 
     @property
     def receipt(self) -> Receipt | None:
@@ -170,11 +183,22 @@ class IsolatedWork:
 
     async def observe(self) -> Outcome:
         """Wait until the whole process tree has exited, and return the outcome with the task's stored result."""
-        return isolated_outcome(await self._command.final_record(), self._folder)
+        return _conclude(await self._command.final_record(), self._folder, self._key)
 
     def release(self) -> None:
         """Release the task's supervisor process for reuse or cleanup."""
         self._command.release()
+
+
+def _conclude(record: Record, folder: Path, key: tuple[str, int]) -> Outcome:
+    """Return the outcome with any note on dropped fields, and log a failure unless the task's process has."""
+    outcome, request = isolated_outcome(record, folder), _StoredRequest()
+    with suppress(OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        request = msgspec.json.decode((folder / REQUEST).read_bytes(), type=_StoredRequest)
+    outcome = replace(outcome, evidence="; ".join(filter(None, (outcome.evidence, request.dropped))))
+    if not outcome.succeeded and not ((stored := _read_result(folder)) and stored.logged):
+        log_if_failed(task_log.AttemptName(*key, request.task, request.job_id), outcome)
+    return outcome
 
 
 def isolated_outcome(record: Record, folder: Path) -> Outcome:

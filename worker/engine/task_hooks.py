@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from fencepost.worker.engine import task_result
+from fencepost.worker.engine import task_log, task_result
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.task import IN_HOOK_EXIT, Hook, Run, stop_request
 
@@ -105,8 +105,9 @@ def _note_hook_failure(result: Result, fault: BaseException, raised: ExcInfo, ru
     """Log a hook's exception and note it in the result, unless the hook only re-raised the task's own."""
     if fault is raised[1]:
         return result
-    task_result.log_exception("a hook failed after the task", fault, run)
-    return result.with_note(f"a hook failed after the task: {task_result.describe_exception(fault)}")
+    note = f"a hook failed after the task: {task_result.describe_exception(fault)}"
+    task_log.log(run, note, fault=fault)
+    return result.with_note(note)
 
 
 def _exit_if_forked(pid: int, status: int) -> None:

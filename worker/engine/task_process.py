@@ -19,22 +19,29 @@ from functools import partial
 from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
-from threading import Event
-from typing import Final, NamedTuple, NoReturn, TypedDict
+from typing import Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from fencepost.worker.engine import forks, instrumentation, task_result
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_exit import TaskExit
 from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async
+from fencepost.worker.engine.task_log import IN_TASK_PROCESS
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.tracking import Tracker
-from fencepost.worker.task import CURRENT_TRACKER, Function, Hook, Run, registered, registered_hooks, stop_request
+from fencepost.worker.task import (
+    CURRENT_TRACKER,
+    Function,
+    Hook,
+    Run,
+    job_id_of,
+    registered,
+    registered_hooks,
+    stop_request,
+)
 
 REQUEST: Final = "request.json"
 UNCALLED: Final = "uncalled"
 """A marker file that the worker creates and this process deletes just before the call. It holds the boot ID."""
-IN_TASK_PROCESS: Final = Event()
-"""Set in an isolated process, where importing the application must not start another worker."""
 
 
 class Request(TypedDict):
@@ -44,6 +51,8 @@ class Request(TypedDict):
         module: importing it registers the task.
         setups: `module:name` of each `process_setup` function; `hooks` likewise.
         lock: a file to hold a shared lock on while the task runs (see `ledger.file`).
+        job_id: for the worker's log, also after a restart.
+        dropped: the worker's note on the argument fields that the task does not declare.
     """
 
     task: str
@@ -53,6 +62,8 @@ class Request(TypedDict):
     hooks: list[str]
     deadline_ms: int | None
     lock: str | None
+    job_id: NotRequired[str | None]
+    dropped: NotRequired[str]
 
 
 class _Call(NamedTuple):
@@ -101,6 +112,7 @@ def _build_run(request: Request) -> Run:
         attempt=int(os.environ["FENCEPOST_ATTEMPT"]),
         deadline=None if deadline_ms is None else datetime.fromtimestamp(deadline_ms / 1000, UTC),
         task=request["task"],
+        job_id=job_id_of(os.environ["FENCEPOST_SCHEDULE"]),
     )
 
 

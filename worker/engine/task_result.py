@@ -8,14 +8,30 @@ from contextlib import suppress
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Final, NamedTuple
 
+from fencepost.worker.engine import task_log
 from fencepost.worker.task import Run, stop_request
 
 _DEFERRED: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 _MAX_LINE: Final = 400
 _MAX_TAIL_BYTES: Final = 1024  # `protocol.MAX_TAIL_BYTES`; importing that would slow every isolated start
 _CONTROLS: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
+_MAX_PARTS: Final = _MAX_LINE // 2
 
-_log = logging.getLogger("fencepost.tasks")  # the application's handlers and alerts receive this
+
+class _ShortRepr(reprlib.Repr):
+    """Prints a value whole if it can fit in a line, and otherwise gives up after a bounded amount of work."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        for limit in [name for name in vars(self) if name.startswith("max")]:
+            setattr(self, limit, _MAX_LINE)
+        self._parts_left = _MAX_PARTS
+
+    def repr1(self, x: object, level: int) -> str:
+        self._parts_left -= 1
+        if self._parts_left < 0:
+            raise OverflowError
+        return super().repr1(x, level)
 
 
 class Result(NamedTuple):
@@ -25,23 +41,25 @@ class Result(NamedTuple):
         evidence: one line about the return value or exception.
         tail: the end of the traceback.
         called: False only if a hook raised before the function was called.
+        logged: the failure is already in the application's log.
     """
 
     succeeded: bool
     evidence: str = ""
     tail: str = ""
     called: bool = True
+    logged: bool = False
 
     def with_note(self, note: str) -> "Result":
         """Return the same outcome with more evidence."""
-        return self._replace(evidence="; ".join(filter(None, (self.evidence, _one_line(note)))))
+        return self._replace(evidence="; ".join(filter(None, (self.evidence, one_line(note)))))
 
 
 _RETURNED_NONE: Final = Result(succeeded=True)
 
 
 def from_value(value: object) -> Result:
-    """Return a successful result, with a short repr of the returned value as evidence unless it is None.
+    """Return a successful result, with the returned value as evidence unless it is None. A long one is abbreviated.
 
     Raises:
         TypeError: the value is a coroutine or generator, so the task's code has not run.
@@ -52,14 +70,21 @@ def from_value(value: object) -> Result:
         _reject_unstarted(value)
     text = "a value that cannot be printed"
     with suppress(BaseException):
-        text = _one_line(reprlib.repr(value))
+        text = one_line(_whole_repr(value) or reprlib.repr(value))
     return Result(succeeded=True, evidence=f"returned {text}")
+
+
+def _whole_repr(value: object) -> str | None:
+    with suppress(OverflowError, RecursionError):
+        text = _ShortRepr().repr(value)
+        return text if len(text) < _MAX_LINE else None
+    return None
 
 
 def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True) -> Result:
     """Return the result of a function that raised, and log the traceback. `sys.exit(0)` is a success.
 
-    Without `exit_succeeds` it is a failure. Nothing is logged for a cancelled run.
+    Without `exit_succeeds` it is a failure. After a stop request that may be a cancellation, the engine logs instead.
     """
     if exit_succeeds and exit_status(fault) == 0:
         return Result(succeeded=True, evidence="called sys.exit(0)")
@@ -67,12 +92,12 @@ def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True
     with suppress(BaseException):
         trace = fault.__traceback__ and fault.__traceback__.tb_next  # skip the caller's frame
         text = "".join(traceback.format_exception(type(fault), fault, trace)).rstrip()
-    was_asked = stop_request(run).is_set
-    if not was_asked:
-        log_exception("its task raised", fault, run)
+    request = stop_request(run)
+    evidence = f"was asked to stop, and raised {summary}" if request.is_set else f"raised {summary}"
+    is_failure = not request.is_set or bool(request.fails_for)
+    logged = is_failure and task_log.log_failure(run, request.fails_for or "raised", evidence, fault=fault)
     tail = _escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
-    prefix = "was asked to stop, and " if was_asked else ""
-    return Result(succeeded=False, evidence=f"{prefix}raised {summary}", tail=tail)
+    return Result(succeeded=False, evidence=evidence, tail=tail, logged=logged)
 
 
 def exit_status(fault: BaseException) -> int:
@@ -90,14 +115,7 @@ def describe_exception(fault: BaseException) -> str:
         kind = type(fault)
         text = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
         text = f"{text}: {fault!s}".removesuffix(": ")
-    return _one_line(text)
-
-
-def log_exception(event: str, fault: BaseException, run: Run) -> None:
-    """Log a traceback, ignoring any exception from the application's handlers and filters."""
-    with suppress(BaseException):
-        info = (type(fault), fault, fault.__traceback__)
-        _log.error("run %s, attempt %s: %s", run.id, run.attempt, event, exc_info=info)
+    return one_line(text)
 
 
 class EscapingFormatter(logging.Formatter):
@@ -118,7 +136,7 @@ def _reject_unstarted(value: object) -> None:
         raise TypeError("the task returned a generator whose code has not run; iterate over it, or remove `yield`")
 
 
-def _one_line(text: str) -> str:
+def one_line(text: str) -> str:
     """Collapse whitespace, escape the text and truncate it to _MAX_LINE characters."""
     return _escape(" ".join(text[: 10 * _MAX_LINE].split()))[:_MAX_LINE]
 

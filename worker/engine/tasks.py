@@ -5,7 +5,6 @@ import contextvars
 import os
 import threading
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -13,13 +12,14 @@ from typing import Final
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import instrumentation
-from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, WorkRef
+from fencepost.worker.engine.base import Liveness, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.loop_watchdog import LoopWatchdog
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.record import Limits
-from fencepost.worker.engine.signature import BadArguments, Signature
+from fencepost.worker.engine.signature import Signature
+from fencepost.worker.engine.task_attempt import accept_arguments, build_run, log_if_failed, task_outcome
 from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.tracking import Tracker
@@ -66,22 +66,8 @@ class TaskEngine:
         task = self._tasks.get(target.task)
         if task is None:
             raise TemporarilyRefused(f"task {target.task} is not registered on this worker")
-        try:
-            arguments = task.convert_arguments(target.args)
-        except BadArguments as fault:
-            raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault
-        timeout_s = None if target.timeout_ms is None else target.timeout_ms / 1000
-        run = Run(
-            id=claim.binding.run_id,
-            instant=datetime.fromisoformat(claim.scheduled_for),
-            idempotency_key=claim.idempotency_key,
-            fencing_token=token,
-            attempt=claim.binding.attempt,
-            deadline=None
-            if timeout_s is None
-            else datetime.fromtimestamp(self._clock.wall_ms() / 1000 + timeout_s, UTC),
-            task=target.task,
-        )
+        run = build_run(claim, token, self._clock.wall_ms())
+        arguments, dropped = accept_arguments(task, target, run)
         if task.is_async:
             self._watchdog.start()
         return Call(
@@ -91,8 +77,9 @@ class TaskEngine:
             self._clock,
             Tracker(task.package),
             is_async=task.is_async,
-            timeout_s=timeout_s,
+            timeout_s=None if target.timeout_ms is None else target.timeout_ms / 1000,
             expires_at_s=capability.expires_at_s,
+            note=dropped,
         )
 
     def _report_blocked(self, culprit: "asyncio.Task[object]", location: str) -> None:
@@ -156,8 +143,14 @@ class Call:
         is_async: bool,
         timeout_s: float | None,
         expires_at_s: float,
+        note: str = "",
     ) -> None:
-        """Prepare the call and its receipt. `observe` starts it; it is in `calls` while any part of it runs."""
+        """Prepare the call and its receipt. `observe` starts it; it is in `calls` while any part of it runs.
+
+        Args:
+            note: added to the outcome's evidence.
+        """
+        self._note = note
         self.receipt = Receipt(f"process {os.getpid()}", clock.wall_ms())
         self._function = function
         self._run = run
@@ -235,6 +228,7 @@ class Call:
             self._cause = cause
             self._grace_until_s = self._clock.mono_s() + STOP_GRACE_S
             self._tracker.add_descendants()
+            stop_request(self._run).fails_for = "" if cause is StopCause.CANCEL else cause.value
             self._run.cancel()
             if self._body is not None:
                 cancel_async(self._body, self._run)
@@ -298,20 +292,13 @@ class Call:
             return apply_verdict(refusal, "task", Ending.NOT_STARTED, cause)
         ending = self._ending(result)
         cause = self._cause if ending is Ending.SUCCESS_AFTER_STOP else cause
+        if self._note:
+            result = result.with_note(self._note)
         if left_running:
             result = result.with_note(f"left running: {left_running}")
         if self._blocked_at:
             result = result.with_note(f"blocked the event loop at {self._blocked_at}")
-        return task_outcome(result, ending, cause, self._clock.wall_ms())
-
-
-def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_ms: int) -> Outcome:
-    """Return the outcome of a function's result, in process or isolated. The evidence names any stop request."""
-    if cause is not None and result.succeeded:
-        noticed = "without seeing" if ending is Ending.COMPLETED else "after seeing"
-        result = result.with_note(f"finished {noticed} the stop request ({cause.value})")
-    reason = "not_started" if ending is Ending.NOT_STARTED else "raised"
-    observed = Outcome(
-        succeeded=False, reason=reason, exit_code=None, ended_ms=ended_ms, tail=result.tail, evidence=result.evidence
-    )
-    return apply_verdict(observed, "task", ending, cause)
+        outcome = task_outcome(result, ending, cause, self._clock.wall_ms())
+        if not result.logged:
+            log_if_failed(self._run, outcome)
+        return outcome

@@ -7,7 +7,9 @@ import sys
 import threading
 from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
+from decimal import Decimal
 from unittest.mock import patch
+from uuid import UUID
 
 import msgspec
 import pytest
@@ -16,7 +18,7 @@ from hypothesis import strategies as st
 
 from fencepost import Run, around_task, task
 from fencepost.worker import task as registry
-from fencepost.worker.engine import task_result
+from fencepost.worker.engine import task_log
 from fencepost.worker.engine.task_hooks import call_blocking
 from fencepost.worker.protocol import MAX_TAIL_BYTES
 from tests.support.tasks import outcome_of
@@ -27,7 +29,7 @@ RUN = Run(id="r1", instant=datetime(2026, 1, 1, tzinfo=UTC), idempotency_key="k"
 @pytest.fixture(scope="module", autouse=True)
 def _uncaptured_tracebacks():
     """Keep logged surrogates out of pytest's reports, which pytest-xdist could not serialize."""
-    with patch.object(task_result._log, "disabled", new=True):
+    with patch.object(task_log._log, "disabled", new=True):
         yield
 
 
@@ -84,6 +86,24 @@ def test_any_exception_is_a_failure(kind, spec, note, grouped):
     assert not result.succeeded
     assert ("ExceptionGroup" if grouped else kind.__name__) in result.evidence
     assert_storable(result)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        UUID(int=1),
+        "pi_3MtwBwLkdIwHu7ix28a3tqPa_secret_YrKJUKribcBjcG8HVhfZluoGH",
+        {key: {"paid": [[[[[[Decimal("10.50")]]]]]]} for key in "abcdef"},
+        list(range(50)),
+    ],
+)
+def test_a_short_return_value_is_stored_whole(value):
+    assert call_blocking(lambda: value, RUN, ()).evidence == f"returned {value!r}"
+
+
+def test_a_long_return_value_is_abbreviated():
+    assert call_blocking(lambda: [0] * 10**6, RUN, ()).evidence == "returned [0, 0, 0, 0, 0, 0, ...]"
+    assert len(call_blocking(lambda: "x" * 10**6, RUN, ()).evidence) < 50
 
 
 async def test_an_integer_too_long_to_print_is_a_success(tmp_path):

@@ -1,0 +1,61 @@
+"""The start and end of a task's attempt, wherever the function is called. Imports no Linux-only code."""
+
+import logging
+from datetime import UTC, datetime
+
+from fencepost.worker.engine import task_log
+from fencepost.worker.engine.base import Refused
+from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
+from fencepost.worker.engine.signature import BadArguments, Signature
+from fencepost.worker.engine.task_result import Result, one_line
+from fencepost.worker.outcome import Outcome
+from fencepost.worker.protocol import Claim, TaskTarget
+from fencepost.worker.task import Run, job_id_of
+
+
+def build_run(claim: Claim, token: int, now_ms: int) -> Run:
+    """Return the `Run` of a task's attempt that starts now."""
+    target = claim.target
+    assert isinstance(target, TaskTarget), "engines get targets of their kind"
+    return Run(
+        id=claim.binding.run_id,
+        instant=datetime.fromisoformat(claim.scheduled_for),
+        idempotency_key=claim.idempotency_key,
+        fencing_token=token,
+        attempt=claim.binding.attempt,
+        deadline=None
+        if target.timeout_ms is None
+        else datetime.fromtimestamp((now_ms + target.timeout_ms) / 1000, UTC),
+        task=target.task,
+        job_id=job_id_of(claim.schedule),
+    )
+
+
+def accept_arguments(task: Signature, target: TaskTarget, run: task_log.Attempt) -> tuple[dict[str, object], str]:
+    """Return the converted arguments and a note on any dropped fields, or raise Refused. Both problems are logged."""
+    try:
+        arguments = task.convert_arguments(target.args)
+    except BadArguments as fault:
+        task_log.log_failure(run, "refused", str(fault), fault=fault.__cause__ or fault)
+        raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault
+    if dropped := one_line(task.describe_dropped(target.args)):
+        task_log.log(run, dropped, level=logging.WARNING)
+    return arguments, dropped
+
+
+def log_if_failed(run: task_log.Attempt, outcome: Outcome) -> None:
+    """Log an outcome that is neither a success nor a cancellation, for a failure whose exception was not logged."""
+    if not outcome.succeeded and outcome.before_stop:
+        task_log.log_failure(run, outcome.reason or "failed", outcome.evidence, tail=outcome.tail)
+
+
+def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_ms: int) -> Outcome:
+    """Return the outcome of a function's result, in process or isolated. The evidence names any stop request."""
+    if cause is not None and result.succeeded:
+        noticed = "without seeing" if ending is Ending.COMPLETED else "after seeing"
+        result = result.with_note(f"finished {noticed} the stop request ({cause.value})")
+    reason = "not_started" if ending is Ending.NOT_STARTED else "raised"
+    observed = Outcome(
+        succeeded=False, reason=reason, exit_code=None, ended_ms=ended_ms, tail=result.tail, evidence=result.evidence
+    )
+    return apply_verdict(observed, "task", ending, cause)
