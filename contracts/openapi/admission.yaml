@@ -1109,6 +1109,26 @@ components:
           type: integer
           minimum: -9007199254740991
           maximum: 9007199254740991
+    NestedField:
+      description: A declared field of an object.
+      type: object
+      required:
+      - name
+      properties:
+        name:
+          type: string
+          maxLength: 1024
+        type:
+          description: an index into `Parameter.types`; None for any value.
+          anyOf:
+          - type: integer
+            minimum: 0
+            exclusiveMaximum: 1000
+          - type: 'null'
+          default: null
+        required:
+          type: boolean
+          default: false
     NotOwner:
       description: 'Body of a 421 response: the owner, if known, and all known admission URLs.'
       type: object
@@ -1258,6 +1278,21 @@ components:
           description: the parameter has no default.
           type: boolean
           default: true
+        types:
+          description: the parameter's type, followed by those nested in it; empty if unknown or if `shapes` says
+            it all. They only decide between versions of a task.
+          type: array
+          items:
+            type: array
+            items:
+              $ref: '#/components/schemas/ValueType'
+            maxItems: 100
+          maxItems: 1000
+          default: []
+        coerces:
+          description: the worker may also accept values of other JSON types than `types` lists.
+          type: boolean
+          default: false
     PermitRequest:
       description: Ask for the one permit of an attempt, after it was reserved durably under `reservation`.
       type: object
@@ -1813,6 +1848,72 @@ components:
             maximum: 9007199254740991
           - type: 'null'
           default: null
+    ValueType:
+      description: One alternative of a type. Each index refers to `Parameter.types`, and None accepts anything.
+      type: object
+      required: []
+      properties:
+        shapes:
+          anyOf:
+          - type: array
+            items:
+              enum:
+              - array
+              - boolean
+              - integer
+              - 'null'
+              - number
+              - object
+              - string
+            maxItems: 7
+          - type: 'null'
+          default: null
+        choices:
+          anyOf:
+          - type: array
+            items:
+              anyOf:
+              - type: string
+                maxLength: 1024
+              - type: integer
+                minimum: -9007199254740991
+                exclusiveMaximum: 9007199254740992
+            maxItems: 100
+          - type: 'null'
+          default: null
+        fields:
+          description: an object's declared fields.
+          type: array
+          items:
+            $ref: '#/components/schemas/NestedField'
+          maxItems: 1000
+          default: []
+        positions:
+          description: the types of a tuple's elements.
+          type: array
+          items:
+            anyOf:
+            - type: integer
+              minimum: 0
+              exclusiveMaximum: 1000
+            - type: 'null'
+          maxItems: 1000
+          default: []
+        items:
+          description: the type of all other elements or values.
+          anyOf:
+          - type: integer
+            minimum: 0
+            exclusiveMaximum: 1000
+          - type: 'null'
+          default: null
+        undeclared:
+          description: what happens to an object's other keys.
+          enum:
+          - dropped
+          - kept
+          - refused
+          default: kept
     WebhookTarget:
       description: An HTTP request to an endpoint.
       type: object

@@ -3,6 +3,7 @@
 import sqlite3
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain
 from typing import Final
 
@@ -38,6 +39,7 @@ from fencepost.runner.workers.claim_filters import delivery_filter, notification
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.registry import AttemptKey, Contact
 from fencepost.runner.workers.target_support import TargetSupport
+from fencepost.runner.workers.task_versions import TaskVersions
 from fencepost.worker.protocol.kinds import Kind
 
 NotificationCursors = tuple[ScanCursor, EndpointKey | None]
@@ -188,11 +190,17 @@ def _history(db: sqlite3.Connection, query: TurnQuery) -> AttemptHistory:
     return AttemptHistory(db, query.connected, awaits_workers=query.awaits_workers)
 
 
+def _support(db: sqlite3.Connection, query: TurnQuery, capacities: Sequence[WorkerCapacity]) -> TargetSupport:
+    is_excluded = partial(queries.is_drained_or_retired, db)
+    versions = TaskVersions(query.connected, is_excluded, awaits_workers=query.awaits_workers)
+    return TargetSupport(db, [each.contact for each in capacities], _history(db, query), versions)
+
+
 def _find_work(
     db: sqlite3.Connection, query: TurnQuery, capacities: Sequence[WorkerCapacity], pools: Mapping[str, Pool]
 ) -> tuple[list[Claimable], Mapping[Kind, ScanCursor], EndpointKey | None]:
     """Return the ready runs of schedules and jobs for which these workers have a slot, and the next cursors."""
-    support = TargetSupport(db, [each.contact for each in capacities], _history(db, query))
+    support = _support(db, query, capacities)
     found: list[Claimable] = []
     scan_cursors = dict(query.scan_cursors)  # kinds without a free slot keep their position
     for kind, runs in run_filters(capacities, pools).items():
@@ -222,7 +230,7 @@ def _find_notifications(
     if not capacities:
         return [], query.notification_cursors
     exempt = Feature.EXEMPT_NOTIFICATIONS.is_in(query.cluster_version)
-    support = TargetSupport(db, [each.contact for each in capacities], _history(db, query))
+    support = _support(db, query, capacities)
     (commands, hooks), (cursor, after) = (
         notification_filters(capacities, pools, exempt=exempt),
         query.notification_cursors,

@@ -135,6 +135,8 @@ def predict_new_runs(
         else:
             first, last = 0, int(row.slot_run_id is None)
         starts, target = op.starts_ms or op.due, default_target(row.spec)
+        if isinstance(target, TaskTarget) and any(isinstance(each, dict | list) for each in target.args.values()):
+            continue  # the next turn chooses a version of the task (`task_versions`)
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
             if start_ms <= now_ms:
                 new_run_id = run_id(cluster_id, op.schedule_id, format_timestamp(at_ms), at_ms)
@@ -250,7 +252,8 @@ def can_run(contact: Contact, candidate: Claimable) -> bool:
     needs, call = candidate.needs, candidate.call
     is_supported = contact.supports(candidate.kind, needs)
     if is_supported and needs is not None and call is not None:
-        is_supported = accepts_arguments(contact.tasks[needs], call)
+        form = contact.tasks[needs]
+        is_supported = form not in candidate.worse_forms and accepts_arguments(form, call)
     return is_supported and contact.serves_scope(candidate.pool, candidate.namespace)
 
 

@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.workers.assignment import acceptance_check
 from fencepost.runner.workers.attempt_history import AttemptHistory
 from fencepost.runner.workers.registry import Contact
+from fencepost.runner.workers.task_versions import TaskVersions
 from fencepost.worker.protocol.kinds import user_of
 from fencepost.worker.protocol.targets import Target, extensions_of, supported_extensions
 
@@ -20,8 +21,10 @@ class TargetSupport:
     A target is loaded only if it may name a user or a worker is outdated, so most runs need no extra query.
     """
 
-    def __init__(self, db: sqlite3.Connection, workers: Collection[Contact], history: AttemptHistory) -> None:
-        self._db, self._history = db, history
+    def __init__(
+        self, db: sqlite3.Connection, workers: Collection[Contact], history: AttemptHistory, versions: TaskVersions
+    ) -> None:
+        self._db, self._history, self._versions = db, history, versions
         self._any_worker_accepts = acceptance_check(workers)
         supported = supported_extensions()
         self._all_current = all(supported <= worker.extensions for worker in workers)
@@ -29,7 +32,7 @@ class TargetSupport:
 
     def with_requirements(self, run: Claimable) -> Claimable:
         """Return the run with all that decides which workers can take it. A corrupt target requires nothing."""
-        run = self._history.with_history(run)
+        run = self._versions.with_preference(self._history.with_history(run))
         if self._all_current and not run.may_name_user:
             return run
         (digest,) = self._db.execute("SELECT digest FROM runs WHERE run_id = ?", (run.run_id,)).fetchone()

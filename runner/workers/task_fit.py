@@ -11,18 +11,11 @@ from fencepost.models.cluster import StrandedCause
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import TaskTarget
-from fencepost.worker.protocol.task_form import Parameter, Shape, TaskForm
+from fencepost.worker.protocol.argument_fit import Fit, fit_arguments, json_type
+from fencepost.worker.protocol.task_form import Parameter, TaskForm
 
 _MAX_LISTED: Final = 5
 _decoder = msgspec.json.Decoder(TaskTarget)
-_SHAPES: Final[tuple[tuple[type, Shape], ...]] = (  # a bool is an int to Python
-    (type(None), "null"),
-    (bool, "boolean"),
-    (int, "integer"),
-    (float, "number"),
-    (list, "array"),
-    (dict, "object"),
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +79,12 @@ def accepts_arguments(task: TaskForm, call: bytes) -> bool:
     return first_argument_error(_decoder.decode(call), task) is None
 
 
+@lru_cache(maxsize=1_024)
+def nested_fit(task: TaskForm, call: bytes) -> Fit:
+    """Return how well a task's nested types fit the arguments in `call`, a JSON-encoded `TaskTarget`."""
+    return fit_arguments(_decoder.decode(call).args, task)
+
+
 def first_argument_error(call: TaskTarget, task: TaskForm) -> str | None:
     """Return the first mismatch between a call's arguments and a task's signature, or None."""
     return next(_argument_errors(call, task), None)
@@ -109,11 +108,6 @@ def _value_error(value: object, parameter: Parameter) -> str | None:
     """Return a message if the value is not among the parameter's choices or JSON types; otherwise None."""
     if parameter.choices is not None and value not in parameter.choices:
         return f"must be one of {', '.join(map(str, parameter.choices[:_MAX_LISTED]))}"
-    if parameter.shapes is not None and (shape := _json_type(value)) not in parameter.shapes:
+    if parameter.shapes is not None and (shape := json_type(value)) not in parameter.shapes:
         return f"expected {' or '.join(parameter.shapes)}, got {shape}"
     return None
-
-
-def _json_type(value: object) -> Shape:
-    """Return the JSON type of a task argument, treating unrecognized types as strings."""
-    return next((shape for kind, shape in _SHAPES if isinstance(value, kind)), "string")

@@ -2,6 +2,8 @@
 
 import asyncio
 
+from msgspec.structs import replace
+
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
@@ -10,10 +12,10 @@ from tests.support.commands import HostClock
 from tests.support.worker import claim
 
 
-async def submit(engine, task="work", run_id="r1", timeout_ms=None, **args):
+async def submit(engine, task="work", run_id="r1", timeout_ms=None, schedule="close", **args):
     """Launch a task with `args` as attempt 1 of a run, with fencing token 7."""
     made = claim((run_id, 1), incarnation="i", ledger="l", target=TaskTarget(task, args, timeout_ms))
-    return await engine.submit(LaunchCapability(run_id, 1, 7, mint=MINT), made)
+    return await engine.submit(LaunchCapability(run_id, 1, 7, mint=MINT), replace(made, schedule=schedule))
 
 
 async def start(folder, function, **args):

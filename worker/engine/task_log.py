@@ -48,7 +48,7 @@ def log(run: Attempt, message: str, *, fault: BaseException | None = None, level
     with suppress(BaseException):
         _log.log(
             level,
-            f"task {run.task}%s, run %s, attempt %s: %s",  # noqa: G004 - error trackers group records by this template
+            f"task {run.task}%s, run %s, attempt %s: %s",  # error trackers group records by this template
             *(job, run.id, run.attempt, message),
             exc_info=None if fault is None else (type(fault), fault, fault.__traceback__),
             extra={f"fencepost_{name}": value for name, value in fields.items()},

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import TypeAlias
 
-from fencepost.client.application.values import to_json as to_json
+from fencepost.client.application.values import to_json
 
 Duration: TypeAlias = timedelta | float
 """A timedelta or a number of seconds."""

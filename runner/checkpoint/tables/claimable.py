@@ -28,6 +28,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     pending_in,
 )
 from fencepost.worker.protocol.kinds import Kind, kind_of_run
+from fencepost.worker.protocol.task_form import TaskForm
 
 MAX_SCHEDULES: Final = 1_000
 """Schedules examined per scan."""
@@ -109,6 +110,7 @@ class Claimable(Struct, frozen=True, gc=False):
         user: the user that a command names.
         failed_on: the workers on which its latest attempts did not start, newest first.
         rejected_by: the code versions to avoid, because they refused it.
+        worse_forms: the signatures to avoid, because another fits its arguments better.
     """
 
     run_id: str
@@ -128,6 +130,7 @@ class Claimable(Struct, frozen=True, gc=False):
     user: str | None = None
     failed_on: tuple[str, ...] = ()
     rejected_by: frozenset[str] = frozenset()
+    worse_forms: frozenset[TaskForm] = frozenset()
 
     @property
     def kind(self) -> Kind:

@@ -1,0 +1,141 @@
+"""Every failed attempt is one error record in the application's log, in process and isolated."""
+
+import asyncio
+import logging
+import subprocess
+import sys
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from fencepost.runner.ids import job_name
+from fencepost.worker import task as registry
+from fencepost.worker.engine.base import Refused
+from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine
+from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.tasks import TaskEngine
+from tests.support import commands
+from tests.support.tasks import submit, until
+
+JOB_ID = "Order 42/%s"
+MODULE = """
+import asyncio, logging, os, signal, time
+from dataclasses import dataclass
+from pathlib import Path
+import fencepost
+
+logging.basicConfig()
+if "TASK_LOG" in os.environ:
+    logging.getLogger("fencepost.tasks").addHandler(logging.FileHandler(os.environ["TASK_LOG"]))
+
+@dataclass
+class Charge:
+    cents: int
+
+@fencepost.task("work", isolation="process")
+async def work(run, how: str, c: Charge | None = None):
+    if how == "raise":
+        raise ValueError("declined")
+    if how == "kill":
+        os.kill(os.getpid(), signal.SIGKILL)
+    if how == "hang":
+        Path(__file__).with_name("started").touch()
+        await asyncio.Event().wait()
+    return run.job_id
+"""
+
+
+@pytest.fixture
+def engines(tmp_path, monkeypatch, request):
+    request.getfixturevalue("kill_leftovers")
+    for name in ("_tasks", "_isolated", "_hooks", "_setups"):
+        monkeypatch.setattr(registry, name, {})
+    (tmp_path / "logged_jobs.py").write_text(MODULE)
+    monkeypatch.syspath_prepend(tmp_path)
+    import_module("logged_jobs")
+    tasks, clock = signatures(registry.registered()), commands.HostClock()
+    yield {
+        "thread": lambda: TaskEngine(tasks, clock, tmp_path),
+        "process": lambda: IsolatedTaskEngine(tasks, commands.engine(tmp_path), clock, tmp_path),
+    }
+    del sys.modules["logged_jobs"]
+
+
+ISOLATED = pytest.param("process", marks=pytest.mark.processes)
+both = pytest.mark.parametrize("mode", ["thread", ISOLATED])
+
+
+async def start(engine, **args):
+    return await submit(engine(), schedule=job_name(JOB_ID), **args)
+
+
+def only_record(caplog, level=logging.ERROR):
+    (record,) = (each for each in caplog.records if each.name == "fencepost.tasks")
+    assert record.levelno == level
+    assert record.getMessage().startswith(f"task work, job {JOB_ID}, run r1, attempt 1: ")
+    assert (record.fencepost_task, record.fencepost_job_id, record.fencepost_run_id) == ("work", JOB_ID, "r1")
+    return record
+
+
+@both
+async def test_an_exception_is_logged_with_its_traceback(engines, mode, caplog):
+    await (await start(engines[mode], how="raise")).observe()
+    assert "failed (raised): raised ValueError: declined" in only_record(caplog).getMessage()
+    assert 'raise ValueError("declined")' in caplog.text
+
+
+@both
+async def test_refused_arguments_are_logged(engines, mode, caplog):
+    with pytest.raises(Refused):
+        await start(engines[mode], how="return", c={"cents": "five"})
+    assert "failed (refused): argument `c`" in only_record(caplog).getMessage()
+
+
+async def test_a_timeout_is_logged_with_the_line_that_hung(engines, caplog):
+    assert (await (await start(engines["thread"], how="hang", timeout_ms=1)).observe()).reason == "timeout"
+    assert "failed (timeout)" in only_record(caplog).getMessage()
+    assert "await asyncio.Event().wait()" in caplog.text
+
+
+@both
+async def test_a_cancellation_is_not_a_failure(engines, mode, caplog, tmp_path):
+    work = await start(engines[mode], how="hang")
+    outcome = asyncio.ensure_future(work.observe())
+    await until((tmp_path / "started").exists)
+    work.stop()
+    assert not (await outcome).succeeded
+    assert not [each for each in caplog.records if each.name == "fencepost.tasks"]
+
+
+@both
+async def test_dropped_fields_are_logged_and_kept_as_evidence(engines, mode, caplog):
+    outcome = await (await start(engines[mode], how="return", c={"cents": 5, "currency": "USD"})).observe()
+    assert outcome.evidence == f"returned {JOB_ID!r}; dropped undeclared fields: c.currency"
+    assert only_record(caplog, logging.WARNING).getMessage().endswith("dropped undeclared fields: c.currency")
+
+
+async def test_a_schedules_run_has_no_job_id(engines):
+    assert (await (await submit(engines["thread"](), how="return")).observe()).evidence == ""
+
+
+@pytest.mark.processes
+async def test_a_killed_process_is_logged(engines, caplog):
+    await (await start(engines["process"], how="kill")).observe()
+    assert "failed (exit): killed by signal 9" in only_record(caplog).getMessage()
+
+
+@pytest.mark.processes
+async def test_a_process_with_its_own_log_is_not_logged_again(engines, caplog, monkeypatch, tmp_path):
+    monkeypatch.setenv("TASK_LOG", str(tmp_path / "task.log"))
+    await (await start(engines["process"], how="raise")).observe()
+    assert (tmp_path / "task.log").read_text().count(f"task work, job {JOB_ID}, run r1, attempt 1: failed") == 1
+    assert "declined" not in caplog.text
+
+
+@pytest.mark.host
+@pytest.mark.parametrize("library", ["Sentry", "OpenTelemetry"])
+def test_the_documented_hook_reports_each_failure_once(tmp_path, library):
+    argv = [sys.executable, "-m", "tests.support.reporting_application", library, tmp_path]
+    done = subprocess.run(argv, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False, timeout=200)
+    assert done.returncode == 0, done.stdout + done.stderr
