@@ -32,11 +32,12 @@ class TaskVersions:
 
         A new owner assigns no run that would lose fields until it has met the workers.
         """
-        if run.call is None or run.needs is None or not (self._awaits_workers or len(self._forms(run.needs)) > 1):
+        task, call = run.needs, run.call
+        if task is None or call is None or not (self._awaits_workers or len(self._forms(task)) > 1):
             return run
-        fits = {form: nested_fit(form, run.call) for form in self._forms(run.needs)}
+        fits = {form: nested_fit(form, call) for form in self._forms(task)}
         available: set[TaskForm] = {
-            each.tasks[run.needs]
+            each.tasks[task]
             for each in self._connected
             if not (each.leaves or each.takes_nothing)
             and can_run(each, run)

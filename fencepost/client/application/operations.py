@@ -15,7 +15,6 @@ from fencepost.client.application.arguments import (
     Duration,
     split_name,
     to_call,
-    to_json,
     to_seconds,
     to_timestamp,
     to_webhook_body,
@@ -24,6 +23,7 @@ from fencepost.client.application.arguments import (
 )
 from fencepost.client.application.errors import NotFound, OutcomeUnknown, Unavailable, WaitTimeout
 from fencepost.client.application.retries import Retrier
+from fencepost.client.application.values import to_json
 from fencepost.client.failover import Steps
 from fencepost.models.calls import Change, Read
 from fencepost.models.common import ScheduleName

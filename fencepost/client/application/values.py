@@ -118,7 +118,7 @@ def _encode_other(value: object) -> object:
     if type(value).__module__ in {"pydantic.networks", "pydantic_core._pydantic_core", "ipaddress"}:
         return str(value)
     raise TypeError(
-        f"{type(value).__name__} cannot be sent as JSON; convert it, for example to a string or a dataclass"
+        f"the type {type(value).__name__} is unsupported in JSON; convert it, for example to a string or a dataclass"
     )
 
 

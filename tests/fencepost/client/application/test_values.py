@@ -176,7 +176,7 @@ def test_a_decimal_keeps_its_scale_and_a_time_its_offset():
     [
         (Login(password="hunter2"), "Login would not arrive unchanged"),
         (Doubled(n=1), "Doubled would not arrive unchanged"),
-        (object(), "object cannot be sent as JSON"),
+        (object(), "type object is unsupported"),
         ({1: "a", "1": "b"}, "two keys"),
         ([float("nan")], "float"),
     ],
