@@ -67,6 +67,8 @@ class ApplyScheduler:
             self._checkpoint.roll_back_trial()  # apply the committed prefix alone; committing the rest may depend on it
         elif tried:
             return self._log.entries_after(applied, committed - applied)  # the batch and any trailing no-ops, or none
+        if self._checkpoint.idle_requested:
+            return ()
         if not self.must_apply_now(follows=follows) or self._yields_to_ack(follows=follows):
             return ()
         return self._next_batch(applied, committed)

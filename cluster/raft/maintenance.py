@@ -39,6 +39,8 @@ A commit writes each changed page once: about 12 KiB per run if all runs belong 
 """
 LARGE_SAVE_BYTES: Final = 128 << 10
 """Saving this much blocks a voter noticeably, so it saves at its own time (`staggered_save_delay_s`)."""
+LONG_TICK_S: Final = 0.05
+"""A tick that has spent this long on saving applies nothing, and the reverse, so that peers are answered in between."""
 MAX_OPEN_BACKUPS: Final = 2  # backup copies open at once
 PERIOD_S: Final = 0.1  # between WAL checks, since a reader may pin a WAL for a long time
 
@@ -95,24 +97,34 @@ class Maintenance:
         checkpoint.path.with_name(BACKUP_COPY).unlink(missing_ok=True)  # left by a killed process
         self._wall_ms, self._rank = clock.wall_ms, sorted(identity.members).index(identity.name)
         self._saved_mono_s, self._saved_wall_ms = clock.mono_s(), clock.wall_ms()
-        self._not_before_mono_s = clock.mono_s()
+        self._not_before_mono_s = self._tick_began_s = clock.mono_s()
+        self._is_save_postponed = False
         self._wal_checked_at: tuple[int, int, bool] | None = None  # at the last WAL check: last, applied, scanning
 
     # ---- between ticks: memory and disk agree
 
     def before_tick(self) -> None:
-        """Finish a WAL checkpoint, and install a verified snapshot or discard it if the disk is full.
+        """Finish a WAL checkpoint or postponed save, and install a verified snapshot or discard it if the disk is full.
 
         Raises:
             FailStop: the disk failed.
         """
+        self._tick_began_s = self._now_s()
         self._finish_wal_checkpoint()
+        if self._is_save_postponed:
+            self._commit_if_due()
+        if self._is_long_tick:
+            self._checkpoint.idle_requested = True
         if self._disk_space.full:
             self._receiver.discard_unless_verifying()
             return
         copy = self._receiver.verified_copy()
         if copy is not None and not self._sender.copying and self._backfill is None and not self._backup_in_progress:
             self._install_snapshot(copy)
+
+    @property
+    def _is_long_tick(self) -> bool:
+        return self._now_s() >= self._tick_began_s + LONG_TICK_S
 
     def _finish_wal_checkpoint(self) -> None:
         """After a background checkpoint, finish both WALs and compact the log; raise `FailStop` if it failed.
@@ -234,7 +246,9 @@ class Maintenance:
 
         Outgoing snapshots are aborted if this voter does not lead or the voters' digests are in dispute.
         """
-        self._commit_if_due()
+        self._is_save_postponed = self._is_long_tick
+        if not self._is_save_postponed:
+            self._commit_if_due()
         self._integrity.advance_scan(self._disk_space)
         if self._voter.role == "leader" and self._integrity.dispute is None:
             self._send_snapshots()

@@ -131,7 +131,7 @@ class CheckpointStore:
         configuration: disk assignments as of the applied index.
         unsaved_bytes: size of the commands applied since the last `commit()`.
         kept_digests: (index, digest) at the latest multiples of `DIGEST_EVERY`, oldest first.
-        idle_requested: the next trial must wait, because a reader or maintenance needs the committed state.
+        idle_requested: the next batch must wait: a reader or maintenance needs the committed state, or the tick is long.
         scan: the contents scan started by the latest comparison entry, unless it was stopped.
         is_corrupt: the file is corrupt; the only valid next call is `discard()`.
         is_unverified: the file had no checksums, so it was not verified.

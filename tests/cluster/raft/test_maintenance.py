@@ -86,3 +86,28 @@ def test_a_slow_save_does_not_shift_the_next_one(follower, monkeypatch):
         follower.checkpoint.unsaved_bytes = 1
         follower.replica.tick()
     assert saves_ms == [200, 2_300, 4_200]  # the first ticks after 150 ms past an even second
+
+
+def test_a_long_apply_and_a_long_save_never_share_a_tick(follower, monkeypatch):
+    clock, ticks = follower.clock, []
+
+    def slowly(name):
+        original = getattr(follower.checkpoint, name)
+
+        def call(*arguments):
+            ticks[-1].append(name)
+            clock.mono += 0.15
+            return original(*arguments)
+
+        monkeypatch.setattr(follower.checkpoint, name, call)
+
+    slowly("apply")
+    slowly("commit")
+    monkeypatch.setattr("fencepost.cluster.raft.applying.MAX_DEFERRED_ENTRIES", 0)
+    follower.receive("node2", 1, Append(31, 1, 0, ((1, b"\x00a"),) * 30), tick=False)
+    for _ in range(34):
+        ticks.append([])
+        follower.receive("node2", 1, Append(31, 1, 0, ()))
+    assert ticks.count(["apply"]) == 30
+    assert ticks.count(["commit"]) == 2
+    assert max(map(len, ticks)) == 1
