@@ -94,7 +94,11 @@ def test_a_burst_larger_than_one_page_is_copied_in_order(tmp_path, monkeypatch):
 @pytest.mark.parametrize("code", ["is_job", "schedule_deleted"])
 def test_a_run_without_a_definition_is_passed_over(tmp_path, monkeypatch, code):
     looks(monkeypatch, 1)
-    script = [responds_json(200, []), responds(list[RunOrRange], [run("r1")]), responds_json(409, {"code": code})]
+    script = [
+        responds_json(200, []),
+        responds(list[RunOrRange], [run("r1")]),
+        responds_json(409, {"certainty": "not_done", "code": code}),
+    ]
     with ScriptedVoter(*script) as voter:
         config = write_operator_config(tmp_path, voter.url)
         assert main(["webhook", "listen", "--forward-to", closed_url(), "--config", config]) == 130
