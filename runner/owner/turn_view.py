@@ -147,8 +147,8 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     """Read a turn's schedules, open attempts, capacity, claimable runs, deadlines and due jobs, at one revision."""
     head = queries.head(db)
     by_worker = memory.open_attempts(db)
-    capacities = _worker_capacity(db, query, by_worker)
-    notifying = bool(capacities) and has_pending_notifications(db)
+    notifying = bool(query.available_workers) and has_pending_notifications(db)
+    capacities = _worker_capacity(db, query, by_worker, with_reserve=notifying)
     with_slots = tuple(each for each in capacities if each.free > 0)
     pools = memory.pools(db) if with_slots or notifying else {}
     found, scan_cursors, delivery_cursor = _find_work(db, query, () if head.frozen else with_slots, pools)
@@ -263,14 +263,13 @@ def _merge_scans(notifications: Sequence[Claimable], work: Sequence[Claimable]) 
 
 
 def _worker_capacity(
-    db: sqlite3.Connection, query: TurnQuery, attempts: AttemptsByWorker
+    db: sqlite3.Connection, query: TurnQuery, attempts: AttemptsByWorker, *, with_reserve: bool
 ) -> tuple[WorkerCapacity, ...]:
     """Return the free capacity of `query.available_workers`, omitting full, stale, drained and retired ones."""
-    incarnations = {(contact.worker, contact.incarnation) for contact in query.available_workers}
+    workers = [contact for contact in query.available_workers if with_reserve or contact.slots > 0]
+    incarnations = {(contact.worker, contact.incarnation) for contact in workers}
     excluded = {key for key in incarnations if queries.is_drained_or_retired(db, *key)}
-    return tuple(
-        worker_capacities(query.available_workers, attempts, excluded, served_s=query.served_s, poll_s=query.poll_s)
-    )
+    return tuple(worker_capacities(workers, attempts, excluded, served_s=query.served_s, poll_s=query.poll_s))
 
 
 def _scan_retention(db: sqlite3.Connection, query: TurnQuery) -> ScanResult | None:
