@@ -6,7 +6,7 @@ on its arguments.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -25,10 +25,11 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.checkpoint.states.attempt import was_attested
+from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.checkpoint.tables.schema import Lane
+from fencepost.runner.notification_text import render
 from fencepost.runner.owner.edits import changed_rows, edited_schedules
 from fencepost.runner.owner.health_watch import find_problems
-from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
 from fencepost.runner.owner.overload import MANY_SKIPS, MIN_SHARE_OPS
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, OwnedEpoch
@@ -275,6 +276,19 @@ def plan_turn(
     batch.items += _unquarantined(_owner_ops(batch, view, owned, caught_up, context, timing), owned)
     batch.items = with_notifications(batch.items, view.drafts)
     return batch
+
+
+def with_notifications(items: list[BatchItem], drafts: Mapping[str, Draft]) -> list[BatchItem]:
+    """Render the claimed drafts and move their claims to the front, before any operation can add an event to them."""
+    if not drafts:
+        return items
+    first, rest = [], []
+    for item in items:
+        if isinstance(item.op, ClaimOp) and item.op.run_id in drafts:
+            first.append(BatchItem(structs.replace(item.op, notification=render(drafts[item.op.run_id]))))
+        else:
+            rest.append(item)
+    return first + rest
 
 
 def _unquarantined(owner_ops: Iterable[Op], owned: OwnedEpoch) -> Iterator[BatchItem]:

@@ -16,9 +16,9 @@ from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import drafts
 from fencepost.runner.management.api.resources import webhooks
-from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.retention import scan_expired
+from fencepost.runner.owner.turn import with_notifications
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.support import rows
 from tests.support.checkpoint import HOUR_MS, CheckpointDriver, spec, webhook_checkpoint
