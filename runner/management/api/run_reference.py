@@ -11,6 +11,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, is_job, job_id, job_name
 from fencepost.runner.management.api.permissions import may_access, visible_schedule
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
@@ -21,8 +22,8 @@ MAX_LISTED: Final = 10
 
 Query = Callable[[sqlite3.Connection, str], object]
 """Builds the response for a run id, or raises a 404."""
-DiagnosingQuery = Callable[[sqlite3.Connection, str, DiagnoseTarget], object]
-"""A `Query` that also receives `DiagnoseTarget`."""
+DiagnosingQuery = Callable[[sqlite3.Connection, str, DiagnoseTarget, int], object]
+"""A `Query` that also receives `DiagnoseTarget` and the cluster version."""
 
 
 def resolve_run(reference: str, principal: Principal, answer: DiagnosingQuery) -> Read:
@@ -36,17 +37,26 @@ def resolve_run(reference: str, principal: Principal, answer: DiagnosingQuery) -
     namespace, _, name = reference.partition("/")
     # Unlike other names, job IDs are case-sensitive.
     canonical = f"{namespace.lower()}/{job_name(job_id(name))}" if is_job(name) else reference.lower()
-    return Read(partial(_resolve, reference=canonical, principal=principal, answer=answer), needs_diagnosis=True)
+    return Read(
+        partial(_resolve, reference=canonical, principal=principal, answer=answer),
+        needs_diagnosis=True,
+        needs_commit=True,
+    )
 
 
 def _resolve(
-    db: sqlite3.Connection, reference: str, principal: Principal, answer: DiagnosingQuery, diagnose: DiagnoseTarget
+    db: sqlite3.Connection,
+    reference: str,
+    principal: Principal,
+    answer: DiagnosingQuery,
+    diagnose: DiagnoseTarget,
+    commit: Commit,
 ) -> object:
     """Call `answer` for a run id, an id suffix or the latest run of NAMESPACE/NAME; raise 404 if that has none."""
 
     def answer_for(db: sqlite3.Connection, run_id: str) -> object:
         """Call `answer` for the resolved run ID, supplying `diagnose`."""
-        return answer(db, run_id, diagnose)
+        return answer(db, run_id, diagnose, commit.version)
 
     namespace, slash, name = reference.partition("/")
     if slash:

@@ -105,7 +105,7 @@ def waiting_reason(
         )
     if run.not_before_ms > now_ms:
         return WaitingForm("backoff", f"its next attempt, at {format_timestamp(run.not_before_ms)}")
-    if pool is not None and pool.held >= pool.limit and not run.is_notification:
+    if pool is not None and pool.held >= pool.limit:
         return WaitingForm("pool_full", f"a slot in pool {pool.name}: {pool.held} of {pool.limit} are in use")
     return WaitingForm("no_worker", _describe_needed_worker(run, problem, shared=shared), "fencepost status")
 

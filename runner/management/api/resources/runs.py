@@ -31,6 +31,8 @@ from fencepost.models.runs import (
 )
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
@@ -97,9 +99,7 @@ def get_runs(request: Request, query: RunsQuery) -> ParsedRequest:
 def get_run(request: Request, _: NoQuery) -> ParsedRequest:
     """Parse a request for one run's details: by ID, unique ID suffix, or NAMESPACE/NAME for a schedule's latest run."""
     principal = request.principal
-    return resolve_run(
-        request.params["id"], principal, lambda db, run_id, diagnose: show_run(db, principal, run_id, diagnose)
-    )
+    return resolve_run(request.params["id"], principal, lambda db, *rest: show_run(db, principal, *rest))
 
 
 @router.get(READ_OUTPUT)
@@ -194,7 +194,9 @@ def count_history(
     return [SpanForm(format_timestamp(first_ms + n * span_ms), counts) for n, counts in enumerate(found)]
 
 
-def show_run(db: sqlite3.Connection, principal: Principal, run_id: str, diagnose: DiagnoseTarget) -> ShowForm:
+def show_run(
+    db: sqlite3.Connection, principal: Principal, run_id: str, diagnose: DiagnoseTarget, version: int = VERSION
+) -> ShowForm:
     """Return one run with its attempts, newest events and reason for waiting, redacted for the principal.
 
     Raises:
@@ -206,12 +208,14 @@ def show_run(db: sqlite3.Connection, principal: Principal, run_id: str, diagnose
         for event in queries.events(db, run_id=run_id, limit=MAX_ROWS)
     ]
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
-    form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose), zones[run.schedule_id])
+    form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose, version), zones[run.schedule_id])
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
     return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
 
 
-def _read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarget) -> WaitingForm | None:
+def _read_waiting_reason(
+    db: sqlite3.Connection, run: Run, diagnose: DiagnoseTarget, version: int
+) -> WaitingForm | None:
     """Return why a Pending run has not started, or None for a run in any other state."""
     if run.state is not RunState.PENDING:
         return None
@@ -233,7 +237,9 @@ def _read_waiting_reason(db: sqlite3.Connection, run: Run, diagnose: DiagnoseTar
         run,
         slot_run_id=holder,
         first_queued=first,
-        pool=queries.pool(db, run.pool),
+        pool=None
+        if run.is_notification and Feature.EXEMPT_NOTIFICATIONS.is_in(version)
+        else queries.pool(db, run.pool),
         now_ms=now_ms,
         problem=problem,
         shared=any(each.pool == run.pool and each.namespace != run.namespace for each in scopes_with_work(db)),
