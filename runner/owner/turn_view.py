@@ -1,7 +1,7 @@
 """Reads the data for one turn of the owner from the checkpoint."""
 
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.job_ops import PruneJobs, StartJobs
 from fencepost.runner.checkpoint.records import Attempt, Head, Pool, Schedule
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables import coverage, jobs, queries
 from fencepost.runner.checkpoint.tables.claimable import (
     ONLY_NOTIFICATIONS,
     Claimable,
@@ -25,7 +26,6 @@ from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
 from fencepost.runner.checkpoint.tables.schema import Lane
-from fencepost.runner.owner.due_jobs import DueJobs, find_due_jobs
 from fencepost.runner.owner.health_watch import HealthProblem
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.stranded import StrandedWatch
@@ -50,6 +50,9 @@ MAX_OWNER_OPS: Final = 500
 MAX_LISTED: Final = 5_000
 """Schedule IDs that a new owner reads per turn. Reading 100,000 at once can outlast the election timeout."""
 MAX_CLOSING: Final = 200
+MAX_STARTED: Final = 100
+MAX_PRUNED: Final = 50
+"""Jobs per turn: about 10 ms on each voter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +117,26 @@ class ClusterView:
     waiting: frozenset[str]
     drained: dict[str, int]
     recorded_problems: frozenset[HealthProblem]
+
+
+@dataclass(frozen=True, slots=True)
+class DueJobs:
+    """A turn's work on jobs.
+
+    Attributes:
+        next_ms: the earliest due time of a Scheduled job.
+    """
+
+    start: StartJobs | None = None
+    prune: PruneJobs | None = None
+    next_ms: int | None = None
+
+    def ops(self, *, may_start: bool, may_prune: bool) -> Iterator[StartJobs | PruneJobs]:
+        """Yield the prepared operations to start due one-off jobs and to prune expired ones, each only if allowed."""
+        if may_start and self.start is not None:
+            yield self.start
+        if may_prune and self.prune is not None:
+            yield self.prune
 
 
 @dataclass(frozen=True, slots=True)
@@ -270,6 +293,21 @@ def _worker_capacity(
     incarnations = {(contact.worker, contact.incarnation) for contact in workers}
     excluded = {key for key in incarnations if queries.is_drained_or_retired(db, *key)}
     return tuple(worker_capacities(workers, attempts, excluded, served_s=query.served_s, poll_s=query.poll_s))
+
+
+def find_due_jobs(db: sqlite3.Connection, now_ms: int, expired_ms: int) -> DueJobs:
+    """Build the ops to start one-off jobs due by `now_ms` and prune those expired by `expired_ms`, where needed.
+
+    They are capped at `MAX_STARTED` and `MAX_PRUNED` jobs. The result also has the earliest job's due time.
+    This takes one query if none is due.
+    """
+    next_ms, check_ms = jobs.next_times(db)
+    is_due = next_ms is not None and next_ms <= now_ms
+    return DueJobs(
+        StartJobs(tuple(jobs.due_fairly(db, now_ms, MAX_STARTED))) if is_due else None,
+        PruneJobs(expired_ms, MAX_PRUNED) if check_ms is not None and check_ms <= expired_ms else None,
+        next_ms,
+    )
 
 
 def _scan_retention(db: sqlite3.Connection, query: TurnQuery) -> ScanResult | None:

@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_wo
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources.jobs import find_job
-from fencepost.runner.owner.due_jobs import find_due_jobs
+from fencepost.runner.owner.turn_view import find_due_jobs
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from tests.support import rows
 from tests.support.checkpoint import HOUR_MS, spec, webhook_checkpoint
