@@ -18,7 +18,7 @@ from fencepost.client.application.errors import (
     Unavailable,
     WaitTimeout,
 )
-from fencepost.worker.task import Run, around_task, detached, process_setup, task
+from fencepost.worker.task import PermanentError, Run, around_task, detached, process_setup, task
 
 if TYPE_CHECKING:
     from fencepost.client.application.asynchronous import AsyncClient, AsyncJob
@@ -37,6 +37,7 @@ __all__ = [
     "NotDone",
     "NotFound",
     "OutcomeUnknown",
+    "PermanentError",
     "Refused",
     "Run",
     "Unavailable",

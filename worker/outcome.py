@@ -29,6 +29,7 @@ class Outcome(Struct, frozen=True):
         result: what the work itself reported, a `protocol.WorkResult`; None if an earlier release stored the outcome.
         output_sizes: the bytes that the work wrote to stdout and stderr, so that missing files are not read as silence.
         output_loss: why the stored output is, or may be, incomplete.
+        permanent: the failure must not be retried.
     """
 
     succeeded: bool
@@ -43,6 +44,7 @@ class Outcome(Struct, frozen=True):
     result: str | None = None
     output_sizes: tuple[int, int] = (0, 0)
     output_loss: str = ""
+    permanent: bool = False
 
     @property
     def is_interrupted(self) -> bool:

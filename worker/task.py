@@ -17,6 +17,10 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
+class PermanentError(Exception):
+    """Raise it, or a subclass, in a task to fail the run without further retries. `rerun` can still repeat the run."""
+
+
 class StopRequest:
     """Whether an attempt was asked to stop, and whether its task found out. The latter decides what a return means.
 

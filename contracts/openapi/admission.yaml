@@ -999,6 +999,9 @@ components:
             maximum: 3600000
           - type: 'null'
           default: null
+        permanent:
+          description: the failure must not be retried. Before cluster version 3 this is ignored.
+          type: boolean
     Forfeit:
       description: The same incarnation durably fenced this attempt in its ledger before consuming it.
       type: object

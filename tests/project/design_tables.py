@@ -25,6 +25,7 @@ ENDINGS = {
     Ending.COMPLETED: "Reported success, unaffected by the request",
     Ending.SUCCESS_AFTER_STOP: "Reported success after the request reached it",
     Ending.FAILED: "Failed or gave up",
+    Ending.PERMANENT: "Raised `PermanentError`",
     Ending.NO_RESULT: "Got no complete response",
     Ending.NOT_STARTED: "Never started",
     Ending.UNCONFIRMED: "Is not confirmed to have stopped",

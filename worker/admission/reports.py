@@ -174,6 +174,7 @@ def _finish_report(row: LedgerRow) -> Finish:
         accepted=_pending_acceptance(row),
         http_status=outcome.http_status,
         retry_after_ms=outcome.retry_after_ms,
+        permanent=outcome.permanent or UNSET,
     )
 
 

@@ -22,7 +22,7 @@ from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import Record
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_attempt import accept_arguments, log_if_failed, task_outcome
-from fencepost.worker.engine.task_exit import EXIT_SAW_STOP, RESULT, RETURNED
+from fencepost.worker.engine.task_exit import EXIT_PERMANENT, EXIT_SAW_STOP, RESULT, RETURNED
 from fencepost.worker.engine.task_process import REQUEST, UNCALLED, Request, import_object
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.errors import Unfit
@@ -44,7 +44,7 @@ class _StoredResult(msgspec.Struct):
     """The result file. Releases before 0.3 wrote only the first three fields.
 
     Attributes:
-        logged: as in `Result`.
+        logged: as in `Result`, like `permanent`.
         signalled: the process received SIGTERM before the task finished.
         saw_stop: that request reached the task.
         finished_mono_s: when the task finished, on `CLOCK_MONOTONIC`.
@@ -54,6 +54,7 @@ class _StoredResult(msgspec.Struct):
     evidence: str
     tail: Annotated[str, msgspec.Meta(max_length=MAX_TAIL_BYTES)]
     logged: bool = False
+    permanent: bool = False
     signalled: bool = False
     saw_stop: bool = False
     finished_mono_s: float = float("inf")
@@ -213,7 +214,7 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
     if process.exit_code is not None and process.exit_code < 0:
         notes.insert(0, f"killed by signal {-process.exit_code} ({signal.strsignal(-process.exit_code)})")
     stored = _read_result(folder)
-    if _was_never_called(folder):
+    if _was_never_called(folder) and not (stored and stored.permanent):
         failure = f"exit status {process.exit_code}" if stored is None else stored.evidence
         stop = "" if cause is None else f"stopped by {cause.value}"
         evidence = "; ".join(filter(None, ("the task was not called", stop, failure, *notes)))
@@ -256,7 +257,7 @@ def _classify_result(stored: _StoredResult, cause: StopCause | None) -> tuple[En
     if cause is None and stored.signalled:
         cause = StopCause.SHUTDOWN
     if not stored.succeeded:
-        return Ending.FAILED, cause
+        return Ending.PERMANENT if stored.permanent else Ending.FAILED, cause
     saw_stop = cause is not None and (stored.saw_stop or intercepted)
     return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED, cause
 
@@ -267,6 +268,8 @@ def _classify_exit(
     """Return the ending and stop cause of a process that left no result file."""
     if exit_code == EXIT_SAW_STOP or (cause is not None and (exit_code == 0 or has_returned)):
         return Ending.SUCCESS_AFTER_STOP, cause or StopCause.SHUTDOWN
+    if exit_code == EXIT_PERMANENT:
+        return Ending.PERMANENT, cause
     return Ending.COMPLETED if exit_code == 0 else Ending.FAILED, cause
 
 

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from fencepost.worker.outcome import Outcome
-from fencepost.worker.protocol import INTERRUPTED, POSSIBLY_COMPLETE, WorkResult
+from fencepost.worker.protocol import INTERRUPTED, PERMANENT, POSSIBLY_COMPLETE, WorkResult
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 
 
@@ -33,6 +33,8 @@ class Ending(Enum):
     SUCCESS_AFTER_STOP = "success_after_stop"
     """It reported success after a stop request reached it, so it may have finished or given up."""
     FAILED = "failed"
+    PERMANENT = "permanent"
+    """It failed, and declared that a retry cannot help."""
     NO_RESULT = "no_result"
     NOT_STARTED = "not_started"
     UNCONFIRMED = "unconfirmed"
@@ -44,6 +46,7 @@ class Verdict(Enum):
 
     SUCCEEDED = "Succeeded"
     FAILED = "Failed"
+    PERMANENT = f"Failed (`{PERMANENT}`)"
     CANCELLED = "Cancelled"
     POSSIBLY_COMPLETE = f"Cancelled (`{POSSIBLY_COMPLETE}`)"
     INTERRUPTED = f"Quiesced (`{INTERRUPTED}`)"
@@ -69,6 +72,7 @@ ROWS: Final = (
     Row(("command",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.FAILED, None)),
     Row(("pod",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.SUCCEEDED, _V.SUCCEEDED)),
     Row(_ALL, Ending.FAILED, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
+    Row(("task",), Ending.PERMANENT, (_V.PERMANENT, _V.CANCELLED, _V.PERMANENT, _V.PERMANENT)),
     Row(("webhook",), Ending.NO_RESULT, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
     Row(_ALL, Ending.NOT_STARTED, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
     Row(
@@ -92,6 +96,7 @@ RESULTS: Final[Mapping[Ending, WorkResult]] = {
     Ending.COMPLETED: "succeeded",
     Ending.SUCCESS_AFTER_STOP: "succeeded",
     Ending.FAILED: "failed",
+    Ending.PERMANENT: "failed",
     Ending.NO_RESULT: "unknown",
     Ending.NOT_STARTED: "not_started",
 }
@@ -118,4 +123,5 @@ def apply_verdict(observed: Outcome, kind: Kind, ending: Ending, cause: StopCaus
         reason=_REASONS.get(verdict, "timeout" if timed_out else observed.reason),
         before_stop=verdict not in {Verdict.CANCELLED, Verdict.POSSIBLY_COMPLETE},
         result=RESULTS[ending],
+        permanent=verdict is Verdict.PERMANENT,
     )

@@ -9,7 +9,7 @@ from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdi
 from fencepost.worker.engine.signature import BadArguments, Signature
 from fencepost.worker.engine.task_result import Result, one_line
 from fencepost.worker.outcome import Outcome
-from fencepost.worker.protocol import Claim, TaskTarget
+from fencepost.worker.protocol import PERMANENT, Claim, TaskTarget
 from fencepost.worker.task import Run, job_id_of
 
 
@@ -46,7 +46,16 @@ def accept_arguments(task: Signature, target: TaskTarget, run: task_log.Attempt)
 def log_if_failed(run: task_log.Attempt, outcome: Outcome) -> None:
     """Log an outcome that is neither a success nor a cancellation, for a failure whose exception was not logged."""
     if not outcome.succeeded and outcome.before_stop:
-        task_log.log_failure(run, outcome.reason or "failed", outcome.evidence, tail=outcome.tail)
+        task_log.log_failure(
+            run, PERMANENT if outcome.permanent else outcome.reason or "failed", outcome.evidence, tail=outcome.tail
+        )
+
+
+def failure_ending(result: Result) -> Ending:
+    """Classify a result that did not succeed."""
+    if result.permanent:
+        return Ending.PERMANENT
+    return Ending.FAILED if result.called else Ending.NOT_STARTED
 
 
 def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_ms: int) -> Outcome:

@@ -19,6 +19,8 @@ RETURNED: Final = "returned"
 """A marker file: the function has returned, but its tracked work was still running."""
 EXIT_SAW_STOP: Final = 117
 """The exit status of a task that saw a stop request and returned. It counts only if `RESULT` cannot be written."""
+EXIT_PERMANENT: Final = 118
+"""Likewise, for a task that raised `PermanentError`."""
 _LEFTOVER_GRACE_S: Final = 5.0
 _POLL_S: Final = 0.02
 
@@ -52,7 +54,7 @@ class TaskExit:
 
     def _exit_status(self) -> int:
         if not self._result.succeeded:
-            return 1
+            return EXIT_PERMANENT if self._result.permanent else 1
         return EXIT_SAW_STOP if stop_request(self._run).was_seen else 0
 
     def _is_busy(self) -> bool:

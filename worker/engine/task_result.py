@@ -9,7 +9,7 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Final, NamedTuple
 
 from fencepost.worker.engine import task_log
-from fencepost.worker.task import Run, stop_request
+from fencepost.worker.task import PermanentError, Run, stop_request
 
 _DEFERRED: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 _MAX_LINE: Final = 400
@@ -42,6 +42,7 @@ class Result(NamedTuple):
         tail: the end of the traceback.
         called: False only if a hook raised before the function was called.
         logged: the failure is already in the application's log.
+        permanent: it raised `PermanentError`.
     """
 
     succeeded: bool
@@ -49,6 +50,7 @@ class Result(NamedTuple):
     tail: str = ""
     called: bool = True
     logged: bool = False
+    permanent: bool = False
 
     def with_note(self, note: str) -> "Result":
         """Return the same outcome with more evidence."""
@@ -95,9 +97,19 @@ def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True
     request = stop_request(run)
     evidence = f"was asked to stop, and raised {summary}" if request.is_set else f"raised {summary}"
     is_failure = not request.is_set or bool(request.fails_for)
-    logged = is_failure and task_log.log_failure(run, request.fails_for or "raised", evidence, fault=fault)
+    permanent = _is_permanent(fault)
+    reason = "permanent" if permanent else request.fails_for or "raised"
+    logged = is_failure and task_log.log_failure(run, reason, evidence, fault=fault)
     tail = _escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
-    return Result(succeeded=False, evidence=evidence, tail=tail, logged=logged)
+    return Result(succeeded=False, evidence=evidence, tail=tail, logged=logged, permanent=permanent)
+
+
+def _is_permanent(fault: BaseException) -> bool:
+    """Return whether an exception is a `PermanentError`, or a group that contains one, as a `TaskGroup` raises."""
+    with suppress(BaseException):
+        members = fault.exceptions if isinstance(fault, BaseExceptionGroup) else ()
+        return isinstance(fault, PermanentError) or any(map(_is_permanent, members))
+    return False
 
 
 def exit_status(fault: BaseException) -> int:

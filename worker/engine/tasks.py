@@ -19,7 +19,13 @@ from fencepost.worker.engine.loop_watchdog import LoopWatchdog
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.signature import Signature
-from fencepost.worker.engine.task_attempt import accept_arguments, build_run, log_if_failed, task_outcome
+from fencepost.worker.engine.task_attempt import (
+    accept_arguments,
+    build_run,
+    failure_ending,
+    log_if_failed,
+    task_outcome,
+)
 from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.tracking import Tracker
@@ -277,7 +283,7 @@ class Call:
     def _ending(self, result: Result) -> Ending:
         """Classify the function's result. Its tracked work can still see a stop request after it has returned."""
         if not result.succeeded:
-            return Ending.FAILED if result.called else Ending.NOT_STARTED
+            return failure_ending(result)
         saw_stop = self._cause is not None and stop_request(self._run).was_seen
         return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED
 

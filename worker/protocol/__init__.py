@@ -301,6 +301,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
             `MAX_TAIL_BYTES` of UTF-8.
         http_status: webhook response status; None without a response.
         retry_after_ms: delay requested by the response, at most `MAX_RETRY_AFTER_MS`.
+        permanent: the failure must not be retried. Before cluster version 3 this is ignored.
     """
 
     succeeded: bool
@@ -311,6 +312,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     accepted: Acceptance | None = None
     http_status: Annotated[int, Meta(ge=0, le=999)] | None = None
     retry_after_ms: Annotated[int, Meta(ge=0, le=MAX_RETRY_AFTER_MS)] | None = None
+    permanent: bool | UnsetType = UNSET
 
 
 WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]
@@ -318,6 +320,8 @@ WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]
 
 POSSIBLY_COMPLETE: Final = "possibly_complete"
 """Reason of a Cancelled attempt whose work reported success."""
+PERMANENT: Final = "permanent"
+"""Reason of a Failed attempt whose `Finish` was permanent. Never sent, because older voters would store it and retry."""
 INTERRUPTED: Final = "interrupted"
 """Reason of a Quiesced attempt that a timeout or shutdown stopped, and whose work may or may not have finished."""
 

@@ -35,6 +35,7 @@ from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import (
+    PERMANENT,
     RESOLVED,
     Accept,
     AnyReport,
@@ -185,9 +186,8 @@ def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> C
     match report:
         case Finish(succeeded=False):
             code = "failed" if report.http_status is None else "http_failed"
-            fact = replace(
-                report_fact(report), code=code, reason=report.reason, ended_at=format_timestamp(report.ended_ms)
-            )
+            reason = PERMANENT if report.permanent is True else report.reason
+            fact = replace(report_fact(report), code=code, reason=reason, ended_at=format_timestamp(report.ended_ms))
         case ConfirmStopped(consumed=True):
             fact = replace(report_fact(report), ended_at=format_timestamp(report.ended_ms))
         case ConfirmStopped():

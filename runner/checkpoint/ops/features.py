@@ -103,3 +103,5 @@ class Feature(Enum):
     """A run keeps only the first and the latest of its attempts that did not start."""
     STRANDED_WORK = 3
     """Work that cannot start raises the event `stranded`."""
+    PERMANENT_FAILURES = 3
+    """A failure that the worker reports as permanent is not retried."""

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     WorkStranded,
 )
 from fencepost.runner.schedule_spec import STRANDED, Manual, OnNews, ScheduleSpec
-from fencepost.worker.protocol import ConfirmStopped, Interruption, Quiet
+from fencepost.worker.protocol import ConfirmStopped, Finish, Interruption, Quiet
 from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 
 FIRST_VERSION: Final = 1
@@ -65,6 +65,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (ConfirmStopped, "result"): Feature.STOP_RESULTS,
     (Quiet, "interrupted"): Feature.STOP_RESULTS,
     Interruption: Feature.STOP_RESULTS,
+    (Finish, "permanent"): Feature.PERMANENT_FAILURES,
     (SetEnabled, "hold"): Feature.HELD_RUNS,
     (CancelOp, "only_pending"): Feature.CANCEL_IF_PENDING,
 }
@@ -84,6 +85,8 @@ def downgrade(op: Op, version: int) -> Op:
             pass
     if type(op) is ReportOp and not Feature.REJECTED_ARGUMENTS.is_in(version):
         op = replace(op, rejected_by=UNSET)
+    if type(op) is ReportOp and type(op.report) is Finish and not Feature.PERMANENT_FAILURES.is_in(version):
+        op = replace(op, report=replace(op.report, permanent=UNSET))
     match None if Feature.STORED_FACTS.is_in(version) else op:
         case ClaimOp():
             return replace(op, notification=UNSET)

@@ -46,6 +46,7 @@ from fencepost.runner.checkpoint.states.stop_result import cancelled_reason
 from fencepost.worker.protocol import (
     INTERRUPTED,
     MAX_TAIL_BYTES,
+    PERMANENT,
     Accept,
     CannotTell,
     ConfirmStopped,
@@ -444,8 +445,10 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
 
 
 def _failure_reason(finish: Finish) -> str | None:
-    """Return None for a success; otherwise the reported reason, which defaults to `EXIT`."""
-    return None if finish.succeeded else finish.reason or EXIT
+    """Return None for a success; otherwise `PERMANENT` or the reported reason, which defaults to `EXIT`."""
+    if finish.succeeded:
+        return None
+    return PERMANENT if finish.permanent is True else finish.reason or EXIT
 
 
 def _worker_identity(attempt: Attempt) -> tuple[str, str, str]:

@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.states import attempt_commands as commands
 from fencepost.runner.checkpoint.states.attempt import EXIT, UNCERTAIN, proved_not_started, was_attested, was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import NO_FACTS
 from fencepost.runner.checkpoint.states.attempt_numbers import last_attempt_number, with_attempt
-from fencepost.worker.protocol import INTERRUPTED, POSSIBLY_COMPLETE
+from fencepost.worker.protocol import INTERRUPTED, PERMANENT, POSSIBLY_COMPLETE
 
 MISSED_WINDOW: Final = "missed_window"
 SUPERSEDED: Final = "superseded"
@@ -378,6 +378,8 @@ def _unconfirmed_status_or(history: RunHistory, otherwise: RunStatus) -> RunStat
 
 def _is_retryable(history: RunHistory, failed: Attempt) -> bool:
     """Return whether the retry policy covers this failure. With `on_exit_codes`, timeouts and refusals never match."""
+    if failed.reason == PERMANENT:
+        return False
     return history.retried_codes is None or (failed.reason == EXIT and failed.exit_code in history.retried_codes)
 
 

@@ -103,7 +103,9 @@ def test_each_cell_is_stored_as_the_reference_prints_it(kind, ending, cause):
     if verdict is Verdict.FAILED:
         assert scenario.driver.states(scenario.run_id) == ("Pending", "Failed")
     else:
-        assert verdict.value == (f"{state} (`{reason}`)" if state in {"Cancelled", "Quiesced"} and reason else state)
+        assert verdict.value == (
+            f"{state} (`{reason}`)" if state in {"Cancelled", "Quiesced", "Failed"} and reason else state
+        )
     assert bool(scenario.dependant_ran) is (verdict is Verdict.SUCCEEDED)
     attempt = scenario.driver.attempt(scenario.run_id)
     scenario.report()
@@ -115,7 +117,24 @@ def test_each_cell_is_stored_as_the_reference_prints_it(kind, ending, cause):
 def test_an_older_cluster_retries_only_failures_and_passes_only_successes(kind, ending, cause, on_unknown):
     verdict = VERDICTS[kind, ending, cause]
     state, _ = Scenario(2, on_unknown=on_unknown).end(ending, cause, kind).report()
-    assert (state == "Pending", state == "Succeeded") == (verdict is Verdict.FAILED, verdict is Verdict.SUCCEEDED)
+    has_failed = verdict in {Verdict.FAILED, Verdict.PERMANENT}
+    assert (state == "Pending", state == "Succeeded") == (has_failed, verdict is Verdict.SUCCEEDED)
+
+
+def test_a_permanent_failure_notifies_and_its_rerun_has_the_usual_retries():
+    scenario = Scenario().end(Ending.PERMANENT, None)
+    assert scenario.report() == ("Failed", "permanent")
+    assert [(event.kind, event.reason) for event in scenario.result.news] == [("failed", "permanent")]
+    assert scenario.driver.claimable() == []
+    assert (scenario.rerun().kind, scenario.status[0]) == ("done", "Pending")
+
+
+def test_an_older_cluster_stores_a_permanent_failure_as_an_ordinary_one():
+    scenario = Scenario(2).end(Ending.PERMANENT, None)
+    scenario.report()
+    assert scenario.driver.attempt(scenario.run_id).reason == "raised"
+    scenario.version = ops.VERSION
+    assert scenario.report()[0] == "Pending", "a report repeated after the upgrade changes nothing"
 
 
 def test_an_interruption_notifies_as_a_failure_frees_the_schedule_and_allows_a_plain_rerun():

@@ -13,6 +13,7 @@ from fencepost.runner.ids import job_name
 from fencepost.worker import task as registry
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine
+from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from tests.support import commands
@@ -20,7 +21,7 @@ from tests.support.tasks import submit, until
 
 JOB_ID = "Order 42/%s"
 MODULE = """
-import asyncio, logging, os, signal, time
+import asyncio, contextlib, logging, os, signal, time
 from dataclasses import dataclass
 from pathlib import Path
 import fencepost
@@ -33,10 +34,27 @@ if "TASK_LOG" in os.environ:
 class Charge:
     cents: int
 
+class Declined(fencepost.PermanentError):
+    pass
+
+@fencepost.around_task
+def refuse(run):
+    if run.id == "refused-by-hook":
+        raise Declined("no such tenant")
+    return contextlib.nullcontext()
+
+async def decline():
+    raise Declined("card declined")
+
 @fencepost.task("work", isolation="process")
 async def work(run, how: str, c: Charge | None = None):
     if how == "raise":
         raise ValueError("declined")
+    if how == "decline":
+        await decline()
+    if how == "group":
+        async with asyncio.TaskGroup() as group:
+            group.create_task(decline())
     if how == "kill":
         os.kill(os.getpid(), signal.SIGKILL)
     if how == "hang":
@@ -80,9 +98,30 @@ def only_record(caplog, level=logging.ERROR):
 
 @both
 async def test_an_exception_is_logged_with_its_traceback(engines, mode, caplog):
-    await (await start(engines[mode], how="raise")).observe()
+    assert not (await (await start(engines[mode], how="raise")).observe()).permanent
     assert "failed (raised): raised ValueError: declined" in only_record(caplog).getMessage()
     assert 'raise ValueError("declined")' in caplog.text
+
+
+@both
+@pytest.mark.parametrize("how", ["decline", "group"])
+async def test_a_permanent_error_is_reported_and_logged_as_such(engines, mode, how, caplog):
+    outcome = await (await start(engines[mode], how=how)).observe()
+    assert (outcome.succeeded, outcome.reason, outcome.permanent) == (False, "raised", True)
+    assert "failed (permanent)" in only_record(caplog).getMessage()
+
+
+@both
+async def test_a_hook_can_fail_a_run_permanently(engines, mode):
+    outcome = await (await start(engines[mode], how="return", run_id="refused-by-hook")).observe()
+    assert (outcome.reason, outcome.permanent) == ("raised", True)
+
+
+@pytest.mark.processes
+async def test_a_permanent_error_survives_an_unwritable_result_file(engines, tmp_path):
+    (OutputFolder(tmp_path / "output").directory("r1", 1) / "result.json.draft").mkdir(parents=True)
+    outcome = await (await start(engines["process"], how="decline")).observe()
+    assert (outcome.reason, outcome.permanent) == ("exit", True)
 
 
 @both
