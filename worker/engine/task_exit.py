@@ -8,11 +8,13 @@ import threading
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.engine.tracking import Tracker
 from fencepost.worker.task import Run, stop_request
+
+if TYPE_CHECKING:
+    from fencepost.worker.engine.tracking import Tracker
 
 RESULT: Final = "result.json"
 RETURNED: Final = "returned"
@@ -32,7 +34,7 @@ class TaskExit:
     only for tracked work, stores the result and, if the interpreter is still waiting after a grace period, exits.
     """
 
-    def __init__(self, folder: Path, run: Run, result: Result, tracker: Tracker | None = None) -> None:
+    def __init__(self, folder: Path, run: Run, result: Result, tracker: "Tracker | None" = None) -> None:
         """`tracker` is None if the task could not be loaded."""
         self._folder, self._run, self._result, self._tracker = folder, run, result, tracker
         self._pid = os.getpid()

@@ -4,7 +4,6 @@ The worker writes `REQUEST` to the attempt's output folder and this process writ
 The two sides may be different versions, so these files may only gain optional fields.
 """
 
-import asyncio
 import faulthandler
 import fcntl
 import json
@@ -21,13 +20,11 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
-from fencepost.worker.engine import forks, instrumentation, task_result
+from fencepost.worker.engine import forks, task_result
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_exit import TaskExit
 from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async
 from fencepost.worker.engine.task_log import IN_TASK_PROCESS
-from fencepost.worker.engine.task_result import Result
-from fencepost.worker.engine.tracking import Tracker
 from fencepost.worker.task import (
     CURRENT_TRACKER,
     Function,
@@ -70,7 +67,7 @@ class _Call(NamedTuple):
     function: Callable[[], object]
     is_async: bool
     hooks: list[Hook]
-    tracker: Tracker
+    package: str
 
 
 def main(folder: str) -> NoReturn:
@@ -80,18 +77,11 @@ def main(folder: str) -> NoReturn:
     forks.reset_signals_in_children()
     request: Request = json.loads(Path(folder, REQUEST).read_bytes())
     run = _build_run(request)
-    task_exit = partial(TaskExit, Path(folder), run)
     try:
         call = _load(request, run, Path(folder, UNCALLED))
     except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
-        sys.exit(task_exit(task_result.from_exception(fault, run, exit_succeeds=False)).begin())
-    instrumentation.install()
-    CURRENT_TRACKER.set(call.tracker)
-    if not call.is_async:
-        _cancel_on_sigterm(run)
-        sys.exit(task_exit(call_blocking(call.function, run, call.hooks), call.tracker).begin())
-    with asyncio.Runner() as runner:  # closing it waits for leftover asyncio tasks, which may ignore cancellation
-        sys.exit(task_exit(_call_on_loop(runner.get_loop(), call, run), call.tracker).begin())
+        sys.exit(TaskExit(Path(folder), run, task_result.from_exception(fault, run, exit_succeeds=False)).begin())
+    _call_and_exit(call, run, Path(folder))
 
 
 def import_object(reference: str) -> Function:
@@ -135,7 +125,7 @@ def _load(request: Request, run: Run, marker: Path) -> _Call:
     hooks.append(partial(_delete_marker, marker))
     task = signatures({run.task: registered()[run.task]})[run.task]
     function = partial(task.function, run, **task.convert_arguments(request["args"]))
-    return _Call(function, task.is_async, hooks, Tracker(task.package))
+    return _Call(function, task.is_async, hooks, task.package)
 
 
 def _delete_marker(marker: Path, _run: Run) -> nullcontext[None]:
@@ -144,12 +134,27 @@ def _delete_marker(marker: Path, _run: Run) -> nullcontext[None]:
     return nullcontext()
 
 
-def _call_on_loop(loop: asyncio.AbstractEventLoop, call: _Call, run: Run) -> Result:
-    """Run an async task and its hooks, with SIGTERM handlers that cancel it."""
-    body = loop.create_task(call_async(call.function, run, call.hooks))
-    loop.add_signal_handler(signal.SIGTERM, cancel_async, body, run)  # delivered through the wakeup descriptor
-    _cancel_on_sigterm(run)  # works even while the task blocks the loop
-    return loop.run_until_complete(body)
+def _call_and_exit(call: _Call, run: Run, folder: Path) -> NoReturn:
+    """Call the task and its hooks with work tracking and SIGTERM handlers, then exit.
+
+    Imports late: a setup function must be able to patch `ssl` before asyncio loads it, as gevent does.
+    """
+    import asyncio  # noqa: PLC0415 - see above
+
+    from fencepost.worker.engine import instrumentation, tracking  # noqa: PLC0415 - they import asyncio
+
+    instrumentation.install()
+    tracker = tracking.Tracker(call.package)
+    CURRENT_TRACKER.set(tracker)
+    if not call.is_async:
+        _cancel_on_sigterm(run)
+        sys.exit(TaskExit(folder, run, call_blocking(call.function, run, call.hooks), tracker).begin())
+    with asyncio.Runner() as runner:  # closing it waits for leftover asyncio tasks, which may ignore cancellation
+        loop = runner.get_loop()
+        body = loop.create_task(call_async(call.function, run, call.hooks))
+        loop.add_signal_handler(signal.SIGTERM, cancel_async, body, run)  # delivered through the wakeup descriptor
+        _cancel_on_sigterm(run)  # works even while the task blocks the loop
+        sys.exit(TaskExit(folder, run, loop.run_until_complete(body), tracker).begin())
 
 
 def _cancel_on_sigterm(run: Run) -> None:

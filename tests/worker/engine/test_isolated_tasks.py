@@ -22,12 +22,21 @@ from tests.support.tasks import submit, until
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers", "application")]
 
 
+SETUP = """
+import os, sys
+
+def setup():
+    assert "ssl" not in sys.modules, "too late to monkey-patch"
+    os.environ["SETUP_RAN"] = "1"
+"""
+
+
 @pytest.fixture
 def application(tmp_path, monkeypatch):
     for name in ("_tasks", "_isolated", "_hooks", "_setups"):
         monkeypatch.setattr(registry, name, {})
     shutil.copy(Path(commands.__file__).with_name("isolated_app.py"), tmp_path / "isolated_jobs.py")
-    (tmp_path / "isolated_setup.py").write_text("import os\ndef setup(): os.environ['SETUP_RAN'] = '1'")
+    (tmp_path / "isolated_setup.py").write_text(SETUP)
     monkeypatch.syspath_prepend(tmp_path)
     import_module("isolated_jobs")
     registry.process_setup(import_module("isolated_setup").setup)
