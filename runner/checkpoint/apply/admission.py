@@ -113,9 +113,11 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
     attempt = None if found is None else find_attempt(found[1].attempts, op.binding.attempt)
     if found is None or attempt is None:
         return OpResult("denied", NO_SUCH_RUN)
-    run, _ = found
+    run, history = found
     if op.worker != attempt.worker:
         return OpResult("denied", commands.Reason.WORKER_DIFFERS.value)
+    if _missed_job_deadline(commit, run, history):
+        return OpResult("denied", commands.Reason.WINDOW_PASSED.value)
     counter = commit.head.token_counter + 1
     command = commands.Admit(
         requested=op.binding,
@@ -144,6 +146,17 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
     fact = None if commit.has(Feature.STORED_FACTS) else Fact("permitted", token=decision.token)  # see `SELECT_EVENTS`
     put_attempt(commit, attempt, admitted, Cause(op.worker, "admit", fact=fact))  # the run stays Active
     return OpResult("granted", token=decision.token)
+
+
+def _missed_job_deadline(commit: Commit, run: Run, history: run_states.RunHistory) -> bool:
+    """Return whether a one-off task is too late to start. A freeze or an outage can outlast a claim's deadline.
+
+    Its worker then fences the attempt, which expires the run.
+    """
+    if not run.is_job or run.is_delivery or not commit.has(Feature.DEADLINE_AT_PERMIT):
+        return False
+    closing_ms = run_states.expiry_ms(history)
+    return closing_ms is not None and commit.now_ms >= closing_ms
 
 
 def fence(commit: Commit, op: FenceOp) -> OpResult:

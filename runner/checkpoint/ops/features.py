@@ -105,3 +105,5 @@ class Feature(Enum):
     """Work that cannot start raises the event `stranded`."""
     PERMANENT_FAILURES = 3
     """A failure that the worker reports as permanent is not retried."""
+    DEADLINE_AT_PERMIT = 3
+    """A one-off task that was claimed in time gets no permit once its deadline has passed."""

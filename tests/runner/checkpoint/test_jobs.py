@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import jobs as job_rules
-from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint
@@ -115,6 +115,19 @@ def test_late_job_runs_unless_it_has_a_deadline(driver, target):
     assert queries.expired_pending_run_ids(driver.db, driver.now_ms, 10) == [urgent]
     assert driver.do(CloseOp(urgent)).detail["state"] == "Skipped"
     launch(driver)
+
+
+@pytest.mark.parametrize(("now_ms", "answer"), [(5_000, "granted"), (5_001, "denied")])
+def test_claimed_task_gets_no_permit_after_its_deadline(driver, now_ms, answer):
+    submit(driver, deadline_s=5)
+    run_id = job(driver).run_id
+    driver.claim(run_id)
+    driver.now_ms = now_ms
+    assert driver.admit(run_id).kind == answer
+    driver.now_ms = 9_000
+    assert driver.admit(run_id).kind == answer, "a permit that was granted in time can be fetched again"
+    driver.do(FenceOp(run_id, 1, why="worker_asked", worker="w1"))
+    assert job(driver).state == ("Active" if answer == "granted" else "Skipped")
 
 
 def test_freeze_delays_jobs(driver):

@@ -15,7 +15,7 @@ class Execution:
         saw_stop: the task noticed a stop request.
         end: "returned" (for a request, a 2xx response), "failed" (its own error), "stopped" (CancelledError),
             "unanswered" or "killed"; None while it runs.
-        cancelled_s: when a cancellation was accepted while it ran.
+        cancelled_s: when the first cancellation after its start was accepted.
         shutdown_s: when its worker's drain period ends.
     """
 
@@ -32,3 +32,7 @@ class Execution:
     ended_s: float = math.inf
     cancelled_s: float = math.inf
     shutdown_s: float = math.inf
+
+    @property
+    def failed_permanently(self):
+        return self.end == "failed" and self.behaviour == "fails permanently"

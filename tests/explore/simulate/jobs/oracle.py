@@ -135,7 +135,7 @@ class Oracle:
         )
         job.cancelled = True
         job.may_have_ended(self._now_s() - 1)
-        for each in running:
+        for each in self._executions[job.token]:  # including one that ended between the commit and the reply
             each.cancelled_s = min(each.cancelled_s, self._now_s())
 
     def reran(self, job_id, shown, *, overrides):
@@ -208,6 +208,7 @@ class Oracle:
             is_retry = last.end != "returned" or last.started_s < self._restored_s
         else:
             is_retry = 0 < job.launches < job.attempts and last.end in {"failed", "stopped"}
+            is_retry = is_retry and not last.failed_permanently
         is_rerun = job.reruns > 0 and job.launches == 0
         self.counts["retries"] += not is_rerun
         self.counts["repeats of completed work"] += last.completed
@@ -273,7 +274,10 @@ class Oracle:
             )
             self.require(had_no_other, f"{job_id} was refused although a worker accepts its arguments")
         elif job.launches or not job.reruns:  # a rerun that expires returns to the earlier result
-            self.require(job.launches == job.attempts, f"{job_id} is Failed after {job.launches} of its attempts")
+            is_final = job.launches == job.attempts or any(
+                each.failed_permanently for each in self._executions[job.token][-1:]
+            )
+            self.require(is_final, f"{job_id} is Failed after {job.launches} of its attempts")
 
     def _check_outcome(self, job_id, job, execution, attempt):
         """Check a task that exactly one stop request reached against the table of outcomes."""

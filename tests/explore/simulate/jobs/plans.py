@@ -8,7 +8,10 @@ from tests.explore.simulate.plan import Action, Plan
 LENGTH_S = 600
 LONGEST_DELAY_S = 403
 WORKERS = ("w1", "w2")
-_TASKS = ("finishes", "finishes", "finishes anyway", "gives up", "raises", "hangs", "fails", "fails late")
+_TASKS = (
+    *("finishes", "finishes", "finishes anyway", "gives up", "raises", "hangs"),
+    *("fails", "fails late", "fails permanently"),
+)
 _RESPONSES = ("accepts", "accepts", "unavailable", "rejects", "loses reply", "too slow")
 
 

@@ -10,6 +10,7 @@ from typing import Annotated
 import aiohttp
 from msgspec import Meta
 
+from fencepost.worker.task import PermanentError
 from tests.explore.simulate.jobs.execution import Execution
 from tests.explore.simulate.loop import INCARNATION
 
@@ -24,7 +25,7 @@ class Behaviour:
 
     Attributes:
         on_stop: "continue", "return" or "raise"; None if it neither reads `run.cancelled` nor catches CancelledError.
-        fails: "early" or "late" if it raises an error before or after its effect.
+        fails: "early" or "late" if it raises an error before or after its effect; "permanently" for PermanentError.
     """
 
     on_stop: str | None = None
@@ -40,6 +41,7 @@ TASKS = {
     "hangs": Behaviour("continue", step_s=HANG_S),
     "fails": Behaviour(fails="early"),
     "fails late": Behaviour(fails="late"),
+    "fails permanently": Behaviour(fails="permanently"),
     "quick": Behaviour(step_s=0.25),
 }
 RESPONSES = {
@@ -192,10 +194,10 @@ class Application:
         return behaviour.on_stop == "return"
 
     def _finish(self, execution, behaviour):
-        execution.completed = behaviour.fails != "early"
+        execution.completed = behaviour.fails in {None, "late"}
         self._end(execution, "failed" if behaviour.fails else "returned")
         if behaviour.fails:
-            raise ValueError("the card was declined")
+            raise (PermanentError if behaviour.fails == "permanently" else ValueError)("the card was declined")
 
     def _end(self, execution, how):
         del self._running[execution]
