@@ -34,11 +34,11 @@ _TASK_AT_STOP: Final = "is a task: if it runs in this worker's process, it is ca
 T = TypeVar("T")
 
 
-def load_watched_file(file: Path) -> ApplyBody:
+def load_watched_file(file: Path, *, allow_empty: bool = True) -> ApplyBody:
     """Load the watched schedule file. Raises InputError if it is invalid, or cannot be reread, like a pipe."""
     if file.exists() and not file.is_file():
         raise InputError(f"{file}: not a regular file, so it cannot be watched; save its contents to a file")
-    return load_schedules(file)
+    return load_schedules(file, allow_empty=allow_empty)
 
 
 def _file_version(file: Path) -> tuple[int, ...] | None:
@@ -87,7 +87,12 @@ class ScheduleFollower:
         }  # stamp before reading, so that a concurrent save is not missed
         versions |= {path: _file_version(path) for path in referenced_files(self._file)}
         try:
-            self._apply(load_watched_file(self._file))
+            # An editor may empty the file while saving it, which must not disable its schedules.
+            body = load_watched_file(self._file, allow_empty=not any(self._load_names()))
+            if body.schedules or body.pools or body.endpoints or body.notify:
+                self._apply(body)
+            else:
+                self._write(f"{self._file}: no schedules; submitted jobs will run")
         except (InputError, Unprocessable) as error:
             lines = error.lines if isinstance(error, InputError) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))

@@ -59,7 +59,7 @@ class _Sections(Struct, forbid_unknown_fields=True):
     calendar: list[Any] = []
 
 
-def load_schedules(path: Path, stream: BinaryIO | None = None) -> ApplyBody:
+def load_schedules(path: Path, stream: BinaryIO | None = None, *, allow_empty: bool = False) -> ApplyBody:
     """Read and validate a schedule file. If `stream` is given, `path` only names it in errors.
 
     Raises:
@@ -67,7 +67,7 @@ def load_schedules(path: Path, stream: BinaryIO | None = None) -> ApplyBody:
     """
     file = TomlFile.read(path, stream)
     sections = file.convert(_Sections)
-    if not (sections.schedule or sections.pool or sections.endpoint or sections.notify):
+    if not (allow_empty or sections.schedule or sections.pool or sections.endpoint or sections.notify):
         raise file.error_at((), "no definitions; add a [[schedule]], [[notify]], [[endpoint]] or [[pool]]")
     for kind, limit in MAX_ENTRIES.items():
         if len(getattr(sections, kind)) > limit:

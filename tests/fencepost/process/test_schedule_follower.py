@@ -240,3 +240,14 @@ def test_stopping_does_not_promise_that_a_task_survives(tmp_path, task, expected
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, print, lambda: 0)
         (message,) = follower.still_running_messages()
     assert expected in message
+
+
+@pytest.mark.parametrize(
+    ("applied", "message"), [("", "submitted jobs will run"), ("demo/a", "schedules are unchanged")]
+)
+def test_an_empty_file_is_accepted_but_disables_nothing(tmp_path, applied, message):
+    (tmp_path / "s.toml").write_text("# only jobs\n")
+    (tmp_path / "followed").write_text(applied)
+    printed = []
+    ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", None, printed.append, lambda: 0).apply_if_changed()
+    assert message in printed[0]
