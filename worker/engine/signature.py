@@ -110,9 +110,10 @@ def _build_signature(name: str, function: Function) -> Signature:
 
     Such a parameter is omitted if it has a default. A synchronous wrapper of an `async def` is made awaitable.
     """
-    inner = _unwrap_function(function)
+    declared = _behind_async_to_sync(function)
+    inner = _unwrap_function(declared)
     described, converters, defaults = [], {}, {}
-    for each in _task_parameters(name, function):
+    for each in _task_parameters(name, declared):
         kind = _evaluate_annotation(name, each, getattr(inner, "__globals__", {}))
         required, default = each.default is each.empty, None
         if _is_field(each.default):
@@ -120,7 +121,7 @@ def _build_signature(name: str, function: Function) -> Signature:
             required = default is None
         _require_one_validator(name, each.name, kind)
         try:
-            converters[each.name], schema, coerces = _converter(kind, function)
+            converters[each.name], schema, coerces = _converter(kind, declared)
         except Exception as fault:
             if not required and default is None:
                 continue  # schedules cannot set it, and the default applies
@@ -136,12 +137,19 @@ def _build_signature(name: str, function: Function) -> Signature:
     except msgspec.ValidationError as fault:
         raise Unfit(f"task {name}: too many parameters, or a name or choice is too long: {fault}") from fault
     is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
-    if not is_async and inspect.iscoroutinefunction(inner):
+    if not is_async and declared is function and inspect.iscoroutinefunction(inner):
         from fencepost.worker.engine.task_wrappers import adapt_wrapper  # noqa: PLC0415 - asyncio is slow to import
 
         function, is_async = adapt_wrapper(function), True
     package = str(getattr(inner, "__module__", "")).partition(".")[0]
     return Signature(function, is_async, form, package, converters, defaults, form)
+
+
+def _behind_async_to_sync(function: Function) -> Function:
+    """Return the `async def` that asgiref's `async_to_sync` runs, whose signature it hides; else the function itself."""
+    inner = inspect.unwrap(function)
+    is_adapter = isinstance(inner, getattr(sys.modules.get("asgiref.sync"), "AsyncToSync", ()))
+    return inner.awaitable if is_adapter else function
 
 
 def _unwrap_function(function: Function) -> Function:

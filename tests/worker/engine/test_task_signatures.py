@@ -7,6 +7,7 @@ import threading
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import date
+from importlib import import_module
 from pathlib import Path
 from typing import Annotated, NamedTuple, NewType
 
@@ -198,6 +199,15 @@ class Reporter:
 )
 async def test_wrapped_async_functions_run(tmp_path, function):
     assert (await outcome_of(tmp_path, function, day="2026-03-01")).evidence == "returned ('a', 3)"
+
+
+@pytest.mark.host
+async def test_async_to_sync_runs_in_the_tasks_thread(tmp_path):
+    async def work(_run, day: "date"):
+        return day.month, threading.current_thread() is threading.main_thread()
+
+    function = import_module("asgiref.sync").async_to_sync(work)
+    assert (await outcome_of(tmp_path, function, day="2026-03-01")).evidence == "returned (3, False)"
 
 
 async def test_a_wrapper_may_inject_a_parameter(tmp_path):
