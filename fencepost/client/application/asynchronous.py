@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import update_wrapper
-from typing import Any, Concatenate, ParamSpec, Self, TypeAlias, TypeVar
+from typing import Any, Concatenate, Final, ParamSpec, Self, TypeAlias, TypeVar
 
 import aiohttp
 
@@ -28,6 +28,9 @@ T = TypeVar("T")
 _Owner: TypeAlias = tuple[int, asyncio.AbstractEventLoop]
 """A process ID and an event loop."""
 _Lifetime: TypeAlias = AsyncGenerator[aiohttp.ClientSession, None]
+
+MAX_STOPPED_LOOPS: Final = 8
+"""How many event loops that are neither running nor closed keep their connections."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,15 +107,16 @@ class SessionPool:
             ResponseLost: the request may have been sent.
         """
         owner = os.getpid(), asyncio.get_running_loop()
-        if owner not in self._sessions:
+        if (entry := self._sessions.get(owner)) is None:  # `entry` keeps the session open until this call ends
             lifetime = self._open_session(owner)
-            self._sessions[owner] = await anext(lifetime), lifetime
+            entry = self._sessions[owner] = await anext(lifetime), lifetime
+            await self._release_finished_loops(keep_stopped=MAX_STOPPED_LOOPS)
         limit_s = request.timeout_s
         timeout = aiohttp.ClientTimeout(
             total=3 * limit_s, connect=limit_s, sock_connect=CONNECT_TIMEOUT_S, sock_read=limit_s
         )
         try:
-            return await send_request(self._sessions[owner][0], self._config.token, request, timeout)
+            return await send_request(entry[0], self._config.token, request, timeout)
         except aiohttp.ClientSSLError as error:
             raise ssl.SSLError(0, str(error.__cause__)) from error
 
@@ -123,11 +127,28 @@ class SessionPool:
             try:
                 yield session
             finally:
-                del self._sessions[owner]
+                if self._sessions.get(owner, (None,))[0] is session:
+                    self._sessions.pop(owner, None)
+
+    async def _release_finished_loops(self, *, keep_stopped: int) -> None:
+        """Give up the sessions of closed loops, and of all but the newest stopped ones, which may never run again.
+
+        Once a stopped loop's generator is unreferenced, asyncio closes it on that loop, or collects both.
+        """
+        for owner in reversed(self._sessions.copy()):
+            pid, loop = owner
+            if pid != os.getpid() or loop.is_running():
+                continue
+            if loop.is_closed():
+                if found := self._sessions.pop(owner, None):
+                    await found[1].aclose()
+            elif (keep_stopped := keep_stopped - 1) < 0:
+                self._sessions.pop(owner, None)
 
     async def close(self) -> None:
         if found := self._sessions.get((os.getpid(), asyncio.get_running_loop())):
             await found[1].aclose()
+        await self._release_finished_loops(keep_stopped=0)
 
 
 class AsyncClient(BaseClient[SessionPool]):
@@ -168,7 +189,7 @@ class AsyncClient(BaseClient[SessionPool]):
                 yield run
 
     async def close(self) -> None:
-        """Close the running event loop's connections. A later call opens new ones."""
+        """Close the connections of this event loop and of those that have stopped. A later call opens new ones."""
         await self._pool.close()
 
     async def __aenter__(self) -> Self:

@@ -1,16 +1,19 @@
 """Both public clients on real sockets: connection reuse, threads, forks, event loops and imports."""
 
 import asyncio
+import gc
 import json
 import subprocess
 import sys
 import threading
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
 from fencepost import AsyncClient, Client, ConfigError, OutcomeUnknown, Refused
+from fencepost.client.application.asynchronous import MAX_STOPPED_LOOPS
 from fencepost.models.jobs import JobChanged
 from tests.support.responses import complete
 from tests.support.scripted_voter import ScriptedVoter, closed_url, hangs_up, problem, responds, write_operator_config
@@ -65,6 +68,30 @@ def test_each_event_loop_reuses_and_closes_its_own_connection(server):
     asyncio.run(submit_each("ab"))
     asyncio.run(submit_each("cd"))
     assert server.ports["a"] == server.ports["b"] != server.ports["c"] == server.ports["d"]
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.parametrize("closes_loops", [True, False])
+def test_hand_made_event_loops_leak_no_descriptors(server, closes_loops):
+    client, loops = AsyncClient(server.url, TOKEN), weakref.WeakSet()
+
+    def run(call):
+        loops.add(loop := asyncio.new_event_loop())
+        loop.run_until_complete(call)
+        if closes_loops:
+            loop.close()
+
+    def live_loops():
+        for _ in range(3):  # an unreferenced generator's finalizer revives its loop once
+            gc.collect()
+        return len(loops)
+
+    for n in range(20):
+        run(client.submit("charge", namespace="shop", id=str(n)))
+    before_close = live_loops()
+    run(client.close())
+    assert (before_close, live_loops()) == (1 if closes_loops else MAX_STOPPED_LOOPS + 1, 0)
 
 
 @both
