@@ -114,6 +114,8 @@ S = TypeVar("S", bound=Callable[[], object])
 CURRENT_TRACKER: Final[ContextVar[Any]] = ContextVar("fencepost_tracker", default=None)
 """The `engine.tracking.Tracker` of the in-process attempt that the running code belongs to, or None."""
 
+CURRENT_RUN: Final[ContextVar[Run | None]] = ContextVar("fencepost_run", default=None)
+
 _tasks: Final[dict[str, Function]] = {}
 _isolated: Final[dict[str, str]] = {}
 _hooks: Final[dict[Hook, None]] = {}
@@ -191,11 +193,21 @@ def process_setup(setup: S) -> S:
 @contextmanager
 def detached() -> Iterator[None]:
     """Exclude work started in this block from the current attempt, such as a helper process that tasks share."""
-    token = CURRENT_TRACKER.set(None)
+    token, run_token = CURRENT_TRACKER.set(None), CURRENT_RUN.set(None)
     try:
         yield
     finally:
         CURRENT_TRACKER.reset(token)
+        CURRENT_RUN.reset(run_token)
+
+
+def interruptible_run() -> Run | None:
+    """Return the run whose stop request should interrupt a wait that begins now, if any.
+
+    A task that has already seen the request is cleaning up, and may wait for the jobs that it has just cancelled.
+    """
+    run = CURRENT_RUN.get()
+    return None if run is None or stop_request(run).was_seen or IN_HOOK_EXIT.get() else run
 
 
 def registered() -> Mapping[str, Function]:

@@ -5024,7 +5024,7 @@ components:
         maybe_delivered:
           type: boolean
     JobForm:
-      description: A one-off job, without its arguments.
+      description: A one-off job.
       type: object
       required:
       - namespace
@@ -5044,6 +5044,7 @@ components:
       - maybe_delivered
       - started
       - reported_result
+      - call
       properties:
         namespace:
           type: string
@@ -5110,6 +5111,12 @@ components:
           type:
           - string
           - 'null'
+        call:
+          description: the task with its arguments. Null in lists, for a webhook, and for a credential that may
+            not read evidence.
+          anyOf:
+          - $ref: '#/components/schemas/TaskTarget'
+          - type: 'null'
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object

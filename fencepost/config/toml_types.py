@@ -10,16 +10,15 @@ from msgspec import inspect
 
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.config.toml_lines import Keys
-from fencepost.worker.protocol.targets import NAME_PATTERN
+from fencepost.models import common
 
-NAME_FORM: Final = "1 to 64 of a-z, 0-9, '.', '_', '-', beginning and ending with a letter or digit"
+NAME_FORM: Final = common.NAME_FORM
 
 # msgspec reports the problem and its path only as text.
 _ERROR: Final = re.compile(r"(?P<problem>.*?)(?: - at (?P<in_key>`key` in )?`(?P<path>[^`]*)`)?", re.DOTALL)
 _PATH_STEP: Final = re.compile(r"\.(?P<key>[A-Za-z0-9_-]+)|\[(?P<index>[0-9]{1,9})\]")
 _FIELD: Final = re.compile(r"Object (?P<kind>contains unknown|missing required) field `(?P<key>.*)`", re.DOTALL)
 _CHOICE: Final = re.compile(r"Invalid enum value '(?P<value>.*)'", re.DOTALL)
-_NAME_CONSTRAINT: Final = "`str` matching regex " + repr(rf"^{NAME_PATTERN}\Z")
 _TYPE_NAMES: Final = {
     "str": "a string",
     "int": "an integer",
@@ -76,7 +75,7 @@ class TypeContext:
         message = re.sub(
             r"`([a-z| ]+)`",
             lambda union: " or ".join(_TYPE_NAMES.get(name, name) for name in union[1].split(" | ")),
-            problem.replace(_NAME_CONSTRAINT, f"a name: {NAME_FORM}"),
+            problem.replace(common.NAME_CONSTRAINT, f"a name: {NAME_FORM}"),
         )
         hint = _type_hint(problem, expected, keys)
         if problem.startswith("Expected `object`") and (known := self._keys_at(within)):

@@ -53,7 +53,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class JobForm(Struct, frozen=True, kw_only=True):
-    """A one-off job, without its arguments.
+    """A one-off job.
 
     Attributes:
         state: `Scheduled` until it is due, then the state of its run. `Skipped` means that it missed its deadline.
@@ -68,6 +68,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
         reported_result: `succeeded` or `failed`, if a Cancelled job's work reported a result; otherwise null. Work that
             reported success in any attempt may be complete, so a rerun needs `succeeded`.
         on_unknown: null for a webhook.
+        call: the task with its arguments. Null in lists, for a webhook, and for a credential that may not read evidence.
     """
 
     namespace: str
@@ -87,6 +88,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     maybe_delivered: bool = False
     started: bool | None = None
     reported_result: str | None = None
+    call: TaskTarget | None = None
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from fencepost.worker.engine import task_log, task_result
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.task import IN_HOOK_EXIT, Hook, Run, stop_request
+from fencepost.worker.task import CURRENT_RUN, IN_HOOK_EXIT, Hook, Run, stop_request
 
 if TYPE_CHECKING:
     import asyncio
@@ -23,6 +23,7 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
     """Call a blocking task inside its hooks in this thread. Exceptions become the result; a forked child exits."""
     pid, entered, called = os.getpid(), [], False
     raised: ExcInfo = (None, None, None)
+    outer_run = CURRENT_RUN.set(run)
     try:
         for hook in hooks:
             manager = hook(run)
@@ -41,6 +42,7 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
         except BaseException as fault:  # noqa: BLE001 - failed cleanup must not cause finished work to be retried
             result = _note_hook_failure(result, fault, raised, run)
     IN_HOOK_EXIT.set(False)
+    CURRENT_RUN.reset(outer_run)
     del raised  # its traceback refers to this frame, and would keep the task's locals alive
     return result
 
@@ -49,6 +51,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
     """Await a task inside its hooks in this asyncio task. Exceptions become the result; a forked child exits."""
     pid, entered, called = os.getpid(), [], False
     raised: ExcInfo = (None, None, None)
+    CURRENT_RUN.set(run)
     try:
         for hook in hooks:
             manager = hook(run)

@@ -3,12 +3,23 @@
 import math
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from fencepost.client.application.values import to_json
 
 Duration: TypeAlias = timedelta | float
 """A timedelta or a number of seconds."""
+
+_UNITS_PER_SECOND: Final = {
+    **dict.fromkeys(("backoff", "jitter", "max", "timeout"), 1_000),
+    **dict.fromkeys(("cpu", "deadline", "every", "expect", "retention", "window"), 1),
+}
+"""The duration keys of definitions, with the resolution of each."""
+_TABLES: Final = frozenset(
+    {"schedules", "endpoints", "notify", "trigger", "triggers", "retry", "catch_up"}
+    | {"call", "command", "limits", "pod", "remote", "webhook"}
+)
+"""The keys whose values can hold duration keys. Others, such as `args` and `env`, hold the user's own data."""
 
 
 def to_seconds(name: str, duration: Duration) -> float:
@@ -27,6 +38,20 @@ def to_seconds(name: str, duration: Duration) -> float:
 def to_whole_units(name: str, duration: Duration | None, *, per_second: int = 1) -> int | None:
     """Return a duration as a count of 1/`per_second` seconds, rounded up, or None; raises like `to_seconds`."""
     return None if duration is None else math.ceil(round(to_seconds(name, duration) * per_second, 6))
+
+
+def with_durations(definition: Mapping[str, object]) -> dict[str, object]:
+    """Return a definition in which each duration given as a timedelta or in seconds is a string, such as `60s`."""
+    return {key: _convert_member(key, value) for key, value in definition.items()}
+
+
+def _convert_member(key: str, value: object) -> object:
+    if key in _UNITS_PER_SECOND and isinstance(value, timedelta | int | float):
+        per_second = _UNITS_PER_SECOND[key]
+        return f"{to_whole_units(key, value, per_second=per_second)}{'s' if per_second == 1 else 'ms'}"
+    if key in _TABLES and isinstance(value, list | tuple):
+        return [_convert_member(key, each) for each in value]
+    return with_durations(value) if key in _TABLES and isinstance(value, Mapping) else value
 
 
 def to_timestamp(name: str, moment: object) -> str | None:

@@ -19,11 +19,12 @@ from fencepost.client.application.arguments import (
     to_timestamp,
     to_webhook_body,
     to_whole_units,
+    with_durations,
     without_none,
 )
-from fencepost.client.application.errors import NotFound, OutcomeUnknown, Unavailable, WaitTimeout
+from fencepost.client.application.errors import Conflict, NotFound, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 from fencepost.client.application.retries import Retrier
-from fencepost.client.application.values import to_json
+from fencepost.client.application.values import equals_json, to_json
 from fencepost.client.failover import Steps
 from fencepost.models.calls import Change, Read
 from fencepost.models.common import ScheduleName
@@ -42,6 +43,7 @@ from fencepost.models.schedules import (
     ScheduleSwitched,
     Triggered,
 )
+from fencepost.worker.task import interruptible_run
 
 Status = TypeVar("Status", JobForm, ShowForm)
 
@@ -91,9 +93,29 @@ class Operations:
     ) -> Steps[JobChanged]:
         """Call a task once, now or later. The same `id` returns the same job; a different call raises `Conflict`."""
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
-        return self._submit(
-            {"call": to_call(task, args) | {"timeout_ms": timeout_ms}, "on_unknown": on_unknown}, options
-        )
+        call = to_call(task, args) | {"timeout_ms": timeout_ms}
+        return self._accept_equal_job(self._submit({"call": call, "on_unknown": on_unknown}, options), call, options)
+
+    def _accept_equal_job(
+        self, submission: Steps[JobChanged], call: Mapping[str, object], options: JobOptions
+    ) -> Steps[JobChanged]:
+        """Submit a call, and return the existing job if it conflicts only in how equal values are written.
+
+        The server compares JSON, in which it cannot tell the amount "1.10" from the version "1.10".
+        """
+        try:
+            return (yield from submission)
+        except Conflict as conflict:
+            if conflict.code != "job_conflict":
+                raise
+            try:
+                job = yield from self.job_status(options["namespace"], options["id"])
+            except Refused:
+                raise conflict from None
+            if job.call is None or not equals_json(call, msgspec.structs.asdict(job.call)):
+                raise
+        found = {name: getattr(job, name) for name in ("namespace", "id", "state", "run_id", "at")}
+        return JobChanged(**found, created=False, again=False)
 
     def submit_webhook(
         self, endpoint: str, *, body: object = "{}", method: str | None = None, **options: Unpack[JobOptions]
@@ -116,7 +138,7 @@ class Operations:
             "deadline_s": to_whole_units("deadline", options.get("deadline")),
             "retention_s": to_whole_units("retention", options.get("retention")),
         }
-        call = Change(SUBMIT_JOB.path, JobChanged, body=to_json(without_none(body)).encode())
+        call = Change(SUBMIT_JOB.path, JobChanged, body=to_json(with_durations(without_none(body))).encode())
         return _logging_warnings(self.retrier.change(call, options.get("key")))
 
     def job_status(self, namespace: str, job_id: str) -> Steps[JobForm]:
@@ -140,6 +162,7 @@ class Operations:
         *,
         task: str | None = None,
         args: Mapping[str, object] | None = None,
+        run_timeout: Duration | None = None,
         cron: str | None = None,
         every: Duration | None = None,
         key: str | None = None,
@@ -150,10 +173,11 @@ class Operations:
         Args:
             settings: other schedule fields of the HTTP API, such as `timezone`, `overlap` or `webhook`.
         """
-        if task is None and args is not None:
-            raise TypeError("args requires task")
+        if task is None and (args is not None or run_timeout is not None):
+            raise TypeError(f"{'run_timeout' if args is None else 'args'} requires task")
         namespace, name = split_name(schedule)
-        call = None if task is None else to_call(task, args)
+        timeout = without_none({"timeout_ms": to_whole_units("run_timeout", run_timeout, per_second=1_000)})
+        call = None if task is None else to_call(task, args) | timeout
         every_s = to_whole_units("every", every)
         fields = without_none({"namespace": namespace, "name": name, "cron": cron, "every_s": every_s, "call": call})
         if repeated := fields.keys() & settings.keys():
@@ -162,7 +186,7 @@ class Operations:
 
     def apply(self, definitions: Mapping[str, object], *, key: str | None = None) -> Steps[Applied]:
         """Create or update several schedules, endpoints and rules atomically, given the body of `POST /v1/apply`."""
-        return self.retrier.change(api.apply(msgspec.Raw(to_json(dict(definitions)))), key)
+        return self.retrier.change(api.apply(msgspec.Raw(to_json(with_durations(definitions)))), key)
 
     def pause(
         self, schedule: str, *, until: datetime | None = None, hold: bool = False, key: str | None = None
@@ -206,6 +230,7 @@ class Operations:
         Raises:
             WaitTimeout: `timeout` has passed.
             OutcomeUnknown: the run is Unknown or has disappeared, so it may have taken effect and may still be running.
+            asyncio.CancelledError: it was called in a task, which was then asked to stop.
         """
         return self._poll(api.run(run_id), f"run {run_id}", timeout)
 
@@ -215,7 +240,10 @@ class Operations:
         """Repeat a read with backoff until its state is final. Raises like `wait`, naming `subject`."""
         mono_s, delay_s = self.retrier.mono_s, FIRST_POLL_S
         deadline_s = math.inf if timeout is None else mono_s() + to_seconds("timeout", timeout)
+        run = interruptible_run()
         while True:
+            if run is not None:
+                run.raise_if_cancelled()
             try:
                 status = (yield from self.retrier.read(call, deadline_s - mono_s())).value
             except Unavailable as error:

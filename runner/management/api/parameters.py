@@ -9,7 +9,7 @@ import msgspec
 
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.common import ScheduleName
+from fencepost.models.common import NAME_CONSTRAINT, NAME_FORM, ScheduleName
 from fencepost.models.queries import TIME, NoQuery
 from fencepost.models.recovery import AttestBody, AttestIncarnationBody
 from fencepost.models.runs import RerunBody
@@ -86,7 +86,8 @@ def decode_body(request: Request, model: type[B], decode: Callable[[bytes], B] |
     try:
         return decode(request.body) if decode else msgspec.json.decode(request.body, type=model)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
-        raise bad_request(f"Invalid request body: {error}.") from error
+        problem = str(error).replace(NAME_CONSTRAINT, f"a name ({NAME_FORM})")
+        raise bad_request(f"Invalid request body: {problem}.") from error
 
 
 def name_parts(full_name: str | None) -> tuple[str, str] | None:

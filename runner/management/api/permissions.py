@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.authorization import VIEWER
-from fencepost.runner.checkpoint.apply.target_scope import allows_run
+from fencepost.runner.checkpoint.apply.target_scope import allows_run, allows_spec
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Attempt, Run, Schedule
@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import global_rules
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import not_found, refusal_problem
+from fencepost.runner.schedule_spec import ScheduleSpec
 
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """The principal of a runner's standard input. No credential can have this name or role."""
@@ -46,6 +47,11 @@ def may_read_output(principal: Principal, run: Run | None = None) -> bool:
     if principal.targets is not None and (run is None or not allows_run(principal.targets, run)):
         return False
     return principal.role != VIEWER
+
+
+def may_read_arguments(principal: Principal, spec: ScheduleSpec) -> bool:
+    """Return whether the principal may read a job's arguments, by the rule of `may_read_output`."""
+    return principal.role != VIEWER and (principal.targets is None or allows_spec(principal.targets, spec))
 
 
 def redact_output(principal: Principal, run: Run, attempts: Sequence[Attempt]) -> Sequence[Attempt]:

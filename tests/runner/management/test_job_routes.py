@@ -1,12 +1,17 @@
 """The routes of one-off jobs, on the real state machine."""
 
+from dataclasses import replace
+
 import pytest
 
 from fencepost.models.jobs import JobChanged
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.management.api.permissions import may_read_arguments
 from fencepost.runner.management.api.replies import NEXT, result_reply
+from fencepost.worker.protocol import TaskTarget
 from tests.support.live_management import change, live_cluster
-from tests.support.management import decoded
+from tests.support.management import VIEWER, decoded
+from tests.support.rows import spec
 
 JOB = {"namespace": "demo", "id": "Order-42", "call": {"task": "charge", "args": {"coupon": None}}}
 IDS = ["a", "a b", "a%20b", "a/../b", "a~", "A", "'; --", "<b>&x=1#", "注" * 200]
@@ -32,6 +37,21 @@ async def test_any_printable_id_can_be_found_and_listed():
     assert decoded(await owner.ask("GET", "/v1/schedules")) == []
 
 
+async def test_arguments_are_hidden_from_viewers_and_lists():
+    owner, _, _ = live_cluster()
+    await change(owner, "/v1/jobs", JOB | {"delay_ms": 60_000}, 1)
+    name = {"namespace": "demo", "id": "Order-42"}
+    assert decoded(await owner.ask("GET", "/v1/job", **name))["call"]["args"] == {"coupon": None}
+    assert decoded(await owner.ask("GET", "/v1/job", **name, principal=VIEWER))["call"] is None
+    assert [each["call"] for each in decoded(await owner.ask("GET", "/v1/jobs"))] == [None]
+
+
+@pytest.mark.parametrize(("pattern", "visible"), [("task:charge", True), ("task:mail", False)])
+def test_a_scoped_credential_reads_only_the_arguments_of_its_targets(pattern, visible):
+    principal = replace(VIEWER, role="operator", targets=(pattern,))
+    assert may_read_arguments(principal, spec("job:1", target=TaskTarget("charge"))) is visible
+
+
 async def test_at_accepts_python_isoformat():
     owner, _, _ = live_cluster()
     reply = await change(owner, "/v1/jobs", JOB | {"at": "2030-01-01T12:00:00.123456+02:00"}, 1)
@@ -46,6 +66,7 @@ async def test_at_accepts_python_isoformat():
         ({"call": None}, "exactly one of call and webhook"),
         ({"command": {"argv": ["id"]}}, "command"),
         ({"at": "2030-01-01", "delay_ms": 1}, "set only one"),
+        ({"namespace": "cus_Ab1"}, "Expected a name (1 to 64 of a-z"),
         ({"at": "soon"}, "not a valid timestamp"),
         ({"delay_ms": 10**30}, "3650 days"),
         ({"retention_s": 0}, "retention_s"),

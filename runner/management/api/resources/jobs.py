@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
 from fencepost.runner.ids import format_timestamp, job_id, job_name
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.parameters import decode_query, name_parts
-from fencepost.runner.management.api.permissions import may_access, require_access
+from fencepost.runner.management.api.permissions import may_access, may_read_arguments, require_access
 from fencepost.runner.management.api.replies import TITLES, not_found
 from fencepost.runner.management.api.request_kinds import (
     CHEAP_ROWS_PER_STEP,
@@ -84,7 +84,9 @@ def find_job(db: sqlite3.Connection, principal: Principal, namespace: str, calle
     job = jobs.by_name(db, namespace, job_name(caller_id)) if may_access(principal, namespace) else None
     if job is None:
         raise not_found("job", f"{namespace}/{caller_id}")
-    return _job_form(db, queries.head(db).cluster_id, job)
+    form = _job_form(db, queries.head(db).cluster_id, job)
+    target = queries.verified_target(db, job.digest) if may_read_arguments(principal, job.spec) else None
+    return replace(form, call=target) if isinstance(target, TaskTarget) else form
 
 
 def list_jobs(

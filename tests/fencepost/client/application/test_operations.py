@@ -2,18 +2,33 @@
 
 import json
 import pickle
+from asyncio import CancelledError
 from dataclasses import replace
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
 
 import pytest
 
-from fencepost import Conflict, NotDone, NotFound, OutcomeUnknown, Refused, Unavailable, WaitTimeout, new_key
+from fencepost import (
+    Conflict,
+    NotDone,
+    NotFound,
+    OutcomeUnknown,
+    Refused,
+    Run,
+    Unavailable,
+    WaitTimeout,
+    detached,
+    new_key,
+)
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.client.failover import Response, ResponseLost
-from fencepost.models.jobs import JobChanged, JobForm
+from fencepost.models.jobs import JobBody, JobChanged, JobForm
+from fencepost.runner.management.definitions.spelling import DURATION_KEYS, decode_any_spelling, decode_apply
+from fencepost.worker.engine.task_hooks import call_blocking
 from tests.support.responses import complete
 
 LOST, DOWN = "lost", None
@@ -253,3 +268,67 @@ def test_on_unknown_is_sent_only_if_given():
     script.submit()
     script.submit(on_unknown="release")
     assert [json.loads(each.body).get("on_unknown", "absent") for each in script.sent] == ["absent", "release"]
+
+
+CONFLICT = error(409, code="job_conflict")
+STORED = {"kind": "task", "task": "charge", "args": {"amount": "10.5"}, "timeout_ms": None}
+
+
+def test_equal_arguments_return_the_stored_job():
+    script = Script(CONFLICT, ok(JobForm, id="Order-42", state="Scheduled", call=STORED))
+    job = script.submit(args={"amount": Decimal("10.50")})
+    assert (job.id, job.state, job.created) == ("Order-42", "Scheduled", False)
+    assert [each.method for each in script.sent] == ["POST", "GET"]
+
+
+@pytest.mark.parametrize(
+    "found",
+    [
+        ok(JobForm, call=STORED | {"args": {"amount": "10.51"}}),
+        ok(JobForm, call=STORED | {"task": "refund"}),
+        ok(JobForm, call=STORED | {"timeout_ms": 1}),
+        ok(JobForm, call=None),
+        error(404),
+    ],
+)
+def test_another_or_an_unreadable_job_still_conflicts(found):
+    with pytest.raises(Conflict):
+        Script(CONFLICT, found).submit(args={"amount": Decimal("10.50")})
+
+
+def test_durations_in_settings_are_timedeltas_or_seconds():
+    operations, minute = Script().operations, timedelta(minutes=1)
+    request = next(operations.submit("t", namespace="shop", id="1", retry={"backoff": 60, "max": 2 * minute}))
+    retry = decode_any_spelling(request.body, JobBody).retry
+    assert (retry.backoff_ms, retry.max_ms) == (60_000, 120_000)
+    settings = {"jitter": 0, "catch_up": {"window": 0.5}, "retention": "1h", "timezone": ZoneInfo("Europe/Berlin")}
+    request = next(operations.put_schedule("a/b", task="t", args={"max": 3}, every=60, run_timeout=minute, **settings))
+    (schedule,) = decode_apply(request.body).schedules
+    assert (schedule.call.args, schedule.call.timeout_ms, schedule.timezone) == ({"max": 3}, 60_000, "Europe/Berlin")
+    assert (schedule.jitter_ms, schedule.catch_up.window_s, schedule.retention_s) == (0, 1, 3_600)
+
+
+@pytest.mark.parametrize(("field", "key"), DURATION_KEYS.items())
+def test_every_duration_key_is_converted_in_its_unit(field, key):
+    sent = json.loads(next(Script().operations.apply({key: 1.5})).body)
+    assert sent == {key: "1500ms" if field.endswith("_ms") else "2s"}
+
+
+def test_a_stop_request_interrupts_a_tasks_wait_but_not_its_cleanup():
+    run = Run(id="r1", instant=datetime(2026, 1, 1, tzinfo=UTC), idempotency_key="k", fencing_token=1)
+
+    def finishes():
+        return Script(ok(JobForm, state="Active"), ok(JobForm, state="Cancelled")).wait().state
+
+    def work():
+        waiting = Script().operations.wait_for_job("shop", "Order-42")
+        next(waiting)
+        waiting.send(ok(JobForm, state="Pending"))
+        run.cancel()
+        with detached():
+            assert finishes() == "Cancelled"
+        with pytest.raises(CancelledError):
+            next(waiting)
+        return finishes()
+
+    assert call_blocking(work, run, ()).evidence == "returned 'Cancelled'"
