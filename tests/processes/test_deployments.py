@@ -1,6 +1,7 @@
 """Deployments on real workers: attempts that never entered the function use no retry, and the work runs once."""
 
 from contextlib import contextmanager
+from itertools import cycle
 
 import pytest
 
@@ -21,7 +22,11 @@ import fencepost
 @dataclass
 class Charge:
     order: str
-    {field}
+    currency: str = "USD"
+
+    def __post_init__(self):  # no signature shows this to the owner
+        if self.currency not in ("USD", "{currency}"):
+            raise ValueError("unknown currency")
 
 
 def charge(run, charge: Charge):
@@ -39,15 +44,15 @@ def database(run):
 fencepost.task("charge")(charge)
 fencepost.task("isolated", isolation="process")(charge)
 """
-FIELDS = {"shop_old": "cents: int", "shop_new": "amount: str"}
+CURRENCIES = {"shop_old": "HRK", "shop_new": "EUR"}
 
 
 @contextmanager
 def deployment(folder, voter=ROOT, new_worker=ROOT):
     """Run a worker for each version of the shop, on the given builds of Fencepost."""
     cluster = Cluster(folder, voters=1, workers=2).set_timing(poll_s=0.5, **STABLE_OWNER)
-    for module, field in FIELDS.items():
-        (folder / f"{module}.py").write_text(SHOP.format(field=field))
+    for module, currency in CURRENCIES.items():
+        (folder / f"{module}.py").write_text(SHOP.format(currency=currency))
     try:
         cluster.start("node1", program=voter)
         cluster.start("worker", program=new_worker, options=["--tasks", "shop_new"])
@@ -82,27 +87,23 @@ def charged(cluster, prefix):
     return sorted(line for line in (path.read_text().splitlines() if path.exists() else ()) if line.startswith(prefix))
 
 
-def check_each_form_reaches_its_version(cluster, client, task, forms):
-    """An idle cluster tries the same worker first, so at least one of two different forms is rejected."""
-    found = []
-    for module in forms:
-        fields = {"cents": 5} if module == "shop_old" else {"amount": "0.05"}
-        job = submit(client, task, f"{task}-{module}", **fields)
-        assert job.wait(60).state == "Succeeded"
-        found.append(reasons(cluster, job))
-    assert charged(cluster, f"{task}-") == sorted(f"{task}-{module} {module}" for module in forms)
-    assert all(each in ([None], ["not_started", None]) for each in found)
-    return found
-
-
 @pytest.mark.parametrize("task", ["charge", "isolated"])
 def test_arguments_reach_the_version_that_accepts_them(shop, task):
-    check_each_form_reaches_its_version(*shop, task, FIELDS)
+    """Submits jobs for both versions in turn, until one has first gone to the worker that rejects it."""
+    (cluster, client), expected = shop, []
+    for n, module in zip(range(20), cycle(CURRENCIES)):
+        job = submit(client, task, f"{task}-{n}", currency=CURRENCIES[module])
+        assert job.wait(60).state == "Succeeded"
+        expected.append(f"{task}-{n} {module}")
+        if reasons(cluster, job) != [None]:
+            break
+    assert reasons(cluster, job) == ["not_started", None]
+    assert charged(cluster, f"{task}-") == sorted(expected)
 
 
 def test_arguments_that_both_versions_reject_fail_as_refused(shop):
     cluster, client = shop
-    job = submit(client, "charge", "invalid")
+    job = submit(client, "charge", "invalid", currency="XXX")
     assert (job.wait(60).state, job.status().reason) == ("Failed", "refused")
     assert reasons(cluster, job) == ["not_started", "refused"]
     assert {each["worker"] for each in attempts(cluster, job)} == {"worker1", "worker2"}
@@ -111,7 +112,7 @@ def test_arguments_that_both_versions_reject_fail_as_refused(shop):
 def test_a_schedule_waits_out_a_failing_hook(shop):
     cluster, _ = shop
     (cluster.folder / "database-down").touch()
-    call = 'call = { task = "charge", args = { charge = { order = "hook", cents = 1, amount = "1" } } }'
+    call = 'call = { task = "charge", args = { charge = { order = "hook" } } }'
     cluster.apply(f'[[schedule]]\nnamespace = "shop"\nname = "hook"\nevery = "365d"\n{call}')
     assert cluster.cli("trigger", "shop/hook").returncode == 0
     run_id = cluster.runs("--schedule", "shop/hook")[0]["run_id"]
@@ -126,7 +127,7 @@ def test_a_schedule_waits_out_a_failing_hook(shop):
 @contextmanager
 def missing_dependency(cluster):
     """Update the code on disk, and install its new dependency on exit."""
-    for module in FIELDS:
+    for module in CURRENCIES:
         path = cluster.folder / f"{module}.py"
         path.write_text("import newdependency\n" + path.read_text())
     try:
@@ -138,7 +139,7 @@ def missing_dependency(cluster):
 def test_a_lasting_import_error_is_reported_and_the_job_runs_once_it_is_fixed(shop):
     cluster, client = shop
     with missing_dependency(cluster):
-        job = submit(client, "isolated", "import", cents=1, amount="1")
+        job = submit(client, "isolated", "import")
         (group,) = wait_for("the report", lambda: cluster.json("status")["stranded"])
         assert (group["cause"], group["subject"], group["runs"]) == ("not_started", "isolated", 1)
         assert "No module named 'newdependency'" in attempts(cluster, job)[0]["tail"]
@@ -172,14 +173,19 @@ def test_a_renamed_task_and_a_foreign_user_are_reported_before_they_are_due(shop
 @pytest.mark.host
 def test_a_refusal_by_a_worker_of_the_previous_release_goes_to_another_worker(tmp_path):
     with deployment(tmp_path, new_worker=release_build()) as (cluster, client):
-        assert check_each_form_reaches_its_version(cluster, client, "charge", ["shop_old"]) == [["not_started", None]]
+        assert cluster.cli("drain", "worker2").returncode == 0
+        job = submit(client, "charge", "order", currency="HRK")
+        wait_for("the refusal", lambda: any(reasons(cluster, job)))
+        assert cluster.cli("undrain", "worker2").returncode == 0
+        assert job.wait(60).state == "Succeeded"
+        assert (reasons(cluster, job), charged(cluster, "order")) == (["not_started", None], ["order shop_old"])
 
 
 @pytest.mark.host
 def test_voters_of_the_previous_release_retry_an_import_error_and_end_a_refusal(tmp_path):
     with deployment(tmp_path, voter=release_build()) as (cluster, client):
         with missing_dependency(cluster):
-            job = submit(client, "isolated", "import", cents=1, amount="1")
+            job = submit(client, "isolated", "import")
             wait_for("a failure", lambda: "not_started" in reasons(cluster, job))
         assert (job.wait(60).state, len(charged(cluster, "import"))) == ("Succeeded", 1)
-        assert submit(client, "charge", "invalid").wait(60).reason == "refused"
+        assert submit(client, "charge", "invalid", currency="XXX").wait(60).reason == "refused"
