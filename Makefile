@@ -79,9 +79,9 @@ check: $(READY)
 	$(VENV)/bin/mypy
 	$(VENV)/bin/lint-imports --no-cache
 
-# Clean first: files left by an earlier build would go into the wheel.
+# Clean first: files left by an earlier build would go into the wheel, and an older wheel into the package.
 wheel: $(READY)
-	@rm -rf build/lib build/bdist.*
+	@rm -rf build/lib build/bdist.* dist/fencepost-*.whl
 	@$(VENV)/bin/python -m pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir dist .
 	@ls dist/*.whl
 
