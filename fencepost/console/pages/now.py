@@ -135,7 +135,7 @@ async def _load_successes(ctx: PageContext, since: str) -> PageData:
     newest = await ctx.read(api.runs(state="Succeeded", since=since, limit=1), fresh_s=SLOW_REFRESH_S)
     frequent: set[str] = set()
     for _ in range(INFREQUENT_PASSES):
-        call = api.runs(state="Succeeded", since=since, exclude=",".join(sorted(frequent)), limit=ROWS)
+        call = api.runs(state="Succeeded", since=since, exclude=",".join(sorted(frequent)) or None, limit=ROWS)
         fetched = await ctx.read(call, fresh_s=HISTORY_REFRESH_S)
         frequent |= {name for name, count in Counter(map(schedule_of, fetched.rows)).items() if count > INFREQUENT_RUNS}
         if any("/job:" in schedule_of(run) for run in fetched.rows):
