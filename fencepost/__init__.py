@@ -1,7 +1,7 @@
 """A highly available job scheduler for work that must not run twice.
 
 Applications register functions with `task`, run them with `serving` and schedule them with `Client` or `AsyncClient`.
-Only the names in `__all__` are public.
+Only the names in `__all__` and those of `fencepost.testing` are public.
 """
 
 from importlib import import_module
@@ -21,9 +21,11 @@ from fencepost.client.application.errors import (
 from fencepost.worker.task import PermanentError, Run, around_task, detached, process_setup, task
 
 if TYPE_CHECKING:
+    from fencepost import testing as testing  # not in `__all__`, which `import *` would load
     from fencepost.client.application.asynchronous import AsyncClient, AsyncJob
     from fencepost.client.application.blocking import Client, Job
     from fencepost.client.application.retries import new_key
+    from fencepost.client.application.task_call import TaskCall, call
     from fencepost.process.serving import serving
 
 __all__ = [
@@ -40,9 +42,11 @@ __all__ = [
     "PermanentError",
     "Refused",
     "Run",
+    "TaskCall",
     "Unavailable",
     "WaitTimeout",
     "around_task",
+    "call",
     "detached",
     "new_key",
     "process_setup",
@@ -55,17 +59,25 @@ _CLIENT_MODULES = {
     "AsyncJob": "asynchronous",
     "Client": "blocking",
     "Job": "blocking",
+    "TaskCall": "task_call",
+    "call": "task_call",
     "new_key": "retries",
 }
 
 
-def __getattr__(name: str) -> object:
+def _load(name: str) -> object:
     """Import the clients and the worker on first use."""
     if name in _CLIENT_MODULES:
         return getattr(import_module(f"fencepost.client.application.{_CLIENT_MODULES[name]}"), name)
+    if name == "testing":
+        return import_module("fencepost.testing")
     if name == "serving":
         import_module("structlog")  # first: `fencepost.process` would load it without the application's rich tracebacks
         from fencepost.process.serving import serving  # noqa: PLC0415 - a program that only names its tasks loads no worker
 
         return serving
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+if not TYPE_CHECKING:  # a type checker would take any misspelled name to exist
+    __getattr__ = _load

@@ -78,13 +78,17 @@ class AsyncClient:
             return None
 
 
-async def run_steps(steps: Steps[T], send: Callable[[Request], Awaitable[Response | None]]) -> T:
+async def run_steps(
+    steps: Steps[T],
+    send: Callable[[Request], Awaitable[Response | None]],
+    sleep: Callable[[float], Awaitable[None]] = asyncio.sleep,
+) -> T:
     """Perform the requests and delays that `steps` yields, pass it each response or failure, and return its result."""
     try:
         step = next(steps)
         while True:
             try:
-                response = await (asyncio.sleep(step) if isinstance(step, float) else send(step))
+                response = await (sleep(step) if isinstance(step, float) else send(step))
             except (ResponseLost, ssl.SSLError) as error:
                 step = steps.throw(error)
             else:

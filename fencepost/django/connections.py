@@ -19,14 +19,19 @@ class TaskConnections:
     def __init__(self, _run: Run) -> None:
         """Prepare, without entering it, the context that gives an async task its ORM thread. The run is unused."""
         self._orm_thread: AbstractAsyncContextManager[object] = ThreadSensitiveContext()
+        self._is_inline = False
 
     def __enter__(self) -> None:
         """Close this thread's broken or expired database connections."""
-        db.close_old_connections()  # an isolated process may have connected while it imported the project
+        # `fencepost.testing` calls a task in the test's thread, where closing would abort the test's transaction.
+        self._is_inline = any(each.in_atomic_block for each in db.connections.all(initialized_only=True))
+        if not self._is_inline:
+            db.close_old_connections()  # an isolated process may have connected while it imported the project
 
     def __exit__(self, *_: object) -> None:
         """Close all of this thread's database connections."""
-        db.connections.close_all()
+        if not self._is_inline:
+            db.connections.close_all()
 
     async def __aenter__(self) -> None:
         """Give the task its own thread for synchronous ORM calls."""

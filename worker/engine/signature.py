@@ -113,7 +113,7 @@ def _build_signature(name: str, function: Function) -> Signature:
     declared = _behind_async_to_sync(function)
     inner = _unwrap_function(declared)
     described, converters, defaults = [], {}, {}
-    for each in _task_parameters(name, declared):
+    for each in task_parameters(name, declared):
         kind = _evaluate_annotation(name, each, getattr(inner, "__globals__", {}))
         required, default = each.default is each.empty, None
         if _is_field(each.default):
@@ -162,7 +162,7 @@ def _unwrap_function(function: Function) -> Function:
     return function.__init__ if isinstance(function, type) else type(function).__call__  # type: ignore[misc]
 
 
-def _task_parameters(name: str, function: Function) -> list[inspect.Parameter]:
+def task_parameters(name: str, function: Function) -> list[inspect.Parameter]:
     """Return the parameters after the run. A wrapper that names all its parameters overrides the function it wraps.
 
     Raises Unfit if the run parameter is missing or another parameter cannot be passed by name.

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Final, TypeAlias
 
+from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import to_json
 
 Duration: TypeAlias = timedelta | float
@@ -85,8 +86,13 @@ def to_webhook_body(body: object) -> str:
 
 def to_call(task: object, args: object) -> dict[str, object]:
     """Return a request's task target, `{"task": NAME, "args": {...}}`; raise TypeError for a wrong argument type."""
+    if isinstance(task, TaskCall):
+        if args is not None:
+            raise TypeError("fencepost.call already holds the arguments; remove args")
+        return {"task": task.task, "args": dict(task.args)}
     if not isinstance(task, str):
-        raise TypeError(f"task must be the task's name, such as 'billing.charge', not {type(task).__name__}")
+        kind = type(task).__name__
+        raise TypeError(f"task must be the task's name, such as 'billing.charge', or fencepost.call(...), not {kind}")
     if args is not None and not isinstance(args, Mapping):
         raise TypeError(f"args must map parameter names to values, such as {{'order': 42}}, not {type(args).__name__}")
     return {"task": task, "args": dict(args or {})}

@@ -24,6 +24,7 @@ from fencepost.client.application.arguments import (
 )
 from fencepost.client.application.errors import Conflict, NotFound, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 from fencepost.client.application.retries import Retrier
+from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import equals_json, to_json
 from fencepost.client.failover import Steps
 from fencepost.models.calls import Change, Read
@@ -84,7 +85,7 @@ class Operations:
 
     def submit(
         self,
-        task: str,
+        task: TaskCall | str,
         *,
         args: Mapping[str, object] | None = None,
         run_timeout: Duration | None = None,
@@ -160,7 +161,7 @@ class Operations:
         /,
         schedule: str,
         *,
-        task: str | None = None,
+        task: TaskCall | str | None = None,
         args: Mapping[str, object] | None = None,
         run_timeout: Duration | None = None,
         cron: str | None = None,

@@ -1,0 +1,53 @@
+"""A task with its arguments, in a form that type checkers can verify."""
+
+import inspect
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Concatenate, ParamSpec
+
+from fencepost.worker.engine.signature import task_parameters
+from fencepost.worker.errors import Unfit
+from fencepost.worker.task import Function, Run, registered
+
+P = ParamSpec("P")
+
+
+@dataclass(frozen=True, slots=True)
+class TaskCall:
+    """The result of `fencepost.call`. The repr omits the arguments, which may hold secrets."""
+
+    task: str
+    args: Mapping[str, object] = field(repr=False)
+
+
+def call(task: Callable[Concatenate[Run, P], object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall:
+    """Pair a `@task` function with its arguments after the run, for `submit` or `put_schedule`. Nothing is called.
+
+    Arguments are sent by name. Defaults are not sent, so those of the worker's version apply.
+
+    Raises:
+        TypeError: the function is not registered under exactly one name, or the arguments do not fit its parameters.
+    """
+    name, function = _find_task(task)
+    try:
+        bound = inspect.Signature(task_parameters(name, function)).bind(*args, **kwargs)
+    except Unfit as error:
+        raise TypeError(str(error)) from None
+    except TypeError as error:
+        raise TypeError(f"invalid call of task {name}: {error}") from None
+    return TaskCall(name, dict(bound.arguments))
+
+
+def _find_task(task: Function) -> tuple[str, Function]:
+    """Return a task's name and registered function, looking through decorators above `@task`."""
+    if not callable(task):
+        raise TypeError(f"task must be a @fencepost.task function, not {type(task).__name__}; pass a name to submit")
+    tasks = registered()
+    function = inspect.unwrap(task, stop=lambda each: each in tasks.values())
+    names = [name for name, each in tasks.items() if each == function]
+    label = getattr(task, "__qualname__", type(task).__name__)
+    if not names:
+        raise TypeError(f"{label} is not a task; decorate it with @fencepost.task(NAME)")
+    if len(names) > 1:
+        raise TypeError(f"{label} is registered as {' and '.join(names)}; pass one of these names and args instead")
+    return names[0], function

@@ -1,0 +1,159 @@
+"""The real clients, connected to an in-memory cluster. Where they would sleep, they advance its clock."""
+
+import asyncio
+import math
+import os
+import time
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from functools import cached_property
+from typing import Final, Self, TypeVar
+
+from fencepost.client import aio, sync
+from fencepost.client.application import asynchronous, blocking
+from fencepost.client.application.arguments import Duration, to_seconds, to_timestamp, to_whole_units
+from fencepost.client.application.base import DEFAULT_TIMEOUT_S, BaseClient
+from fencepost.client.application.errors import WaitTimeout
+from fencepost.client.application.operations import Operations, Status
+from fencepost.client.application.retries import Retrier
+from fencepost.client.failover import Request, Response, Steps
+from fencepost.models.calls import Read
+from fencepost.testing.inline_worker import Calls, InlineWorker, Webhook
+from fencepost.testing.memory_voter import TOKEN
+from fencepost.testing.prepared_call import PreparedCall, TaskLoop
+from fencepost.testing.virtual_loop import outside_event_loop
+from fencepost.worker.engine.task_result import Result
+
+T = TypeVar("T")
+Pool = TypeVar("Pool")
+
+MAX_WAIT_EVENTS: Final = 10_000
+"""`wait` without a timeout gives up after this many, because a schedule never runs out of events."""
+_URL: Final = "http://testing.invalid"
+_MIN_START_MS: Final = 86_400_000
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+
+
+@dataclass(frozen=True, slots=True)
+class _SkippingOperations(Operations):
+    """Waits by skipping to the next event, and fails instead of waiting forever."""
+
+    worker: InlineWorker
+
+    def _poll(
+        self, call: Read[Status], subject: str, timeout: Duration | None, *, existed: bool = False
+    ) -> Steps[Status]:
+        clock = self.worker.clock
+        limit_ms = to_whole_units("timeout", timeout, per_second=1_000)
+        until_ms, events = math.inf if limit_ms is None else clock.now_ms + limit_ms, 0
+        while True:
+            yield 0.0
+            try:
+                return (yield from Operations._poll(self, call, subject, 0, existed=existed))  # noqa: SLF001 - `super()` fails in a dataclass with slots
+            except WaitTimeout as error:
+                existed, events = True, events + 1
+                if clock.now_ms >= until_ms:
+                    raise
+                next_ms = min(until_ms, self.worker.voter.next_event_ms() or math.inf)
+                if next_ms == math.inf:
+                    raise WaitTimeout(f"{error}, and nothing else is due; check its task and arguments") from None
+                if limit_ms is None and events > MAX_WAIT_EVENTS:
+                    raise WaitTimeout(f"{error} after {MAX_WAIT_EVENTS} events; pass a timeout to go further") from None
+            yield (next_ms - clock.now_ms) / 1000
+
+
+class _InMemory(BaseClient[Pool]):
+    """The construction, clock and transport of both test clients."""
+
+    def __init__(self, *, now: datetime | None = None, share: "Client | AsyncClient | None" = None) -> None:
+        """Start an empty cluster.
+
+        Args:
+            now: the initial virtual time; by default the real time.
+            share: another test client, whose cluster and clock to use instead.
+        """
+        if share is not None and now is not None:
+            raise TypeError("a client with share uses the other client's clock; remove now")
+        super().__init__(_URL, TOKEN)
+        self._worker: InlineWorker = InlineWorker(_start_ms(now)) if share is None else share._worker  # noqa: SLF001 - the same class
+        retrier = Retrier([_URL], DEFAULT_TIMEOUT_S, self._worker.clock.mono_s, max)
+        self._operations = _SkippingOperations(retrier, self._worker)
+
+    @classmethod
+    def from_config(cls, path: str | os.PathLike[str], *, timeout: Duration = DEFAULT_TIMEOUT_S) -> Self:  # noqa: ARG003 - as in the real client
+        """Start an empty cluster, without reading the file."""
+        return cls()
+
+    @property
+    def now(self) -> datetime:
+        """The virtual time, in UTC. Only `advance` and `wait` change it."""
+        return _EPOCH + timedelta(milliseconds=self._worker.clock.now_ms)
+
+    @property
+    def webhooks(self) -> list[Webhook]:
+        """The webhooks that have fallen due, oldest first. Each counts as answered with HTTP 200."""
+        return self._worker.webhooks
+
+    def _send(self, request: Request) -> Response:
+        self._worker.advertise_new_tasks()
+        return self._worker.voter.send(request)
+
+    def _time_after_ms(self, duration: Duration) -> int:
+        return self._worker.clock.now_ms + round(to_seconds("duration", duration) * 1000)
+
+    def __repr__(self) -> str:
+        return f"fencepost.testing.{type(self).__name__}(now={self.now.isoformat()})"
+
+
+class Client(_InMemory[blocking.ConnectionPool], blocking.Client):
+    """A `fencepost.Client` with its own in-memory cluster. Tasks run only during `advance` and `wait`."""
+
+    def advance(self, duration: Duration = 0) -> None:
+        """Move virtual time forward, running each job, occurrence and retry at its due time, in this thread."""
+        calls = self._worker.advance(self._time_after_ms(duration))
+        call = _resume(calls, None)
+        while call is not None:
+            result = self._task_loop.call(call) if call.is_async else outside_event_loop(call.call_blocking)
+            call = _resume(calls, result)
+
+    @cached_property
+    def _task_loop(self) -> TaskLoop:
+        return TaskLoop()
+
+    def _run(self, steps: Steps[T]) -> T:
+        return sync.run_steps(steps, self._send, self.advance)
+
+
+class AsyncClient(_InMemory[asynchronous.SessionPool], asynchronous.AsyncClient):
+    """A `fencepost.AsyncClient` with its own in-memory cluster. Tasks run only during `advance` and `wait`."""
+
+    async def advance(self, duration: Duration = 0) -> None:
+        """Move virtual time forward, running each job, occurrence and retry at its due time, on this event loop."""
+        calls = self._worker.advance(self._time_after_ms(duration))
+        call = _resume(calls, None)
+        while call is not None:
+            call = _resume(calls, await call.call_async())
+
+    async def _run(self, steps: Steps[T]) -> T:
+        async def send(request: Request) -> Response:
+            await asyncio.sleep(0)  # like a real request, let other tasks run
+            return self._send(request)
+
+        return await aio.run_steps(steps, send, self.advance)
+
+
+def _resume(calls: Calls, result: Result | None) -> PreparedCall | None:
+    """Pass the previous call's result, if any, to the worker; return the next call, or None at the end."""
+    try:
+        return next(calls) if result is None else calls.send(result)
+    except StopIteration:
+        return None
+
+
+def _start_ms(now: datetime | None) -> int:
+    if (timestamp := to_timestamp("now", now)) is None:
+        return time.time_ns() // 1_000_000
+    start_ms = (datetime.fromisoformat(timestamp) - _EPOCH) // timedelta(milliseconds=1)
+    if start_ms < _MIN_START_MS:
+        raise ValueError(f"now must be after 1970-01-01, but is {timestamp}")
+    return start_ms

@@ -1,0 +1,180 @@
+"""A worker that follows the admission protocol, and leaves the calling of tasks to the test's thread or event loop."""
+
+from collections.abc import Generator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from http import HTTPStatus
+from itertools import count
+from typing import Final, TypeAlias
+
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.runner.workers.assignment import FRESH_POLLS
+from fencepost.testing.memory_voter import NAME, TIMING, ManualClock, MemoryVoter
+from fencepost.testing.prepared_call import PreparedCall
+from fencepost.worker.admission.reports import pending_reports, poll_entry
+from fencepost.worker.engine.base import Refused
+from fencepost.worker.engine.outcome_table import Ending
+from fencepost.worker.engine.signature import Signature, signatures
+from fencepost.worker.engine.task_attempt import accept_arguments, build_run, failure_ending, task_outcome
+from fencepost.worker.engine.task_result import Result
+from fencepost.worker.engine.webhook_response import response_outcome
+from fencepost.worker.ledger.row import LedgerRow, RowState
+from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
+from fencepost.worker.protocol import (
+    VERSION,
+    Answers,
+    Claim,
+    FenceRequest,
+    Held,
+    PermitRequest,
+    Permits,
+    Poll,
+    PollReply,
+    Reports,
+    TaskTarget,
+    WebhookTarget,
+)
+from fencepost.worker.protocol.targets import method_of, supported_extensions
+from fencepost.worker.task import Function, registered
+
+_PRINCIPAL: Final = Principal(NAME, "worker")
+_BUSY: Final = Held(NAME, 1, "ended", observable=True)
+"""Listed while no slot is offered. The owner would take an idle worker without slots to be shutting down."""
+_WARM_UP_S: Final = round(FRESH_POLLS * TIMING.poll_s) + 1
+"""A new owner reports unknown tasks only after every worker has had time to poll."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Webhook:
+    """A webhook that a real worker would have sent. `body` lacks any `secret_fields`."""
+
+    namespace: str
+    endpoint: str
+    method: str
+    body: str
+
+
+Calls: TypeAlias = Generator[PreparedCall, Result, None]
+"""Yields each task to call and receives its result. No lock is held meanwhile, so the task may use the client."""
+
+
+class InlineWorker:
+    """Serves the registered tasks and all webhooks, in every pool and namespace, one attempt at a time."""
+
+    def __init__(self, now_ms: int) -> None:
+        """Start a voter and connect to it."""
+        self.clock = ManualClock(now_ms - _WARM_UP_S * 1000)
+        self.voter = MemoryVoter(self.clock)
+        self.webhooks: list[Webhook] = []
+        self._functions: Mapping[str, Function] = {}
+        self._tasks: Mapping[str, Signature] = {}
+        self._rows: dict[tuple[str, int], LedgerRow] = {}
+        self._numbers, self._epoch = count(1), 0
+        while self.clock.now_ms < now_ms:
+            self.clock.now_ms += 1000
+            self._poll()
+            self.voter.settle()
+
+    def advertise_new_tasks(self) -> None:
+        """Poll if tasks were registered since the last poll, so that the owner can validate calls of them."""
+        if self._functions != registered():
+            self._poll()
+
+    def advance(self, until_ms: int) -> Calls:
+        """Move the clock from event to event until `until_ms`, and run everything that is due at each."""
+        while True:
+            while (row := self._admit_next()) is not None:
+                yield from self._execute(row)
+            with self.voter.lock:
+                if self.clock.now_ms >= until_ms:
+                    self._poll()  # withdraw the slot, so that new runs stay Pending
+                    return
+                self.clock.now_ms = min(until_ms, self.voter.next_event_ms() or until_ms)
+
+    def _poll(self, *, slots: int = 0) -> PollReply:
+        with self.voter.lock:
+            if self._functions != (functions := dict(registered())):
+                self._tasks, self._functions = signatures(functions), functions
+            message = Poll(
+                version=VERSION,
+                incarnation=NAME,
+                ledger=NAME,
+                life=1,
+                number=next(self._numbers),
+                epoch=self._epoch,
+                slots=slots,
+                held=[poll_entry(row, NAME) for row in self._rows.values()] + ([] if slots else [_BUSY]),
+                serves=["task", "webhook"],
+                tasks=[each.form for each in self._tasks.values()],
+                extensions=sorted(supported_extensions()),
+            )
+            reply = self.voter.run(self.voter.admission.poll(_PRINCIPAL, message))
+            assert isinstance(reply, PollReply), "the only voter stays the owner"
+            self._epoch = reply.epoch
+            return reply
+
+    def _admit_next(self) -> LedgerRow | None:
+        """Obtain the next claim and its permit; return None once the owner has nothing left to do at this time."""
+        with self.voter.lock:
+            while True:
+                index = self.voter.last_index
+                for claim in self._poll(slots=1).claims:  # even during a task, which may wait for another job
+                    if (row := self._admit(claim)) is not None:
+                        return row
+                self.voter.settle()
+                if self.voter.last_index == index:
+                    return None
+
+    def _admit(self, claim: Claim) -> LedgerRow | None:
+        """Request a claim's permit; return the attempt's row, or None if the permit is denied."""
+        request = Permits(VERSION, next(self._numbers), [PermitRequest(claim.binding, NAME)])
+        answers = self.voter.run(self.voter.admission.permits(_PRINCIPAL, request))
+        assert isinstance(answers, Answers), "the only voter stays the owner"
+        if (token := answers.items[0].token) is None:
+            return None
+        now_ms = self.clock.now_ms
+        row = self._rows[claim.binding.run_id, claim.binding.attempt] = LedgerRow(
+            binding=claim.binding,
+            reservation=NAME,
+            reserved_ms=now_ms,
+            claim=claim,
+            state=RowState.ACCEPTED,
+            token=token,
+            receipt=Receipt("inline", now_ms),
+        )
+        return row
+
+    def _execute(self, row: LedgerRow) -> Calls:
+        """Run an admitted attempt and report its outcome."""
+        claim, token, now_ms = row.claim, row.token, self.clock.now_ms
+        assert claim is not None
+        assert token is not None
+        if isinstance(target := claim.target, WebhookTarget):
+            namespace, method = claim.binding.namespace, method_of(target)
+            self.webhooks.append(
+                Webhook(namespace=namespace, endpoint=target.endpoint, method=method, body=target.body)
+            )
+            self._report(row, response_outcome(HTTPStatus.OK, {}, b"", hidden=(), now_ms=now_ms))
+            return
+        assert isinstance(target, TaskTarget), "the worker serves only tasks and webhooks"
+        task, run = self._tasks[target.task], build_run(claim, token, now_ms)
+        try:
+            arguments, dropped = accept_arguments(task, target, run)
+        except Refused as refusal:
+            self._report(row, refused_outcome(str(refusal), now_ms))
+            return
+        call = PreparedCall(partial(task.function, run, **arguments), run, task.is_async)
+        result = yield call
+        ending = Ending.COMPLETED if result.succeeded else failure_ending(result)
+        self._report(row, task_outcome(result.with_note(dropped), ending, None, self.clock.now_ms))
+        if call.interruption is not None:
+            raise call.interruption
+
+    def _report(self, row: LedgerRow, outcome: Outcome) -> None:
+        (report,) = pending_reports(replace(row, state=RowState.ENDED, outcome=outcome))
+        assert not isinstance(report, FenceRequest), "the attempt has its permit"
+        with self.voter.lock:
+            self.voter.run(self.voter.admission.reports(_PRINCIPAL, Reports(VERSION, next(self._numbers), [report])))
+            del self._rows[row.binding.run_id, row.binding.attempt]

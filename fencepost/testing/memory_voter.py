@@ -1,0 +1,177 @@
+"""A single voter without Raft, disks or listeners."""
+
+import asyncio
+import secrets
+import sqlite3
+import threading
+from collections.abc import AsyncIterator, Callable, Coroutine
+from dataclasses import asdict, dataclass
+from functools import partial
+from typing import Any, Final, NoReturn, TypeVar
+
+from fencepost.client.failover import Request, Response
+from fencepost.cluster.errors import Applied
+from fencepost.cluster.http.auth import Authenticator, Principal
+from fencepost.cluster.ports import Leadership, PeerClock, PeerStatus, Status
+from fencepost.models.uuid7 import uuid7
+from fencepost.runner.admission.service import Admission
+from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.tables.deadlines import next_deadline_ms
+from fencepost.runner.management.api.ports import JoinConfig
+from fencepost.runner.management.api.routes import StdinHandler
+from fencepost.runner.management.api.service import Management
+from fencepost.runner.management.definitions.job import NO_DEADLINE_S
+from fencepost.runner.runner import Runner
+from fencepost.runner.settings import Timing
+from fencepost.testing.virtual_loop import VirtualLoop, close_after, outside_event_loop
+
+T = TypeVar("T")
+
+NAME: Final = "testing"
+TOKEN: Final = "in-memory-test-token"  # noqa: S105 - it opens nothing outside this process
+TIMING: Final = Timing()
+_OPERATOR: Final = Principal(NAME, "operator", rate_limit=10**9)
+_HORIZON_MS: Final = NO_DEADLINE_S * 1000 // 2
+"""Later events are ignored, because a job without a deadline is stored with a distant one."""
+_SETTLE_S: Final = 0.05
+"""Longer than the owner ever pauses between two turns."""
+
+
+@dataclass(slots=True)
+class ManualClock:
+    """The cluster's clock. It is separate from the event loop's, so that requests and turns take no time."""
+
+    now_ms: int
+
+    def wall_ms(self) -> int:
+        return self.now_ms
+
+    def mono_s(self) -> float:
+        return self.now_ms / 1000
+
+
+class MemoryNode:
+    """Implements `management.api.ports.Member` as a permanent leader that commits each command at once."""
+
+    cluster_version = VERSION
+
+    def __init__(self, machine: Checkpoint) -> None:
+        self.db = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
+        self.db.execute("PRAGMA temp_store = MEMORY")
+        self.index = 1
+        self._machine = machine
+        machine.create(self.db)
+
+    async def propose(self, command: bytes, within_s: float, version: int) -> Applied:  # noqa: ARG002 - as in the port
+        result = self._machine.apply(self.db, command)
+        self._machine.flush(self.db)
+        self._machine.committed()
+        self.index += 1
+        return Applied(index=self.index, term=1, result=result)
+
+    async def barrier(self) -> int:
+        return self.index
+
+    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+        return query(self.db)
+
+    async def leadership(self) -> AsyncIterator[Leadership]:
+        yield Leadership(1, "leader")
+        await asyncio.Event().wait()
+
+    def status(self) -> Status:
+        voters = (PeerStatus(NAME, connected=True, applied_index=self.index),)
+        return Status(NAME, "leader", 1, NAME, self.index, self.index, self.index, "", voters, cluster_version=VERSION)
+
+    def clocks(self) -> tuple[PeerClock, ...]:
+        return ()
+
+    def _needs_peers(self, *args: object, **_: object) -> NoReturn:
+        raise AssertionError(f"the in-memory voter has no peers and no disk: {args}")
+
+    resign = mark_corrupt = transfer = replace = copy = relay = _needs_peers
+
+
+class MemoryVoter:
+    """The real runner, management API and admission API. They make progress only during `run`.
+
+    Attributes:
+        lock: held during `run`. Hold it across calls that another thread must not come between.
+    """
+
+    def __init__(self, clock: ManualClock) -> None:
+        """Create an empty cluster and become its owner."""
+        self.clock, self.lock = clock, threading.RLock()
+        self._randomness = secrets.SystemRandom()
+        self._keys: dict[str, str] = {}
+        machine = Checkpoint(uuid7(clock.now_ms, self._randomness))
+        self._node = node = MemoryNode(machine)
+        self._runner = runner = Runner(node=node, memory=machine, clock=clock, name=NAME, voters=1, timing=TIMING)
+        self.admission = Admission(runner=runner, node=node, memory=machine, clock=clock, urls=(), timing=TIMING)
+        bearers = Authenticator([(_OPERATOR, TOKEN.encode())])
+        management = Management(
+            name=NAME,
+            node=node,
+            memory=machine,
+            owner=runner,
+            relay=node,
+            clock=clock,
+            randomness=self._randomness,
+            timing=asdict(TIMING),
+            bearers=bearers,
+            join_config=JoinConfig(()),
+        )
+        self._handler = StdinHandler(management, bearers)
+        self._loop = VirtualLoop()
+        self._running = self._loop.create_task(runner.run())
+        close_after(self, partial(_shut_down, self._loop, self._running, node.db))
+        self.settle()
+
+    def run(self, request: Coroutine[Any, Any, T]) -> T:
+        """Run the voter until a request is answered. Any thread may call this, also from a coroutine."""
+        with self.lock:
+            try:
+                return outside_event_loop(lambda: self._loop.run_until_complete(request))
+            finally:
+                if self._running.done():
+                    self._running.result()  # its failure explains the request's
+
+    def settle(self) -> None:
+        """Let the owner take the turns that were requested."""
+        self.run(asyncio.sleep(_SETTLE_S))
+
+    @property
+    def last_index(self) -> int:
+        """Grows with each committed command."""
+        return self._node.index
+
+    def send(self, request: Request) -> Response:
+        """Answer a client's request as the management listener would."""
+        headers = {name.lower(): value for name, value in request.headers.items()}
+        headers["authorization"] = f"Bearer {TOKEN}"
+        if (key := headers.get("idempotency-key")) is not None:
+            # A key carries the real time, which the voter would reject as too old or as in the future.
+            headers["idempotency-key"] = self._keys.setdefault(key, uuid7(self.clock.now_ms, self._randomness))
+        reply = self.run(self._handler.answer(request.method, request.target, request.body, headers))
+        return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
+
+    def next_event_ms(self) -> int | None:
+        """Return the next time at which a turn can find work, or None. A real owner takes a turn every second instead."""
+        with self.lock:
+            owned, now_ms = self._runner.owned, self.clock.now_ms
+            assert owned is not None, "the only voter stays the owner"
+            fire_ms = owned.fire_times.earliest_ms
+            if fire_ms is not None and fire_ms <= now_ms:  # the owner has postponed it
+                fire_ms = now_ms + round(TIMING.pulse_s * 1000)
+            deadline_ms = next_deadline_ms(self._node.db, now_ms)
+        events_ms = (each for each in (fire_ms, deadline_ms) if each is not None and each < now_ms + _HORIZON_MS)
+        return min(events_ms, default=None)
+
+
+def _shut_down(loop: VirtualLoop, running: "asyncio.Task[None]", db: sqlite3.Connection) -> None:
+    running.cancel()
+    loop.run_until_complete(asyncio.wait([running]))
+    loop.run_until_complete(loop.shutdown_asyncgens())
+    loop.close()
+    db.close()

@@ -1,0 +1,77 @@
+"""Calls one task inside its hooks, in the test's thread or event loop."""
+
+import asyncio
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import copy_context
+from dataclasses import dataclass
+
+from fencepost.testing.virtual_loop import close_after, outside_event_loop
+from fencepost.worker.engine.task_hooks import call_async, call_blocking
+from fencepost.worker.engine.task_result import Result
+from fencepost.worker.task import Run, registered_hooks
+
+
+@dataclass(slots=True)
+class PreparedCall:
+    """A task with its run and converted arguments.
+
+    Attributes:
+        interruption: what stopped the test during the call, such as Ctrl-C, `pytest.fail` or a cancellation. It fails
+            the attempt like any exception, and is raised again once that is recorded.
+    """
+
+    function: Callable[[], object]
+    run: Run
+    is_async: bool
+    interruption: BaseException | None = None
+
+    def call_blocking(self) -> Result:
+        hooks = (*registered_hooks(), self._note_interruption)
+        return copy_context().run(call_blocking, self.function, self.run, hooks)
+
+    async def call_async(self) -> Result:
+        """Await an `async def` in its own asyncio task, or any other function in a thread."""
+        hooks = (*registered_hooks(), self._note_interruption)
+        running = asyncio.ensure_future(
+            call_async(self.function, self.run, hooks) if self.is_async else asyncio.to_thread(self.call_blocking)
+        )
+        try:
+            return await asyncio.shield(running)
+        except asyncio.CancelledError as cancellation:
+            self.interruption = cancellation
+            self.run.cancel()
+            if self.is_async:
+                running.cancel()
+            return await running
+
+    @contextmanager
+    def _note_interruption(self, _run: Run) -> Iterator[None]:
+        try:
+            yield
+        except BaseException as fault:
+            if not isinstance(fault, Exception | SystemExit | asyncio.CancelledError):
+                self.interruption = fault
+            raise
+
+
+class TaskLoop:
+    """The event loop on which a blocking client runs `async def` tasks. As on a worker, they can share connections."""
+
+    def __init__(self) -> None:
+        self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)  # leaves the thread's current loop alone
+        self._in_use = threading.Lock()
+        close_after(self, self._runner.close)
+
+    def call(self, call: PreparedCall) -> Result:
+        """Run a task to its end. It gets a temporary loop if another is running, which may be waiting for this one."""
+        if not self._in_use.acquire(blocking=False):
+            return outside_event_loop(lambda: asyncio.run(call.call_async()))
+        try:
+            result = outside_event_loop(lambda: self._runner.run(call.call_async(), context=copy_context()))
+        finally:
+            self._in_use.release()
+        if isinstance(call.interruption, asyncio.CancelledError):  # how `asyncio.Runner` delivers Ctrl-C
+            call.interruption = KeyboardInterrupt()
+        return result

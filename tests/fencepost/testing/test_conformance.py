@@ -1,0 +1,141 @@
+"""The same scenarios against both test clients and a real voter with a real worker."""
+
+import asyncio
+import inspect
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from uuid import uuid4
+
+import pytest
+
+import fencepost
+from tests.support.processes import HANG_S, Cluster, wait_for
+
+
+class Awaiting:
+    """Gives an asyncio client or job the blocking API."""
+
+    def __init__(self, target):
+        self._target = target
+
+    def __getattr__(self, name):
+        value = getattr(self._target, name)
+        return (lambda *args, **kwargs: asyncio.run(self._finish(value(*args, **kwargs)))) if callable(value) else value
+
+    async def _finish(self, result):
+        if inspect.isasyncgen(result):
+            return [each async for each in result]
+        result = await result if inspect.isawaitable(result) else result
+        return Awaiting(result) if isinstance(result, fencepost.AsyncJob) else result
+
+
+@pytest.fixture(scope="module")
+def real_client(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("conformance"), voters=1)
+    try:
+        cluster.start_voters()
+        cluster.start("worker", options=["--tasks", "tests.support.shop_tasks"])
+        wait_for("the worker", lambda: cluster.json("status")["workers"])
+        with fencepost.Client.from_config(cluster.dir / "operator.toml") as client:
+            yield client
+    finally:
+        cluster.stop()
+
+
+@pytest.fixture(params=["blocking", "asyncio", pytest.param("real", marks=pytest.mark.processes)])
+def client(request):
+    if request.param == "real":
+        return request.getfixturevalue("real_client")
+    return fencepost.testing.Client() if request.param == "blocking" else Awaiting(fencepost.testing.AsyncClient())
+
+
+@pytest.fixture
+def space():
+    return f"shop-{uuid4().hex[:8]}"
+
+
+def attempts(client, job):
+    return client.get_run(job.wait(HANG_S).run_id).attempts
+
+
+def test_arguments_arrive_with_their_declared_types(client, shop, space):
+    call = fencepost.call(shop.charge, 42, Decimal("10.25"), day=date(2026, 2, 3))
+    job = client.submit(call, namespace=space, id="Order-42", delay=0.1)
+    (attempt,) = attempts(client, job)
+    assert attempt.state == job.status().state == "Succeeded"
+    assert attempt.evidence.endswith("returned ('Order-42', 42, Decimal('10.25'), datetime.date(2026, 2, 3))")
+
+
+def test_an_id_is_deduplicated_whether_the_task_is_a_call_or_a_name(client, shop, space):
+    first = client.submit(fencepost.call(shop.charge, 42), namespace=space, id="a", delay=3600)
+    again = client.submit("shop.charge", args={"order": 42}, namespace=space, id="a")
+    assert (first.created, again.created, again.status().state) == (True, False, "Scheduled")
+    with pytest.raises(fencepost.Conflict) as raised:
+        client.submit(fencepost.call(shop.charge, 43), namespace=space, id="a")
+    assert raised.value.code == "job_conflict"
+
+
+def test_a_key_replays_its_result(client, shop, space):
+    key, call = fencepost.new_key(), fencepost.call(shop.charge, 42)
+    assert [client.submit(call, namespace=space, id="a", key=key).created for _ in range(2)] == [True, True]
+
+
+def test_only_an_unfinished_job_can_be_cancelled(client, shop, space):
+    call = fencepost.call(shop.charge, 42)
+    later = client.submit(call, namespace=space, id="later", at=datetime.now(UTC) + timedelta(hours=1))
+    assert (later.cancel().state, later.wait(HANG_S).run_id) == ("Cancelled", None)
+    done = client.submit(call, namespace=space, id="done")
+    done.wait(HANG_S)
+    with pytest.raises(fencepost.Conflict):
+        done.cancel()
+    with pytest.raises(fencepost.NotFound):
+        client.job("absent", namespace=space).status()
+
+
+@pytest.mark.parametrize(("failures", "last"), [(1, "Succeeded"), (2, "Failed")])
+def test_a_failure_is_retried_as_often_as_allowed(client, shop, space, failures, last):
+    retry = {"attempts": 2, "backoff": "100ms"}
+    job = client.submit(fencepost.call(shop.flaky, failures), namespace=space, id="a", retry=retry)
+    first, second = attempts(client, job)
+    assert (first.state, first.reason, second.state, job.status().state) == ("Failed", "raised", last, last)
+    assert first.evidence.endswith("raised ConnectionError: the gateway is down")
+    assert first.permit < second.permit
+
+
+def test_a_permanent_error_is_not_retried(client, shop, space):
+    job = client.submit(fencepost.call(shop.decline), namespace=space, id="a", retry={"attempts": 3})
+    (attempt,) = attempts(client, job)
+    assert (job.status().state, attempt.reason) == ("Failed", "permanent")
+
+
+def test_a_value_that_cannot_be_converted_is_refused(client, space):
+    job = client.submit("shop.charge", args={"order": 1, "amount": "ten"}, namespace=space, id="a")
+    assert [(each.state, each.reason) for each in attempts(client, job)] == [("Failed", "refused")]
+
+
+def test_a_job_that_no_worker_can_run_waits_until_its_deadline(client, space):
+    job = client.submit("shop.chrage", namespace=space, id="a", deadline=1)
+    with pytest.raises(fencepost.WaitTimeout):
+        client.submit("shop.charge", args={"oder": 1}, namespace=space, id="b").wait(0.2)
+    assert job.wait(HANG_S).state == "Skipped"
+
+
+@pytest.mark.parametrize(
+    "settings", [{"cron": "61 * * * *"}, {"every": 60, "args": {"oder": 1}}, {"every": 60, "overlap": "never"}]
+)
+def test_an_invalid_schedule_is_refused(client, space, settings):
+    with pytest.raises(fencepost.Refused):
+        client.put_schedule(f"{space}/fee", task="shop.charge", **{"args": {"order": 1}} | settings)
+
+
+def test_a_schedule_is_triggered_paused_and_deleted(client, shop, space):
+    name = f"{space}/fee"
+    applied = client.put_schedule(name, task=fencepost.call(shop.charge, 7), cron="0 0 29 2 *")
+    assert applied.schedules[0].outcome == "created"
+    run = client.wait(client.trigger(name).run_id, HANG_S)
+    assert run.attempts[0].evidence.endswith("returned (None, 7, Decimal('1'), None)")
+    assert [each.run_id for each in client.runs(name, state="Succeeded")] == [run.run_id]
+    assert (client.pause(name).enabled, client.resume(name).enabled) == (False, True)
+    client.delete(name)
+    with pytest.raises(fencepost.Refused):
+        client.trigger(name)

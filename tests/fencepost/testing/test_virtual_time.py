@@ -1,0 +1,260 @@
+"""What only the test clients do: virtual time, inline calls and isolation from the host."""
+
+import asyncio
+import gc
+import subprocess
+import sys
+import threading
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+import fencepost
+from fencepost import call
+from fencepost.testing import AsyncClient, Client, Webhook, clients
+from tests.support.processes import ENVIRON, ROOT
+
+START = datetime(2021, 3, 27, tzinfo=UTC)
+
+
+@pytest.fixture
+def client():
+    return Client(now=START)
+
+
+@pytest.fixture
+def seen(client):
+    """Register `note`, and return the list to which it adds each attempt's seconds since `START`."""
+    times = []
+
+    @fencepost.task("note")
+    def note(run, failures: int = 0):
+        times.append((client.now - START).total_seconds())
+        assert run.attempt > failures
+
+    return times
+
+
+def test_charge_after_half_an_hour(shop):
+    client = fencepost.testing.Client()
+    job = client.submit(fencepost.call(shop.charge, order=42), namespace="shop", id="Order-42", delay=1800)
+    client.advance(timedelta(minutes=30))
+    assert job.status().state == "Succeeded"
+
+
+def test_a_job_runs_at_its_due_time_and_no_earlier(client, seen, capsys):
+    job = client.submit("note", namespace="shop", id="a", delay=1800)
+    client.advance(1799.999)
+    assert (job.status().state, seen) == ("Scheduled", [])
+    client.advance(0.001)
+    assert (job.status().state, seen) == ("Succeeded", [1800])
+    assert capsys.readouterr() == ("", "")
+
+
+def test_due_work_stays_pending_until_time_advances(client, seen):
+    client.advance(5)
+    kept, cancelled = (client.submit("note", namespace="shop", id=name) for name in "ab")
+    assert (kept.status().state, cancelled.cancel().state, seen) == ("Pending", "Cancelled", [])
+    client.advance()
+    assert seen == [5]
+
+
+def test_retries_run_after_their_backoff(client, seen):
+    retry = {"attempts": 3, "backoff": "1m", "factor": 2}
+    job = client.submit("note", args={"failures": 2}, namespace="shop", id="a", retry=retry)
+    assert job.wait().state == "Succeeded"
+    first, second, third = seen
+    assert (first, second, third) == (0, pytest.approx(60, rel=0.3), pytest.approx(180, rel=0.3))
+    assert client.now == START + timedelta(seconds=third)
+
+
+def test_a_cron_schedule_follows_daylight_saving_time_and_resumes_after_a_pause(client, seen):
+    client.put_schedule("shop/report", task="note", cron="0 6 * * *", timezone="Europe/Berlin")
+    client.advance(timedelta(days=2))
+    client.pause("shop/report", until=START + timedelta(days=4))
+    client.advance(timedelta(days=3))
+    assert [each / 3600 for each in seen] == [5, 24 + 4, 96 + 4]
+
+
+@pytest.mark.usefixtures("seen")
+def test_skipping_idle_time_equals_a_turn_every_second():
+    def history(step_s):
+        other = Client(now=START)
+        other.put_schedule("shop/tick", task="note", every=7)
+        other.put_schedule("shop/paused", task="note", every=11)
+        other.pause("shop/paused", until=START + timedelta(seconds=25))
+        other.submit("absent", namespace="shop", id="expires", delay=3, deadline=9)
+        other.submit("note", namespace="shop", id="late", delay=17)
+        for _ in range(40 // step_s):
+            other.advance(step_s)
+        runs = [other.get_run(each.run_id) for each in other.runs()]
+        return sorted((run.schedule, run.state, run.ended_at) for run in runs)
+
+    assert len(history(40)) == 5 + 1 + 2
+    assert history(40) == history(1)
+
+
+def test_an_id_is_free_again_after_its_retention_even_months_later(client, seen):
+    for _ in range(2):
+        job = client.submit("note", namespace="shop", id="a", key=fencepost.new_key())
+        client.advance(timedelta(days=6))
+        assert job.created
+        assert not client.submit("note", namespace="shop", id="a").created
+        client.advance(timedelta(days=90))
+    assert seen == [0, 96 * 86_400]
+
+
+@pytest.mark.slow
+def test_a_batch_is_not_rate_limited_and_takes_no_time(client, seen):
+    for n in range(510):
+        client.submit("note", namespace=f"shop{n % 2}", id=str(n), delay=1 if n < 150 else 2)
+    client.advance(1)
+    assert seen == [1] * 150
+
+
+def test_wait_stops_at_its_timeout_and_never_hangs(client, seen, monkeypatch):
+    with pytest.raises(fencepost.WaitTimeout, match="it is Scheduled"):
+        client.submit("note", namespace="shop", id="a", delay=100).wait(40)
+    assert client.now == START + timedelta(seconds=40)
+    stuck = client.submit("absent", namespace="shop", id="b")
+    with pytest.raises(fencepost.WaitTimeout, match="it is Pending, and nothing else is due"):
+        stuck.wait()
+    assert seen == [100]
+    monkeypatch.setattr(clients, "MAX_WAIT_EVENTS", 3)
+    client.put_schedule("shop/tick", task="note", every=60)
+    with pytest.raises(fencepost.WaitTimeout, match="after 3 events"):
+        stuck.wait()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_can_submit_and_await_another_job(client, shop, is_async):
+    def follow_up(_run):
+        assert client.submit(call(shop.flaky, 0), namespace="shop", id="inner", delay=600).wait().state == "Succeeded"
+
+    async def follow_up_async(run):
+        follow_up(run)
+
+    outer = fencepost.task("outer")(follow_up_async if is_async else follow_up)
+    assert client.submit(call(outer), namespace="shop", id="outer").wait().state == "Succeeded"
+
+
+def test_tasks_run_in_the_callers_thread_inside_their_hooks_and_failures_are_logged(client, shop, caplog):
+    entered = []
+
+    @fencepost.around_task
+    @contextmanager
+    def hook(run):
+        entered.append((run.task, threading.current_thread()))
+        yield
+
+    client.submit(call(shop.charge, 1), namespace="shop", id="a")
+    client.submit(call(shop.flaky, 1), namespace="shop", id="b", delay=1)
+    client.advance(1)
+    assert entered == [("shop.charge", threading.current_thread()), ("shop.flaky", threading.current_thread())]
+    assert [each.exc_info[0] for each in caplog.records if each.levelname == "ERROR"] == [ConnectionError]
+
+
+@pytest.mark.parametrize("kind", [KeyboardInterrupt, pytest.fail.Exception])
+def test_an_interruption_reaches_the_test_and_leaves_the_client_usable(client, kind):
+    @fencepost.task("stop")
+    def stop(_run):
+        raise kind
+
+    job = client.submit(call(stop), namespace="shop", id="a")
+    with pytest.raises(kind):
+        client.advance(60)
+    assert job.wait().state == "Failed"
+
+
+async def test_async_tasks_run_on_the_tests_loop_and_are_cancelled_with_it():
+    client, started = AsyncClient(), asyncio.Event()
+
+    @fencepost.task("hang")
+    async def hang(_run):
+        started.set()
+        await asyncio.Event().wait()
+
+    job = await client.submit(call(hang), namespace="shop", id="a")
+    advancing = asyncio.ensure_future(client.advance())
+    await started.wait()
+    assert (await job.status()).state == "Active"
+    advancing.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await advancing
+    assert (await job.status()).state == "Failed"
+
+
+async def test_clients_share_a_cluster_only_if_asked(client, shop):
+    job = await AsyncClient(share=client).submit(call(shop.flaky, 0), namespace="shop", id="a")
+    client.advance()
+    assert (await job.status()).state == "Succeeded"
+    with pytest.raises(fencepost.NotFound):
+        Client.from_config("absent.toml").job("a", namespace="shop").status()
+
+
+async def test_a_discarded_cluster_is_freed_when_the_next_one_starts():
+    machine = weakref.ref(Client()._worker.voter._node)
+    gc.collect()
+    Client()
+    gc.collect()
+    assert machine() is None
+
+
+def test_threads_share_a_client(client, seen):
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(lambda n: client.submit("note", namespace="shop", id=str(n % 6), delay=1), range(12)))
+        list(threads.map(client.advance, [1] * 4))
+    assert len(seen) == 6
+
+
+def test_webhooks_are_recorded_instead_of_sent(client):
+    endpoint = {"namespace": "shop", "name": "crm", "url": "https://crm.example/hook", "sign_with": ["crm"]}
+    client.apply({"endpoints": [endpoint]})
+    job = client.submit_webhook("crm", body={"order": 42}, namespace="shop", id="a", delay=60)
+    assert job.wait().state == "Succeeded"
+    assert client.webhooks == [Webhook(namespace="shop", endpoint="crm", method="POST", body='{"order":42}')]
+
+
+@pytest.mark.parametrize(
+    ("action", "message"),
+    [
+        (lambda _: Client(now=datetime(2026, 1, 1)), "now has no time zone"),  # noqa: DTZ001 - the mistake
+        (lambda _: Client(now=datetime(1960, 1, 1, tzinfo=UTC)), "now must be after 1970"),
+        (lambda client: Client(now=START, share=client), "remove now"),
+        (lambda client: client.advance(-1), "duration must be finite and not negative"),
+        (lambda client: client.advance("30m"), "duration must be a timedelta"),
+    ],
+)
+def test_bad_input_is_explained(client, action, message):
+    with pytest.raises((TypeError, ValueError), match=message):
+        action(client)
+
+
+ISOLATED = """
+import os, sys
+for name in ("fcntl", "resource", "pwd", "grp", "ctypes", "fencepost.linux", "fencepost.process", "pysyncobj"):
+    sys.modules[name] = None
+import fencepost.testing
+from tests.support.shop_tasks import charge
+
+def forbid(event, args):
+    if event.startswith(("socket.", "subprocess.", "os.fork", "os.posix_spawn", "os.mkdir")) or (
+        event == "open" and args[2] & (os.O_WRONLY | os.O_RDWR)
+    ) or (event == "sqlite3.connect" and args[0] != ":memory:"):
+        print(event, args)
+
+sys.dont_write_bytecode = True
+sys.addaudithook(forbid)
+client = fencepost.testing.Client()
+print(client.submit(fencepost.call(charge, 42), namespace="shop", id="a", delay=1800).wait().state)
+"""
+
+
+@pytest.mark.slow
+def test_it_needs_no_linux_module_process_socket_or_file():
+    argv = [sys.executable, "-W", "error", "-c", ISOLATED]
+    done = subprocess.run(argv, cwd=ROOT, env=ENVIRON, capture_output=True, text=True, check=False)
+    assert (done.stdout, done.stderr) == ("Succeeded\n", "")
