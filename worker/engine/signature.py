@@ -24,6 +24,14 @@ from fencepost.worker.task import Function
 _NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
 _FIRST: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
 _PYDANTIC_PACKAGES: Final = frozenset({"pydantic", "pydantic_core", "annotated_types"})
+_RECORD_MARKERS: Final = (
+    "__dataclass_fields__",
+    "__required_keys__",
+    "_fields",
+    "__struct_fields__",
+    "__attrs_attrs__",
+)
+"""Attributes of the classes whose fields are read from JSON. Other classes, such as an injected session, are opaque."""
 _META_CONSTRAINTS: Final = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
 MAX_NESTED_BYTES: Final = 128 * 1024
 """The limit on the descriptions of all tasks with nested types, which every poll carries."""
@@ -204,11 +212,12 @@ def _nested_annotations(kind: object, seen: dict[int, object]) -> Iterator[objec
         return
     seen[id(kind)] = kind  # keeps the ID in use
     yield kind
-    inner = [*get_args(kind), get_origin(kind), getattr(kind, "__value__", None), getattr(kind, "__supertype__", None)]
-    if isinstance(kind, type) and not hasattr(kind, "__get_pydantic_core_schema__"):
-        with suppress(Exception):  # the converter reports an annotation that cannot be evaluated
+    inner = [*get_args(kind), get_origin(kind)]
+    with suppress(Exception):  # the converter reports an annotation that cannot be evaluated
+        inner += [getattr(kind, "__value__", None), getattr(kind, "__supertype__", None)]  # aliases and `NewType`
+        if isinstance(kind, type) and any(hasattr(kind, each) for each in _RECORD_MARKERS):
+            inner += [each.default for each in fields(kind) if _is_field(each.default)] if is_dataclass(kind) else []
             inner += get_type_hints(kind, include_extras=True).values()
-        inner += [each.default for each in fields(kind) if _is_field(each.default)] if is_dataclass(kind) else []
     for each in inner:
         yield from _nested_annotations(each, seen)
 

@@ -117,6 +117,15 @@ def test_constraints_are_enforced_outside_models(kind, valid, expected, invalid)
         taking(kind).convert_arguments({"value": invalid})
 
 
+def test_the_attributes_of_an_injected_object_are_not_examined():
+    class Session:
+        limit: Annotated[pydantic.PositiveInt, msgspec.Meta(le=9)]
+
+    def work(run, session: Session | None = None): ...
+
+    assert signatures({"work": work})["work"].form.parameters == ()
+
+
 def test_a_field_supplies_the_default_and_constraints():
     def work(
         run,
