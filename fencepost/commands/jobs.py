@@ -1,5 +1,6 @@
 """`fencepost jobs` and `fencepost job`: list, show and cancel one-off jobs."""
 
+import json
 from argparse import Namespace
 from collections.abc import Sequence
 
@@ -50,7 +51,10 @@ def _job_table(jobs: Sequence[JobForm]) -> output.Page:
 
 def _job_fields(job: JobForm) -> output.Page:
     """Format a job's fields that apply to it, and the command that shows its run."""
-    rows = [(name, value) for name, value in asdict(job).items() if value is not None and value is not False]
+    values = asdict(job) | {"call": None}
+    if job.call is not None:
+        values |= {"args": json.dumps(job.call.args, ensure_ascii=False), "timeout_ms": job.call.timeout_ms}
+    rows = [(name, value) for name, value in values.items() if value is not None and value is not False]
     if job.started is False:
         rows.append(("started", job.started))
     fields = output.Table((), rows)

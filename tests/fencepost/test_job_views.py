@@ -1,5 +1,6 @@
 """One-off jobs in the CLI and the console."""
 
+import json
 import shlex
 import subprocess
 from pathlib import Path
@@ -20,6 +21,11 @@ def test_cli_finds_jobs_by_the_callers_id():
     _, row = incident.cli_output(owner, ["jobs", "--state", "scheduled"]).splitlines()
     assert row.split()[1:] == ["Scheduled", "charge", "-", "ops/later"]
     assert f"fencepost show {run_id}" in incident.cli_output(owner, ["job", "show", "ops/Order/42 b"])
+    fields = dict(
+        line.split(maxsplit=1) for line in incident.cli_output(owner, ["job", "show", "ops/later"]).splitlines()
+    )
+    assert (fields["task"], json.loads(fields["args"])) == ("charge", {"order": 42, "currency": "EUR"})
+    assert "call" not in fields
 
 
 @pytest.mark.slow
