@@ -220,7 +220,7 @@ def _explain_one(
     """Explain one occurrence: by its run or skip, else by its upstream schedules, else as unplanned or to come."""
     row, found = chain[0], queries.run_or_skip_at(db, chain[0].schedule_id, at_ms)
     if isinstance(found, Run):
-        return explain_run(format_timestamp(at_ms), found, blocked)
+        return explain_run(format_timestamp(at_ms), found, blocked, is_held=row.is_held)
     form = form or ExplainedForm(format_timestamp(at_ms), "", None, None, None)
     if found is not None:
         blocker = None if found.blocked_by is None else queries.run(db, found.blocked_by)

@@ -49,9 +49,9 @@ _MAY_HAVE_RUN: Final = MappingProxyType(
 )
 
 
-def explain_run(at: str, run: Run, blocked: BlockedForm | None) -> WhyForm:
-    """Explain the occurrence `at` by its run's state or, if it is Pending with no compatible worker, by `blocked`."""
-    if run.state is RunState.PENDING and blocked is not None and blocked.why == "no_task":
+def explain_run(at: str, run: Run, blocked: BlockedForm | None, *, is_held: bool) -> WhyForm:
+    """Explain the occurrence `at` by its run's state or, if it waits for a hold or a compatible worker, by `blocked`."""
+    if run.state is RunState.PENDING and blocked is not None and (is_held or blocked.why == "no_task"):
         return WhyForm(at, run.state.value, run.run_id, blocked.says)
     return WhyForm(at, run.state.value, run.run_id, f"its run {describe_run(run)}")
 

@@ -215,3 +215,14 @@ def test_a_held_delivery_promises_no_next_try(queue):
     queue.cli("disable demo/hook --hold")
     (delivery,) = json.loads(queue.cli("deliveries --json"))
     assert (delivery["held"], delivery["next_try"]) == (True, None)
+
+
+def test_why_names_the_hold_that_a_pending_run_waits_for():
+    queue = Queue()
+    queue.apply(schedules=[{"namespace": "demo", "name": "load", "cron": "0 0 * * *", "command": {"argv": ["true"]}}])
+    day = "--from 2020-01-01T00:00:00Z --to 2020-01-01T00:00:00Z"
+    queue.cli(f"backfill demo/load {day}")
+    queue.cli("disable demo/load")
+    assert "its run is waiting to start" in queue.cli(f"why demo/load {day}")
+    queue.cli("disable demo/load --hold")
+    assert "its runs are held; resume it with `fencepost enable demo/load`" in queue.cli(f"why demo/load {day}")
