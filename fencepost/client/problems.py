@@ -71,9 +71,9 @@ def job_problems(status: StatusForm) -> Iterator[HealthProblem]:
         yield HealthProblem("notification", f"Notification delivery unconfirmed: {rule}")
 
 
-def stranded_problems(groups: Sequence[StrandedForm]) -> Iterator[HealthProblem]:
-    """Yield a problem for each group of work that cannot start, summarizing those beyond `MAX_LISTED`."""
-    for each in groups[:MAX_LISTED]:
+def stranded_problems(groups: Sequence[StrandedForm], limit: int | None = None) -> Iterator[HealthProblem]:
+    """Yield a problem for each group of work that cannot start, summarizing those beyond `limit`."""
+    for each in groups[:limit]:
         counts = {"schedule": each.schedules, "scheduled job": each.jobs, "run": each.runs}
         work = ", ".join(plural(count, noun) for noun, count in counts.items() if count)
         subject = f"{work} in {each.namespace} ({'such as ' if sum(counts.values()) > 1 else ''}{each.example})"
@@ -81,7 +81,7 @@ def stranded_problems(groups: Sequence[StrandedForm]) -> Iterator[HealthProblem]
             yield HealthProblem("long_wait", f"Long wait since {each.since}: {subject} {each.says}.")
         else:
             yield HealthProblem("stranded", f"{subject} cannot start: {each.says}.")
-    if more := groups[MAX_LISTED:]:
+    if limit is not None and (more := groups[limit:]):
         code = "long_wait" if all(each.cause == "slots" for each in more) else "stranded"
         yield HealthProblem(
             code, f"{plural(len(more), 'more group')} of work cannot start. See `fencepost status --json`."
@@ -223,7 +223,8 @@ def _task_problems(status: StatusForm) -> Iterator[HealthProblem]:
     """Yield problems for work that cannot start. Older owners report only tasks that no worker can call."""
     if status.stranded is not None:
         # Without any worker, the problem `no_workers` covers every pool.
-        yield from stranded_problems([each for each in status.stranded if status.workers or each.cause != "pool"])
+        groups = [each for each in status.stranded if status.workers or each.cause != "pool"]
+        yield from stranded_problems(groups, MAX_LISTED)
         return
     blocked = status.uncalled or []
     for each in blocked[:MAX_LISTED]:

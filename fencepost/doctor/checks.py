@@ -61,7 +61,7 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
     nodes = [each for each in facts if isinstance(each, NodeFacts)]
     reporters = {each.config.cluster_id: each for each in sorted(nodes, key=_is_running)}.values()
     voter_runs = not nodes or any(map(_is_running, nodes))
-    findings = []
+    findings, reported = [], set[Check]()
     for each in facts:
         match each:
             case Unreadable():
@@ -74,10 +74,9 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
                 result = [
                     *_credential_mismatches(each.config.token, nodes, each.voters),
                     _check_management(each.voters, voter_runs=voter_runs),
-                    *_failing_endpoints(each.voters),
-                    *_stranded_work(each.owner),
-                    *_notification_coverage(each.voters),
+                    *(one for one in _check_work(each) if one not in reported),
                 ]
+                reported.update(result)
         findings += [Finding(each.file.name, *one) for one in result]
     return findings
 
@@ -450,18 +449,16 @@ def _check_admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
         yield from _check_clocks(accepting, Timing().clock_step_s)
 
 
-def _failing_endpoints(voters: Mapping[str, Probe]) -> Iterator[Check]:
-    """Yield a note for each unhealthy webhook endpoint, according to the first voter that responded."""
-    status = next(filter(None, (probe.decode(StatusForm) for probe in voters.values())), None)
+def _check_work(facts: ClientFacts) -> Iterator[Check]:
+    """Yield the unhealthy endpoints, work that cannot start and notification gaps that a credential can see."""
+    status = next(filter(None, (probe.decode(StatusForm) for probe in facts.voters.values())), None)
     for problem in () if status is None else job_problems(status):
         if problem.code == "endpoint":
             yield "endpoint", "note", problem.message.removesuffix(".")
-
-
-def _stranded_work(owner: Probe | None) -> Iterator[Check]:
-    workers = None if owner is None else owner.decode(WorkersForm)
+    workers = None if facts.owner is None else facts.owner.decode(WorkersForm)
     for code, message in stranded_problems((workers and workers.stranded) or ()):
         yield "work", "wrong" if code == "stranded" else "note", message.removesuffix(".")
+    yield from _notification_coverage(facts.voters)
 
 
 def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:

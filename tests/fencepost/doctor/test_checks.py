@@ -299,3 +299,14 @@ async def test_work_that_cannot_start_is_a_problem_and_a_long_wait_is_a_note():
     found = [each for each in evaluate([replace(client(owner), owner=owner)]) if each.check == "work"]
     assert [each.verdict for each in found] == ["wrong", "note"]
     assert found[0].says == "1 schedule, 150 scheduled jobs in shop (such as shop/digest) cannot start: why"
+
+
+async def test_each_group_that_cannot_start_is_listed_once_for_all_credentials():
+    workers = decoded(await cluster()[0].ask("GET", "/v1/workers"))
+    group = {"namespace": "shop", "cause": "task", "schedules": 1, "jobs": 0, "runs": 0, "since": None, "says": "why"}
+    groups = [group | {"subject": name, "example": f"shop/{name}"} for name in "abcdefg"]
+    owner = Probe(outcome="answered", status=200, body=workers | {"stranded": groups})
+    operator = replace(client(owner), owner=owner)
+    recovery = replace(operator, file=operator.file.with_name("recovery.toml"))
+    found = [each.says for each in evaluate([operator, recovery]) if each.check == "work"]
+    assert found == [f"1 schedule in shop (shop/{name}) cannot start: why" for name in "abcdefg"]
