@@ -25,6 +25,11 @@ _PUT: Final = (
     "INSERT INTO endpoints (namespace, name, spec, places, revision) VALUES (?, ?, ?, ?, ?) ON CONFLICT (namespace, name)"
     " DO UPDATE SET spec = excluded.spec, places = excluded.places, revision = excluded.revision"
 )
+_DELIVERED_MS: Final = (
+    "SELECT (SELECT ended_ms FROM runs INDEXED BY runs_of_endpoint WHERE namespace = ? AND endpoint = ?"
+    " AND state = 'Succeeded' ORDER BY run_id DESC LIMIT 1)"
+)
+"""When the newest of an endpoint's successful deliveries finished, or NULL."""
 _SCHEDULES: Final = (
     f"SELECT name FROM schedules WHERE namespace = ? AND deleted_ms IS NULL AND {TARGET_ENDPOINT} = ?"  # noqa: S608 -- a constant
     f" AND ({NOT_JOB} OR job_due_ms IS NOT NULL) ORDER BY name LIMIT 1"
@@ -129,7 +134,8 @@ def _after_result(commit: Commit, endpoint: Endpoint, run: Run, attempt: Attempt
     if not commit.has(Feature.DELIVERY_FAULTS):
         return endpoint_states.after_attempt(endpoint, attempt, commit.now_ms, commit.revision)
     if endpoint_states.is_delivery_fault(attempt.reason, attempt.http_status):
-        return endpoint_states.after_delivery_fault(endpoint, attempt, commit.now_ms)
+        (delivered_ms,) = commit.tables.execute(_DELIVERED_MS, (endpoint.namespace, endpoint.name)).fetchone()
+        return endpoint_states.after_delivery_fault(endpoint, attempt, commit.now_ms, delivered_ms)
     rule = commit.cache.schedule(run.schedule_id) if run.is_notification else None
     is_discord = rule is not None and isinstance(rule.spec.trigger, OnNews) and rule.spec.trigger.service == "discord"
     return endpoint_states.after_attempt(endpoint, attempt, commit.now_ms, commit.revision, is_discord=is_discord)

@@ -10,6 +10,8 @@ from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED, Rea
 FAILURE_THRESHOLD: Final = 5
 """Consecutive failures that mark an endpoint as failing. As many of the receiver's own, in two runs, open the breaker."""
 PROBE_EVERY_MS: Final = 60_000
+ACCEPTING_MS: Final = 15 * 60_000
+"""For this long after a success, delivery faults do not count toward an endpoint's health."""
 GONE: Final = 410
 NOT_FOUND: Final = 404
 
@@ -92,12 +94,18 @@ def after_attempt(
     )
 
 
-def after_delivery_fault(endpoint: Endpoint, attempt: Attempt, now_ms: int) -> Endpoint:
+def after_delivery_fault(endpoint: Endpoint, attempt: Attempt, now_ms: int, delivered_ms: int | None) -> Endpoint:
     """Return the endpoint after an attempt for which `is_delivery_fault` holds.
 
     It counts toward the endpoint's health, so that a missing secret or a wrong key is still reported, but never toward
     the breaker. As a probe it proved nothing, so the next is allowed at once.
+
+    Args:
+        delivered_ms: the endpoint's latest success. If that is recent, the fault is ignored; otherwise one bad delivery
+            among valid ones would make the endpoint fail and recover, with a notification each time.
     """
+    if endpoint.rests_until_ms is None and delivered_ms is not None and now_ms - delivered_ms < ACCEPTING_MS:
+        return endpoint
     after = replace(endpoint, failures=endpoint.failures + 1, delivery_faults=(endpoint.delivery_faults or 0) + 1)
     if not endpoint.failed_runs:  # otherwise these describe the receiver's last failure
         after = replace(after, failed_run=attempt.run_id, http_status=attempt.http_status)

@@ -202,6 +202,32 @@ def test_unsent_deliveries_are_reported_without_blaming_the_receiver():
     assert (describe_endpoint_problem(row(driver)), row(driver).delivery_faults) == (None, None)
 
 
+def health_changes(driver):
+    return [each.to_state for each in rendered_events(driver.db, run_id=None, limit=1_000) if each.op == "endpoint"]
+
+
+@pytest.mark.parametrize("result", [UNSENT, {"http_status": 400}], ids=str)
+def test_bad_deliveries_among_valid_ones_do_not_make_the_endpoint_flap(result):
+    driver = webhook_checkpoint()
+    runs = due(driver, *(n * 1_000 for n in range(1, 22)))
+    for first in range(0, len(runs), 7):
+        tried(driver, runs[first], 200)
+        for run_id in runs[first + 1 : first + 7]:
+            fail(driver, run_id, result)
+    assert health_changes(driver) == []
+
+
+def test_rejections_are_reported_once_nothing_was_accepted_for_15_minutes():
+    driver = webhook_checkpoint()
+    accepted, *runs = due(driver, *(n * 1_000 for n in range(1, 12)))
+    tried(driver, accepted, 200)
+    for wait_minutes, rejected, expected in ((14, runs[:5], []), (1, runs[5:], ["failing"])):
+        driver.now_ms += wait_minutes * MINUTE_MS
+        for run_id in rejected:
+            fail(driver, run_id, {"http_status": 400})
+        assert health_changes(driver) == expected
+
+
 @pytest.mark.parametrize("window", [2, 1_000])
 def test_a_new_delivery_probes_before_a_backlog_of_failed_ones(window, monkeypatch):
     monkeypatch.setattr(deliverable, "MAX_PASSED_OVER", window)
