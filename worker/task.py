@@ -2,16 +2,24 @@
 
 import inspect
 import re
+import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
+from importlib import import_module
 from types import MappingProxyType
 from typing import Any, Concatenate, Final, Literal, ParamSpec, TypeVar
 from urllib.parse import unquote
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
+_NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
+_FIRST: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
+_LAZY: Final[dict[str, Any]] = (
+    {"annotation_format": import_module("annotationlib").Format.FORWARDREF} if sys.version_info >= (3, 14) else {}
+)
+"""From Python 3.14, reading a signature evaluates unquoted annotations, which may name typing-only imports."""
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -228,6 +236,35 @@ def registered_hooks() -> Collection[Hook]:
 def registered_setups() -> Collection[Function]:
     """Return the `process_setup` functions in registration order."""
     return tuple(_setups)
+
+
+def behind_async_to_sync(function: Function) -> Function:
+    """Return the `async def` that asgiref's `async_to_sync` runs, whose signature it hides; else the function itself."""
+    inner = inspect.unwrap(function)
+    is_adapter = isinstance(inner, getattr(sys.modules.get("asgiref.sync"), "AsyncToSync", ()))
+    return inner.awaitable if is_adapter else function
+
+
+def task_parameters(name: str, function: Function) -> list[inspect.Parameter]:
+    """Return the parameters after the run. A wrapper that names all its parameters overrides the function it wraps.
+
+    Raises TypeError if the run parameter is missing or another parameter cannot be passed by name.
+    """
+    code = getattr(function, "__code__", None)
+    forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
+    try:
+        parameters = list(inspect.signature(function, follow_wrapped=forwards, **_LAZY).parameters.values())
+    except (ValueError, TypeError) as fault:
+        raise TypeError(f"task {name}: cannot read its signature: {fault}") from fault
+    if not parameters or parameters[0].kind not in _FIRST:
+        raise TypeError(
+            f"task {name}: the first parameter is the run, which is passed without a name; declare it, and use"
+            " functools.wraps in decorators"
+        )
+    for each in parameters[1:]:
+        if each.kind not in _NAMED:
+            raise TypeError(f"task {name}: parameter {each.name} is {each.kind.description}; use named parameters")
+    return parameters[1:]
 
 
 def _importing_module() -> str:

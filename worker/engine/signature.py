@@ -19,10 +19,8 @@ from fencepost.worker.engine.task_result import describe_exception
 from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.argument_fit import fit_arguments
 from fencepost.worker.protocol.task_form import TaskForm
-from fencepost.worker.task import Function
+from fencepost.worker.task import Function, behind_async_to_sync, task_parameters
 
-_NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
-_FIRST: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
 _PYDANTIC_PACKAGES: Final = frozenset({"pydantic", "pydantic_core", "annotated_types"})
 _RECORD_MARKERS: Final = (
     "__dataclass_fields__",
@@ -35,10 +33,6 @@ _RECORD_MARKERS: Final = (
 _META_CONSTRAINTS: Final = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
 MAX_NESTED_BYTES: Final = 128 * 1024
 """The limit on the descriptions of all tasks with nested types, which every poll carries."""
-_LAZY: Final[dict[str, Any]] = (
-    {"annotation_format": import_module("annotationlib").Format.FORWARDREF} if sys.version_info >= (3, 14) else {}
-)
-"""From Python 3.14, reading a signature evaluates unquoted annotations, which may name typing-only imports."""
 
 Converter = Callable[[object], object]
 
@@ -118,10 +112,14 @@ def _build_signature(name: str, function: Function) -> Signature:
 
     Such a parameter is omitted if it has a default. A synchronous wrapper of an `async def` is made awaitable.
     """
-    declared = _behind_async_to_sync(function)
+    declared = behind_async_to_sync(function)
     inner = _unwrap_function(declared)
     described, converters, defaults = [], {}, {}
-    for each in task_parameters(name, declared):
+    try:
+        parameters = task_parameters(name, declared)
+    except TypeError as fault:
+        raise Unfit(str(fault)) from fault
+    for each in parameters:
         kind = _evaluate_annotation(name, each, getattr(inner, "__globals__", {}))
         required, default = each.default is each.empty, None
         if _is_field(each.default):
@@ -153,13 +151,6 @@ def _build_signature(name: str, function: Function) -> Signature:
     return Signature(function, is_async, form, package, converters, defaults, form)
 
 
-def _behind_async_to_sync(function: Function) -> Function:
-    """Return the `async def` that asgiref's `async_to_sync` runs, whose signature it hides; else the function itself."""
-    inner = inspect.unwrap(function)
-    is_adapter = isinstance(inner, getattr(sys.modules.get("asgiref.sync"), "AsyncToSync", ()))
-    return inner.awaitable if is_adapter else function
-
-
 def _unwrap_function(function: Function) -> Function:
     """Return the function behind decorators, partials and callable objects."""
     function = inspect.unwrap(function)
@@ -168,28 +159,6 @@ def _unwrap_function(function: Function) -> Function:
     if inspect.isroutine(function):
         return function
     return function.__init__ if isinstance(function, type) else type(function).__call__  # type: ignore[misc]
-
-
-def task_parameters(name: str, function: Function) -> list[inspect.Parameter]:
-    """Return the parameters after the run. A wrapper that names all its parameters overrides the function it wraps.
-
-    Raises Unfit if the run parameter is missing or another parameter cannot be passed by name.
-    """
-    code = getattr(function, "__code__", None)
-    forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
-    try:
-        parameters = list(inspect.signature(function, follow_wrapped=forwards, **_LAZY).parameters.values())
-    except (ValueError, TypeError) as fault:
-        raise Unfit(f"task {name}: cannot read its signature: {fault}") from fault
-    if not parameters or parameters[0].kind not in _FIRST:
-        raise Unfit(
-            f"task {name}: the first parameter is the run, which is passed without a name; declare it, and use"
-            " functools.wraps in decorators"
-        )
-    for each in parameters[1:]:
-        if each.kind not in _NAMED:
-            raise Unfit(f"task {name}: parameter {each.name} is {each.kind.description}; use named parameters")
-    return parameters[1:]
 
 
 def _evaluate_annotation(task: str, parameter: inspect.Parameter, namespace: dict[str, Any]) -> object:

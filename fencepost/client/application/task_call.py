@@ -5,9 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Concatenate, ParamSpec
 
-from fencepost.worker.engine.signature import task_parameters
-from fencepost.worker.errors import Unfit
-from fencepost.worker.task import Function, Run, registered
+from fencepost.worker.task import Function, Run, behind_async_to_sync, registered, task_parameters
 
 P = ParamSpec("P")
 
@@ -29,10 +27,9 @@ def call(task: Callable[Concatenate[Run, P], object], /, *args: P.args, **kwargs
         TypeError: the function is not registered under exactly one name, or the arguments do not fit its parameters.
     """
     name, function = _find_task(task)
+    signature = inspect.Signature(task_parameters(name, behind_async_to_sync(function)))
     try:
-        bound = inspect.Signature(task_parameters(name, function)).bind(*args, **kwargs)
-    except Unfit as error:
-        raise TypeError(str(error)) from None
+        bound = signature.bind(*args, **kwargs)
     except TypeError as error:
         raise TypeError(f"invalid call of task {name}: {error}") from None
     return TaskCall(name, dict(bound.arguments))
