@@ -207,12 +207,15 @@ def _pool_problems(status: StatusForm) -> Iterator[HealthProblem]:
             f"Pool {full.name} is full (limit {full.limit}), and runs with an unknown outcome hold"
             f" {plural(full.unresolved, 'slot')}{impact}. Resolve them with `fencepost unknown`, or raise the limit.",
         )
+    counted = {each.subject for each in (status.stranded or [])[:MAX_LISTED] if each.cause == "pool"}
     for pool in status.waiting_pools:
         if (problem := health.pool_problem(pool, status)) is None:
             continue
         workers, fix = health.pool_workers(pool, status), ""
         drained = [worker.name for worker in workers if worker.drained and not health.is_out_of_contact(worker, status)]
         if not workers and pool not in denied:
+            if pool in counted and not health.unseen_workers(status):
+                continue  # `_task_problems` gives the same fix, with counts
             fix = f" Add one with `fencepost worker add NAME --pools {pool}`.{_unseen_hint(status)}"
         elif drained:
             fix = f" Drained: {abbreviate(drained)}. Resume with `fencepost undrain {drained[0]}`."

@@ -106,6 +106,15 @@ def test_problems(fields, codes, detail):
     assert any(detail in problem.message for problem in found)
 
 
+@pytest.mark.parametrize(
+    ("groups_before", "unseen", "expected"), [(0, [], False), (0, ["w2"], True), (5, [], True)], ids=str
+)
+def test_an_unserved_pool_is_repeated_only_to_add_information(groups_before, unseen, expected):
+    stranded = [*[STRANDED] * groups_before, STRANDED | {"cause": "pool", "subject": "gpu"}]
+    view = status(workers=[{"pools": ["default"]}], waiting_pools=["gpu"], stranded=stranded, unheard=unseen)
+    assert ("pool_stalled" in [problem.code for problem in problems(view)]) is expected
+
+
 def test_one_low_disk_of_three_does_not_block_work():
     assert not health.disks_block_work(status(3, [LOW]))
 
