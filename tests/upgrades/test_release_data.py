@@ -94,7 +94,8 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
         ]
         if CLUSTER_VERSIONS[release] >= 2:
             assert_version_2_features_kept(cluster, release, saved)
-            assert cluster.json("show", saved["pod"]["run_id"])["state"] == "Pending"
+            pod = saved["pod"]["run_id"]  # it was Pending, and its catch-up window closed an hour after the freeze
+            wait_for("the pod's run to expire", lambda: cluster.json("show", pod)["reason"] == "missed_window")
             isolated = cluster.json("job", "show", "demo/Isolated")["run_id"]
             wait_for("the isolated task's result", lambda: cluster.json("show", isolated)["state"] == "Succeeded")
             (attempt,) = cluster.json("show", isolated)["attempts"]
