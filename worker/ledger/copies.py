@@ -1,11 +1,13 @@
 """Ledgers for worker instances that share a credential (`copies = true`). Each instance has a random ID."""
 
 import re
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.errors import DataDirLocked, Unfit
+from fencepost.worker.ledger.file import has_unanswered_rows
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import COPY_PATTERN
@@ -29,7 +31,7 @@ def open_instance(data_dir: Path, *, credential: str, clock: Clock, randomness: 
         known = sorted(each for each in data_dir.iterdir() if re.fullmatch(COPY_PATTERN, each.name))
     except OSError as fault:
         raise Unfit(f"data_dir {data_dir} cannot be used: {fault.strerror}") from fault
-    for folder in known:
+    for folder in _unreported_first(known):
         try:
             return _open_ledger(folder, credential, clock, randomness), folder
         except DataDirLocked:
@@ -38,6 +40,21 @@ def open_instance(data_dir: Path, *, credential: str, clock: Clock, randomness: 
             _log.warning("skipped an unusable instance ledger; its attempts are not reported", why=str(error))
     folder = data_dir / f"{randomness.getrandbits(_BITS):08x}"
     return _open_ledger(folder, credential, clock, randomness), folder
+
+
+def _unreported_first(folders: Iterable[Path]) -> Iterator[Path]:
+    """Yield the ledgers with unreported attempts, then the others: there may be fewer processes than ledgers.
+
+    Inspecting a ledger locks it briefly, and a concurrent start then skips it. Yielding it at once ensures that the
+    process which inspected it takes it instead.
+    """
+    others = []
+    for folder in folders:
+        if has_unanswered_rows(folder):
+            yield folder
+        else:
+            others.append(folder)
+    yield from others
 
 
 def _open_ledger(folder: Path, credential: str, clock: Clock, randomness: Randomness) -> Ledger:

@@ -121,6 +121,17 @@ def legacy_lineage(data_dir: Path) -> Lineage | None:
     return None
 
 
+def has_unanswered_rows(data_dir: Path) -> bool:
+    """Return whether an instance's ledger is unused and has attempts left to report. Does not change the ledger."""
+    # `open_file` reports a ledger that cannot be read.
+    with suppress(Unfit, sqlite3.Error, OSError, ValueError), ExitStack() as held:
+        for name, mode in _COPY_LOCKS:
+            held.callback(os.close, _acquire_lock(data_dir, name, mode))
+        db = held.enter_context(_open_read_only(data_dir / "ledger.db"))
+        return db.execute("SELECT 1 FROM attempt WHERE answered_ms IS NULL").fetchone() is not None
+    return False
+
+
 def _open_error_advice(fault: Exception) -> str:
     """Return the fix for a ledger that cannot be opened. SQLite may report a full disk as a generic I/O error."""
     if isinstance(fault, sqlite3.OperationalError | OSError):

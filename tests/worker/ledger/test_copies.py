@@ -1,3 +1,4 @@
+import shutil
 from pathlib import Path
 from random import Random
 
@@ -7,7 +8,8 @@ from structlog.testing import capture_logs
 from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.ledger import Ledger
-from tests.support.ledger import FrozenClock
+from fencepost.worker.ledger.row import Reserve
+from tests.support.ledger import BINDING, FrozenClock
 
 RANDOM = Random(7)
 
@@ -33,6 +35,21 @@ def test_the_ledger_of_an_exited_process_is_reused(tmp_path: Path) -> None:
     assert (next_life.worker, next_life.id, next_life.life) == (one.worker, one.id, 2)
     next_life.close()
     other.close()
+
+
+@pytest.mark.parametrize("busy", range(3))
+@pytest.mark.parametrize("data_dir", ["closed", "crashed"])
+async def test_a_ledger_with_an_unreported_attempt_is_reused_before_idle_ones(tmp_path, busy, data_dir):
+    ledgers = sorted((opened(tmp_path / "closed")[0] for _ in range(3)), key=lambda each: each.worker)
+    await ledgers[busy].step("r1", 1, Reserve(BINDING, "x1"))
+    shutil.copytree(tmp_path / "closed", tmp_path / "crashed")  # the attempt is only in the WAL
+    for each in ledgers:
+        each.close()
+    restarted = [opened(tmp_path / data_dir)[0] for _ in ledgers]
+    for each in restarted:
+        each.close()
+    assert (restarted[0].id, restarted[0].unanswered_count) == (ledgers[busy].id, 1)
+    assert {(each.id, each.life) for each in restarted} == {(each.id, 2) for each in ledgers}
 
 
 def test_a_ledger_is_not_reused_while_a_task_still_runs(tmp_path: Path) -> None:
