@@ -43,10 +43,16 @@ def _show_job(arguments: Namespace, shell: Shell) -> Exit:
 
 def _job_table(jobs: Sequence[JobForm]) -> output.Page:
     rows = [
-        (job.at, output.state(job.state), job.task or job.endpoint, job.run_id, f"{job.namespace}/{job.id}")
+        (job.at, output.state(job.state), job.task or job.endpoint, job.run_id, f"{job.namespace}/{job.id}", _why(job))
         for job in jobs
     ]
-    return [output.Table(("DUE", "STATE", "TARGET", "RUN", "JOB"), rows, ("RUN", "TARGET"), "No matching jobs.")]
+    headings = ("DUE", "STATE", "TARGET", "RUN", "JOB", "WHY")
+    return [output.Table(headings, rows, ("RUN", "TARGET"), "No matching jobs.")]
+
+
+def _why(job: JobForm) -> str | None:
+    """Return a job's reason. Cancelled work that reported success has none stored if an older worker ran it."""
+    return "possibly_complete" if job.reported_result == "succeeded" else job.reason
 
 
 def _job_fields(job: JobForm) -> output.Page:

@@ -19,7 +19,7 @@ def test_cli_finds_jobs_by_the_callers_id():
     submit(driver, "later", 1_000, namespace="ops")
     owner, _ = incident.voters(driver.db)
     _, row = incident.cli_output(owner, ["jobs", "--state", "scheduled"]).splitlines()
-    assert row.split()[1:] == ["Scheduled", "charge", "-", "ops/later"]
+    assert row.split()[1:] == ["Scheduled", "charge", "-", "ops/later", "-"]
     assert f"fencepost show {run_id}" in incident.cli_output(owner, ["job", "show", "ops/Order/42 b"])
     fields = dict(
         line.split(maxsplit=1) for line in incident.cli_output(owner, ["job", "show", "ops/later"]).splitlines()

@@ -6,7 +6,7 @@ import pytest
 from fencepost.main import main
 from fencepost.models.jobs import JobForm
 from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, ReportOp
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.notification_text import event_text
@@ -71,6 +71,8 @@ async def test_every_interface_shows_how_far_cancelled_work_got(
     assert msgspec.convert(decoded(job), JobForm).started is started
     assert in_cli in printed(["show", run_id], run, tmp_path, capsys)
     assert ("started" in printed(["job", "show", "demo/42"], job, tmp_path, capsys)) is (started is not None)
+    table = printed(["jobs"], await owner.ask("GET", "/v1/jobs"), tmp_path, capsys)
+    assert ("possibly_complete" in table) is (result == "succeeded")
     async with console((owner, follower)) as site:
         await site.sign_in()
         assert in_console in await site.get(f"runs/{run_id}")
@@ -84,6 +86,15 @@ async def test_a_job_cancelled_before_it_is_due_never_started():
     assert decoded(await owner.ask("GET", "/v1/job", **JOB))["started"] is None
     await change(owner, "/v1/jobs/cancel", JOB, 2)
     assert decoded(await owner.ask("GET", "/v1/job", **JOB))["started"] is False
+
+
+async def test_the_name_of_a_job_finds_its_skipped_run():
+    owner, _, live = live_cluster()
+    run_id = decoded(await change(owner, "/v1/jobs", JOB | {"call": {"task": "charge"}, "deadline_s": 5}, 1))["run_id"]
+    owner.clock.now_ms += 6_000
+    live.commit(CloseOp(run_id))
+    run = decoded(await owner.ask("GET", "/v1/runs/demo%2Fjob:42"))
+    assert (run["run_id"], run["state"]) == (run_id, "Skipped")
 
 
 async def test_after_a_restore_a_cancelled_run_may_have_started():

@@ -10,7 +10,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp, is_job, job_id, job_name
 from fencepost.runner.management.api.permissions import may_access, visible_schedule
@@ -29,7 +29,8 @@ DiagnosingQuery = Callable[[sqlite3.Connection, str, DiagnoseTarget, int], objec
 def resolve_run(reference: str, principal: Principal, answer: DiagnosingQuery) -> Read:
     """Return a read that resolves a run reference and passes the id to `answer`.
 
-    A reference is a run ID, a unique ID suffix, or NAMESPACE/NAME for the latest run that was not skipped.
+    A reference is a run ID, a unique ID suffix, or NAMESPACE/NAME for the latest run that was not skipped. The
+    name of a one-off job selects its only run, even if skipped.
 
     Raises:
         Problem: when evaluated: 404 for no visible match, 409 for several.
@@ -62,6 +63,9 @@ def _resolve(
     if slash:
         schedule = visible_schedule(db, principal, (namespace, name))
         latest = queries.latest_run_id(db, schedule.schedule_id)
+        if latest is None and (job := jobs.by_name(db, namespace, name)) is not None:
+            skipped = queries.run(db, job.run_id(queries.head(db).cluster_id))
+            latest = None if skipped is None else skipped.run_id
         if latest is None:
             detail = f"No run of {reference} is retained; `fencepost why {reference}` explains its occurrences."
             if is_job(name):
