@@ -17,6 +17,7 @@ from fencepost.client.application.base import MAX_IDLE_S, BaseClient
 from fencepost.client.application.operations import Operations
 from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, Steps
 from fencepost.config.client_file import ClientConfig
+from fencepost.models.common import JobStateName
 from fencepost.models.jobs import JobChanged, JobForm
 from fencepost.models.runs import RunForm
 
@@ -40,6 +41,8 @@ class AsyncJob:
     Attributes:
         created: the submission that returned this handle created the job, rather than finding it.
         warnings: why no worker could start the job when it was created.
+        state: as of that submission; None for a handle from `job`. `status` fetches the current one.
+        at: the due time in RFC 3339, likewise. Submitting an existing job again does not change it.
         _existed: a submission returned this handle, so a missing job may have run.
     """
 
@@ -49,6 +52,8 @@ class AsyncJob:
     created: bool = field(default=False, compare=False)
     _existed: bool = field(default=False, repr=False, compare=False)
     warnings: tuple[str, ...] = field(default=(), repr=False, compare=False)
+    state: JobStateName | None = field(default=None, repr=False, compare=False)
+    at: str | None = field(default=None, repr=False, compare=False)
 
     async def status(self) -> JobForm:
         """Fetch the job's current state, or raise `NotFound`."""
@@ -83,7 +88,10 @@ def _job_method(
 
     async def submit(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncJob:
         job = await self._run(operation(self._operations, *args, **kwargs))
-        return AsyncJob(self, job.namespace, job.id, job.created, _existed=True, warnings=tuple(job.warnings or ()))
+        warnings = tuple(job.warnings or ())
+        return AsyncJob(
+            self, job.namespace, job.id, job.created, _existed=True, warnings=warnings, state=job.state, at=job.at
+        )
 
     update_wrapper(submit, operation)
     return submit
@@ -166,12 +174,23 @@ class AsyncClient(BaseClient[SessionPool]):
     delete = _method(Operations.delete)
     trigger = _method(Operations.trigger)
     cancel = _method(Operations.cancel)
+    rerun = _method(Operations.rerun)
     get_run = _method(Operations.get_run)
     wait = _method(Operations.wait)
 
     def job(self, id: str, *, namespace: str) -> AsyncJob:  # noqa: A002 - as in `submit`
         """Return a handle to a job submitted earlier, without checking that it exists."""
         return AsyncJob(self, namespace, id)
+
+    async def jobs(
+        self, *, namespace: str | None = None, prefix: str | None = None, state: JobStateName | None = None
+    ) -> AsyncIterator[JobForm]:
+        """Iterate over one-off jobs by namespace and ID, fetching pages on demand. `prefix` is the start of an ID."""
+        cursor: str | None = ""
+        while cursor is not None:
+            jobs, cursor = await self._run(self._operations.page_of_jobs(namespace, prefix, state, cursor))
+            for job in jobs:
+                yield job
 
     async def runs(
         self,

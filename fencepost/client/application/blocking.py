@@ -19,6 +19,7 @@ from fencepost.client.application.operations import Operations
 from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, Steps
 from fencepost.client.sync import open_connection, run_steps, send_request
 from fencepost.config.client_file import ClientConfig
+from fencepost.models.common import JobStateName
 from fencepost.models.jobs import JobChanged, JobForm
 from fencepost.models.runs import RunForm
 
@@ -38,6 +39,8 @@ class Job:
     Attributes:
         created: the submission that returned this handle created the job, rather than finding it.
         warnings: why no worker could start the job when it was created.
+        state: as of that submission; None for a handle from `job`. `status` fetches the current one.
+        at: the due time in RFC 3339, likewise. Submitting an existing job again does not change it.
         _existed: a submission returned this handle, so a missing job may have run.
     """
 
@@ -47,6 +50,8 @@ class Job:
     created: bool = field(default=False, compare=False)
     _existed: bool = field(default=False, repr=False, compare=False)
     warnings: tuple[str, ...] = field(default=(), repr=False, compare=False)
+    state: JobStateName | None = field(default=None, repr=False, compare=False)
+    at: str | None = field(default=None, repr=False, compare=False)
 
     def status(self) -> JobForm:
         """Fetch the job's current state, or raise `NotFound`."""
@@ -79,7 +84,10 @@ def _job_method(
 
     def submit(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Job:
         job = self._run(operation(self._operations, *args, **kwargs))
-        return Job(self, job.namespace, job.id, job.created, _existed=True, warnings=tuple(job.warnings or ()))
+        warnings = tuple(job.warnings or ())
+        return Job(
+            self, job.namespace, job.id, job.created, _existed=True, warnings=warnings, state=job.state, at=job.at
+        )
 
     update_wrapper(submit, operation)
     return submit
@@ -173,12 +181,22 @@ class Client(BaseClient[ConnectionPool]):
     delete = _method(Operations.delete)
     trigger = _method(Operations.trigger)
     cancel = _method(Operations.cancel)
+    rerun = _method(Operations.rerun)
     get_run = _method(Operations.get_run)
     wait = _method(Operations.wait)
 
     def job(self, id: str, *, namespace: str) -> Job:  # noqa: A002 - as in `submit`
         """Return a handle to a job submitted earlier, without checking that it exists."""
         return Job(self, namespace, id)
+
+    def jobs(
+        self, *, namespace: str | None = None, prefix: str | None = None, state: JobStateName | None = None
+    ) -> Iterator[JobForm]:
+        """Iterate over one-off jobs by namespace and ID, fetching pages on demand. `prefix` is the start of an ID."""
+        cursor: str | None = ""
+        while cursor is not None:
+            jobs, cursor = self._run(self._operations.page_of_jobs(namespace, prefix, state, cursor))
+            yield from jobs
 
     def runs(
         self,

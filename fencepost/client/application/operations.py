@@ -28,10 +28,10 @@ from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import equals_json, to_json
 from fencepost.client.failover import Steps
 from fencepost.models.calls import Change, Read
-from fencepost.models.common import ScheduleName
+from fencepost.models.common import JobStateName, ScheduleName
 from fencepost.models.definitions import Applied
 from fencepost.models.jobs import CANCEL_JOB, SUBMIT_JOB, JobChanged, JobForm, JobName
-from fencepost.models.runs import CANCEL_RUN, CancelBody, RunForm, RunMoved, ShowForm
+from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved, ShowForm
 from fencepost.models.schedules import (
     DELETE_SCHEDULE,
     DISABLE_SCHEDULE,
@@ -221,6 +221,17 @@ class Operations:
         """Cancel a run. A launched one is Cancelling until its worker confirms the stop."""
         return self.retrier.change(CANCEL_RUN.call(CancelBody(run_id)), key)
 
+    def rerun(
+        self, run_id: str, *, succeeded: bool = False, force: bool = False, key: str | None = None
+    ) -> Steps[RunMoved]:
+        """Start a finished run again under its idempotency key. An unfinished run or a webhook raises `Conflict`.
+
+        Args:
+            succeeded: rerun it even if its work reported success.
+            force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
+        """
+        return self.retrier.change(RERUN.call(RerunBody(run_id, succeeded=succeeded, force=force)), key)
+
     def get_run(self, run_id: str) -> Steps[ShowForm]:
         """Fetch a run with its attempts and audit events."""
         return (yield from self.retrier.read(api.run(run_id))).value
@@ -275,6 +286,14 @@ class Operations:
         call = api.runs(schedule=schedule, state=state, since=first, until=last, before=cursor or None, limit=PAGE_ROWS)
         page = yield from self.retrier.read(call)
         return [row for row in page.value if isinstance(row, RunForm)], page.next_page
+
+    def page_of_jobs(
+        self, namespace: str | None, prefix: str | None, state: JobStateName | None, cursor: str
+    ) -> Steps[tuple[list[JobForm], str | None]]:
+        """Fetch the jobs after `cursor` (empty at first) and the next cursor (None at the end)."""
+        call = api.jobs(namespace=namespace, prefix=prefix or None, state=state, after=cursor or None, limit=PAGE_ROWS)
+        page = yield from self.retrier.read(call)
+        return list(page.value), page.next_page
 
 
 def _logging_warnings(submission: Steps[JobChanged]) -> Steps[JobChanged]:

@@ -9,6 +9,7 @@ from uuid import uuid4
 import pytest
 
 import fencepost
+from fencepost.client.application import operations
 from tests.support.processes import HANG_S, Cluster, wait_for
 
 
@@ -73,6 +74,38 @@ def test_an_id_is_deduplicated_whether_the_task_is_a_call_or_a_name(client, shop
     with pytest.raises(fencepost.Conflict) as raised:
         client.submit(fencepost.call(shop.charge, 43), namespace=space, id="a")
     assert raised.value.code == "job_conflict"
+
+
+def test_a_repeated_submission_shows_the_existing_state_and_due_time(client, shop, space):
+    call, at = fencepost.call(shop.charge, 42), datetime.now(UTC).replace(microsecond=0) + timedelta(hours=1)
+    job = client.submit(call, namespace=space, id="a", at=at)
+    again = client.submit(call, namespace=space, id="a", delay=86_400)
+    assert (again.state, datetime.fromisoformat(again.at)) == ("Scheduled", at)
+    job.cancel()
+    assert client.submit(call, namespace=space, id="a").state == "Cancelled"
+    assert client.job("a", namespace=space).state is None
+
+
+def test_jobs_are_listed_across_pages(client, shop, space, monkeypatch):
+    monkeypatch.setattr(operations, "PAGE_ROWS", 2)
+    ids = ["Order 1", "Order 2/ä", "Order 3", "Refund"]
+    jobs = [client.submit(fencepost.call(shop.charge, 1), namespace=space, id=each, delay=3600) for each in ids]
+    jobs[2].cancel()
+    assert [each.id for each in client.jobs(namespace=space)] == ids
+    assert [each.id for each in client.jobs(namespace=space, prefix="Order ", state="Scheduled")] == ids[:2]
+    assert list(client.jobs(namespace=f"{space}-other")) == []
+
+
+def test_a_failed_job_is_rerun_and_a_successful_one_only_on_request(client, shop, space):
+    job = client.submit(fencepost.call(shop.flaky, 1), namespace=space, id="a")
+    failed = job.wait(HANG_S)
+    assert (failed.state, client.rerun(failed.run_id).state) == ("Failed", "Pending")
+    assert job.wait(HANG_S).state == "Succeeded"
+    with pytest.raises(fencepost.Conflict) as raised:
+        client.rerun(failed.run_id)
+    assert raised.value.code == "has_succeeded"
+    client.rerun(failed.run_id, succeeded=True)
+    assert [each.state for each in attempts(client, job)] == ["Failed", "Succeeded", "Succeeded"]
 
 
 def test_a_key_replays_its_result(client, shop, space):
