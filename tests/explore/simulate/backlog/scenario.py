@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from dataclasses import replace
 from datetime import datetime
 from itertools import count
 
@@ -15,6 +16,8 @@ BAD_DELIVERY_DEADLINE_S = 120
 
 
 class BacklogScenario(Deployment):
+    timing = replace(Deployment.timing, pulse_s=5)  # the owner notices deadlines and due retries only in a turn
+
     def _create_oracle(self):
         return Oracle(self.cluster.now_s, self.report)
 
@@ -51,7 +54,6 @@ class BacklogScenario(Deployment):
             hanging = sum(each.behaviour == "hangs" and not each.end for each in self.oracle.launches())
             if deadline_s and self.hosts and hanging >= self._capacity:
                 self.oracle.event_happened(reply["run_id"], self.cluster.now_s() + deadline_s)
-                self.cluster.pulse_in(deadline_s + 1)
 
     async def do_schedule(self, enabled):
         call = {"task": "async", "args": {"token": 0, "script": ["quick"]}}

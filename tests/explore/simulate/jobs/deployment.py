@@ -26,6 +26,8 @@ def endpoint(name, namespace=NAMESPACE):
 class Deployment:
     """Runs a plan, whose actions are the `do_` methods. Subclasses add `_create_oracle`, `_set_up` and `_finish`."""
 
+    timing = TIMING
+
     def __init__(self, plan):
         self.plan, self.violations, self.transcript, self.hosts = plan, [], [], {}
         self.life = Incarnation("cluster")
@@ -48,7 +50,7 @@ class Deployment:
 
     async def _run(self):
         async with asyncio.TaskGroup() as tasks:
-            self.cluster = Cluster(self.plan, tasks, TIMING)
+            self.cluster = Cluster(self.plan, tasks, self.timing)
             self.oracle = self._create_oracle()
             self.application = Application(self.cluster.now_s, self)
             await self.cluster.start()
