@@ -5045,6 +5045,7 @@ components:
       - started
       - reported_result
       - call
+      - cannot_start
       properties:
         namespace:
           type: string
@@ -5117,6 +5118,12 @@ components:
           anyOf:
           - $ref: '#/components/schemas/TaskTarget'
           - type: 'null'
+        cannot_start:
+          description: why no connected worker could start a Scheduled or Pending job. Null if one could, in other
+            states, in lists, and while the owner does not know its workers.
+          type:
+          - string
+          - 'null'
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object

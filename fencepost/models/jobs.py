@@ -69,6 +69,8 @@ class JobForm(Struct, frozen=True, kw_only=True):
             reported success in any attempt may be complete, so a rerun needs `succeeded`.
         on_unknown: null for a webhook.
         call: the task with its arguments. Null in lists, for a webhook, and for a credential that may not read evidence.
+        cannot_start: why no connected worker could start a Scheduled or Pending job. Null if one could, in other states,
+            in lists, and while the owner does not know its workers.
     """
 
     namespace: str
@@ -89,6 +91,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     started: bool | None = None
     reported_result: str | None = None
     call: TaskTarget | None = None
+    cannot_start: str | None = None
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

@@ -167,7 +167,7 @@ _ADVICE: Final = {
     ),
     "uncertain": Advice("the job may still be running", "for evidence and next steps, see {}", "fencepost show"),
     "unknown_endpoint": Advice("the target's endpoint does not exist", "add an [[endpoint]] or name an existing one"),
-    "unknown_pool": Advice("the schedule's pool does not exist", "add a [[pool]] or name an existing one"),
+    "unknown_pool": Advice("the pool does not exist", "add a [[pool]] or name an existing one"),
     "until_has_passed": Advice("--until is in the past", "give a future time"),
     "value_taken": Advice("another credential has this token", "join again"),
 }

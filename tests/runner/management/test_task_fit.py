@@ -176,6 +176,23 @@ async def test_a_submission_warns_if_no_worker_could_start_the_new_job():
     assert "private" not in str(decoded(await owner.ask("GET", "/v1/status", principal=TENANT)))
 
 
+async def test_a_job_reports_why_it_cannot_start_until_a_worker_accepts_it():
+    owner, _, live = live_cluster()
+    programs(live, contact("w1", tasks={}))
+    job = {"namespace": "demo", "id": "a", "call": {"task": "close", "args": {"month": "May"}}, "delay_ms": 60_000}
+    await change(owner, "/v1/jobs", job, 1)
+
+    async def cannot_start():
+        return decoded(await owner.ask("GET", "/v1/job", namespace="demo", id="a"))["cannot_start"]
+
+    assert await cannot_start() == "no connected worker has the task close"
+    programs(live, contact("w1", tasks={"close": CLOSE}))
+    assert await cannot_start() is None
+    programs(live, contact("w1", tasks={}))
+    await change(owner, "/v1/jobs/cancel", {"namespace": "demo", "id": "a"}, 2)
+    assert await cannot_start() is None
+
+
 async def test_apply_warns_about_a_user_and_once_about_a_pool_without_workers():
     owner, _, live = live_cluster()
     programs(live, contact("w1", users=frozenset(), pools=frozenset({"default"})))

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.jobs import SUBMIT_JOB, JobBody, JobForm
+from fencepost.models.jobs import SCHEDULED, SUBMIT_JOB, JobBody, JobForm
 from fencepost.models.queries import GET_JOB, LIST_JOBS, MAX_ROWS, JobQuery, JobsQuery, NoQuery
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -59,7 +59,8 @@ def post_job(request: Request) -> ParsedRequest:
 
 @router.get(GET_JOB)
 def get_job(request: Request, query: JobQuery) -> ParsedRequest:
-    return Read(partial(find_job, principal=request.principal, namespace=query.namespace, caller_id=query.id))
+    find = partial(find_job, principal=request.principal, namespace=query.namespace, caller_id=query.id)
+    return Read(find, needs_diagnosis=True)
 
 
 def _submission_warnings(spec: ScheduleSpec, result: Mapping[str, Any], diagnose: DiagnoseTarget) -> list[str]:
@@ -79,14 +80,20 @@ def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
     )
 
 
-def find_job(db: sqlite3.Connection, principal: Principal, namespace: str, caller_id: str) -> JobForm:
+def find_job(
+    db: sqlite3.Connection, principal: Principal, namespace: str, caller_id: str, diagnose: DiagnoseTarget | None = None
+) -> JobForm:
     """Return the job with the ID `caller_id`; raise a 404 if it is missing or hidden from the principal."""
     job = jobs.by_name(db, namespace, job_name(caller_id)) if may_access(principal, namespace) else None
     if job is None:
         raise not_found("job", f"{namespace}/{caller_id}")
     form = _job_form(db, queries.head(db).cluster_id, job)
-    target = queries.verified_target(db, job.digest) if may_read_arguments(principal, job.spec) else None
-    return replace(form, call=target) if isinstance(target, TaskTarget) else form
+    target = queries.verified_target(db, job.digest)
+    if diagnose is not None and form.state in {SCHEDULED, "Pending"}:
+        problem = diagnose(target, form.pool, namespace)
+        form = replace(form, cannot_start=problem.message) if problem and problem.waits else form
+    is_shown = isinstance(target, TaskTarget) and may_read_arguments(principal, job.spec)
+    return replace(form, call=target) if is_shown else form
 
 
 def list_jobs(
