@@ -20,7 +20,7 @@ from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, operation, running, tick, voter
 
 OP_S = 0.0013
-"""The cost of one operation. A run takes four."""
+"""The cost of one operation; a run takes four. It is inflated, so that a small load suffices, and is no stall."""
 ROW_S, BYTE_S = 25e-6, 50e-9
 """The further cost of each row that a command writes, and of each of its bytes."""
 RUNS_PER_S = 167
@@ -141,7 +141,7 @@ class OverloadScenario:
             await asyncio.sleep(size_s)
             applied = await propose(command, within_s, version)
             rows_s = ROW_S * (db.total_changes - rows_before)
-            self.longest_command_s = max(self.longest_command_s, size_s + rows_s)
+            self.longest_command_s = max(self.longest_command_s, BYTE_S * len(command) + rows_s)
             await asyncio.sleep(rows_s)
             return applied
 
