@@ -23,6 +23,6 @@ def test_concurrent_large_applies_never_risk_an_election():
 
 
 def test_the_stall_check_fails_if_operations_are_not_weighed(monkeypatch):
-    monkeypatch.setattr(op_queue, "MAX_TURN_ROWS", 10**9)
+    monkeypatch.setattr(op_queue, "rows_of", lambda _: 1)
     (violation,) = OverloadScenario(Load(schedules=0, large_applies=6).as_plan()).run().violations
     assert violation.startswith("stall:")
