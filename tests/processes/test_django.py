@@ -109,16 +109,20 @@ def cluster(tmp_path):
         yield running
 
 
-@contextmanager
-def project(cluster, database, *argv):
+def project_environ(cluster, database):
     path = os.pathsep.join([str(ROOT), *(str(Path(each).absolute()) for each in os.environ["PYTHONPATH"].split(":"))])
-    env = {
+    return {
         **ENVIRON,
         "PYTHONPATH": path,
         "DJANGO_SETTINGS_MODULE": "settings",
         "DB": str(database.folder),
         "HOME": str(cluster.dir),
     }
+
+
+@contextmanager
+def project(cluster, database, *argv):
+    env = project_environ(cluster, database)
     with cluster.log("project").open("wb") as log:
         process = subprocess.Popen(
             [sys.executable, "-m", *argv], cwd=cluster.dir, env=env, stdout=log, stderr=log, start_new_session=True
