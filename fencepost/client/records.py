@@ -75,8 +75,13 @@ def describe_cancelled_work(run: AnyRun) -> str | None:
     """Describe whether a Cancelled run's work started and what it reported; None for other runs."""
     if isinstance(run, RangeForm) or run.state != "Cancelled":
         return None
-    if run.reported_result == "succeeded":
+    return describe_cancellation(started=run.started, reported_result=run.reported_result)
+
+
+def describe_cancellation(*, started: bool | None, reported_result: str | None) -> str:
+    """Describe how far the work of a Cancelled run or job got."""
+    if reported_result == "succeeded":
         return "started and reported success; possibly complete"
-    if run.started:
-        return "started and did not succeed" if run.reported_result else "started; result unknown"
-    return "may have started" if run.started is None else "never started"
+    if started:
+        return "started and did not succeed" if reported_result else "started; result unknown"
+    return "may have started" if started is None else "never started"

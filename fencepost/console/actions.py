@@ -24,6 +24,7 @@ from fencepost.models.cluster import (
 )
 from fencepost.models.common import ScheduleName
 from fencepost.models.deliveries import ENABLE_ENDPOINT, REDELIVER, RedeliverBody, Redelivered
+from fencepost.models.jobs import CANCEL_JOB, JobChanged, JobName
 from fencepost.models.recovery import ATTEST, AttestBody, Attested
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved
 from fencepost.models.schedules import (
@@ -272,6 +273,12 @@ def _describe_cancel(result: RunMoved) -> str:
     return "The cancellation is recorded. The run’s page shows when its worker confirms the stop."
 
 
+def _describe_job_cancel(result: JobChanged) -> str:
+    if result.state != "Cancelled":
+        return "The job has started. Its page shows when its worker confirms the stop."
+    return "The job is cancelled." + (" Its page shows whether it had started." if result.run_id else "")
+
+
 def _describe_attest(result: Attested) -> str:
     """Return a sentence that confirms the attestation and gives the run's new state."""
     return f"Your attestation is recorded, and the run is {result.run_state}."
@@ -308,6 +315,7 @@ def _describe_freeze(result: Frozen) -> str:
 ACTIONS: Final[Sequence[Action[Any, Any]]] = (
     Action("cancel", CANCEL_RUN, _cancel_body, _load_run, _describe_cancel),
     Action("cancel-all", CANCEL_RUN, _cancel_body, _load_cancellable, bulk_field="run_id"),
+    Action("cancel-job", CANCEL_JOB, lambda form: JobName(form["namespace"], form["id"]), None, _describe_job_cancel),
     Action("attest", ATTEST, _attest_body, _load_attest, _describe_attest),
     Action("rerun", RERUN, _rerun_body, _load_run),
     Action("rerun-all", RERUN, _rerun_body, _load_rerunnable, bulk_field="run_id"),

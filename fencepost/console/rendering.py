@@ -12,7 +12,9 @@ from markupsafe import Markup
 
 from fencepost.client.formatting import plural, replay_command
 from fencepost.console.causes import run_time
+from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name
 from fencepost.console.times import duration
+from fencepost.runner.ids import is_job
 
 STATIC: Final = files("fencepost.console") / "static"
 
@@ -49,6 +51,10 @@ class Renderer:
         self._templates.globals.update(
             shared, duration=duration, static=static, run_time=run_time, replay_command=replay_command, plural=plural
         )
+        self._templates.globals.update(
+            job_arguments=job_arguments, job_note=job_note, job_url=job_url, split_job_name=split_job_name
+        )
+        self._templates.tests["job"] = is_job
 
     def render(self, template: str, data: Mapping[str, object]) -> str:
         """Render a template, which may be a whole page or a fragment, to HTML."""

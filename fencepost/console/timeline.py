@@ -29,6 +29,7 @@ _TRANSITIONS: Final = MappingProxyType(
         "resume": "Contact resumed",
     }
 )
+_JOB_REQUESTS: Final = MappingProxyType({"submit_job": "Submitted", "reschedule_job": "Rescheduled"})
 _FINAL_STATES: Final = frozenset({"Succeeded", "Failed", "Cancelled", "NotLaunched", "Quiesced"})
 _STATE_LABELS: Final = MappingProxyType(
     {"NotLaunched": "Never launched", "Cancelling unresolved": "Stop not confirmed"}
@@ -72,6 +73,8 @@ def timeline(run: ShowForm, pool_problem: str | None = None) -> list[Step]:
         elif event.op == "claim":
             title = _comma_join(f"Attempt {event.attempt}", attempt.worker if attempt else None)
             steps.append(Step(event.at, title, _describe_backoff(attempts.get((event.attempt or 0) - 1), event)))
+        elif event.op in _JOB_REQUESTS:
+            steps.append(Step(event.at, _JOB_REQUESTS[event.op], f"by {event.actor}", event.evidence or ""))
         else:
             steps.append(_event_step(run, event, attempt))
     return [*steps, *_current_step(run, pool_problem)]

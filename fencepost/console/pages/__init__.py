@@ -6,6 +6,7 @@ from fencepost.console.output import download
 from fencepost.console.pages.changes import changes
 from fencepost.console.pages.cluster import cluster
 from fencepost.console.pages.deliveries import deliveries
+from fencepost.console.pages.jobs import job, jobs
 from fencepost.console.pages.now import now
 from fencepost.console.pages.page import File, Page
 from fencepost.console.pages.run import run, run_output
@@ -25,5 +26,7 @@ PAGES: Final = (
     Page("deliveries", "deliveries.html", deliveries, "Deliveries"),
     Page("cluster", "cluster.html", cluster, "Cluster"),
     Page("changes", "changes.html", changes, "Changes"),
+    Page("jobs", "jobs.html", jobs, "Jobs"),
+    Page("jobs/show", "job.html", job),
 )
 FILES: Final = (File("runs/{id}/raw", download),)

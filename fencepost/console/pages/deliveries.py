@@ -2,12 +2,14 @@
 
 import asyncio
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Final
 from urllib.parse import urlencode
 
 from fencepost.client import api
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.endpoint_rows import REDELIVERABLE, UNUSED, endpoint_rows, future_retry, last_response
+from fencepost.runner.management.definitions.job import NO_DEADLINE_S
 
 ROWS: Final = 100
 FRESH_S: Final = 2.0
@@ -39,5 +41,6 @@ async def deliveries(ctx: PageContext) -> Mapping[str, object]:
         "address": lambda **more: urlencode({name: value for name, value in (filters | more).items() if value}),
         "last_response": last_response,
         "waits": future_retry,
+        "expires": lambda row: (datetime.fromisoformat(row.deadline) - ctx.now).total_seconds() < NO_DEADLINE_S / 2,
         "again": REDELIVERABLE,
     }

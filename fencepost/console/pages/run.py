@@ -10,6 +10,7 @@ from fencepost.console import output
 from fencepost.console.account import Fetched
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.filters import RERUNNABLE
+from fencepost.console.jobs import split_job_name
 from fencepost.console.timeline import timeline, typical_duration
 from fencepost.models.cluster import WorkersForm
 from fencepost.models.runs import ShowForm
@@ -34,12 +35,15 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
         return {"fetched": fetched, "run": None}
     call = api.runs(schedule=schedule_of(details), state="Succeeded", limit=DURATION_SAMPLES)
     successes = await ctx.read(call, fresh_s=DURATION_REFRESH_S)
+    name = split_job_name(schedule_of(details))
+    job = (await ctx.read(api.job(**name), fresh_s=SLOW_REFRESH_S)).value if name else None
     launched = permitted_attempts(details)
     stalled = health.pool_problem(details.pool, await ctx.full_status()) if details.state == "Pending" else None
     attempt = _parse_number(ctx.param("top") or ctx.param("attempt")) or max(launched, default=1)
     return {
         "fetched": fetched,
         "run": details,
+        "job": job,
         "steps": timeline(details, stalled),
         "parameters": parameter_assignments(details),
         "stalled": stalled,

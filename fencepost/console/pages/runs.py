@@ -10,6 +10,7 @@ from fencepost.client import api
 from fencepost.console.account import PAGE_WAIT_S, Fetched
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, resolve_schedule, run_filter, since_presets
+from fencepost.console.jobs import search_jobs
 from fencepost.console.output import fetch_failure_lines
 from fencepost.console.run_rows import run_rows
 from fencepost.models.calls import Read
@@ -19,6 +20,7 @@ from fencepost.runner.checkpoint.records import RunState
 ROWS: Final = 100
 FRESH_S: Final = 2.0
 MAX_NEWER: Final = 50
+MAX_JOBS: Final = 10
 FILTERS: Final = ("schedule", "worker", "since", "until", "in", "state")
 
 
@@ -41,6 +43,8 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     return {
         "fetched": fetched,
         "candidates": candidates,
+        "jobs": await search_jobs(ctx, ctx.param("schedule") or "", MAX_JOBS),
+        "max_jobs": MAX_JOBS,
         "lines": run_rows(fetched.rows, status),
         "last_lines": await fetch_failure_lines(ctx, fetched.rows),
         "newer": newer,

@@ -9,6 +9,7 @@ from msgspec import UNSET, UnsetType
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
+from fencepost.cluster.http.problem import Problem
 from fencepost.models.definitions import APPLY, ApplyBody, CalendarBody, PreviewForm
 from fencepost.models.queries import (
     COUNT_SCHEDULES,
@@ -134,11 +135,14 @@ def list_schedules(
     Rows are built lazily, because each needs a calendar search.
 
     Raises:
-        Problem: 404 or 409 if the named schedule is unknown or deleted.
+        Problem: 404 or 409 if the named schedule is unknown, deleted, a job or a notification rule.
     """
     now_ms, namespaces = queries.head(db).now_ms, principal.namespaces
     if filters.named is not None:
         found = [live_schedule(db, principal, filters.named)]
+        if found[0].spec.is_rule:
+            detail = f"{'/'.join(filters.named)} is a notification rule, not a schedule; see `fencepost notify list`."
+            raise Problem(404, "Not Found", detail, "not_done")
     else:
         found = list(
             schedule_lists.page(

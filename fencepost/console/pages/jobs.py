@@ -1,0 +1,35 @@
+"""The list of one-off jobs, and the page of one job."""
+
+from collections.abc import Mapping
+from typing import Final
+from urllib.parse import urlencode
+
+from fencepost.client import api
+from fencepost.console.context import PageContext
+from fencepost.console.filters import RERUNNABLE
+from fencepost.models.common import RUN_STATES
+from fencepost.models.jobs import SCHEDULED
+
+ROWS: Final = 100
+FRESH_S: Final = 2.0
+FILTERS: Final = ("prefix", "namespace", "state")
+
+
+async def jobs(ctx: PageContext) -> Mapping[str, object]:
+    """Load one page of jobs, in order of namespace and ID."""
+    filters = {name: value for name in FILTERS if (value := ctx.param(name))}
+    call = api.jobs(after=ctx.param("after"), limit=ROWS).with_query(**filters)
+    return {
+        "fetched": await ctx.read(call, fresh_s=FRESH_S),
+        "chosen": filters,
+        "states": [SCHEDULED, *RUN_STATES],
+        "address": lambda **more: urlencode({name: value for name, value in (filters | more).items() if value}),
+    }
+
+
+async def job(ctx: PageContext) -> Mapping[str, object]:
+    """Load a job and, once it is due, its run."""
+    fetched = await ctx.read(api.job(namespace=ctx.params.get("namespace", ""), id=ctx.params.get("id", "")))
+    found = fetched.value
+    run = (await ctx.read(api.run(found.run_id))).value if found and found.run_id else None
+    return {"fetched": fetched, "job": found, "run": run, "may_run_again": run and run.state in RERUNNABLE}
