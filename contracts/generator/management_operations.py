@@ -201,6 +201,7 @@ OPERATIONS: Final = {
         "409 422",
         description="The 409 `job_outcome_unknown` has the outcome `unknown` and is final. See docs/reference/jobs.md.",
     ),
+    ("POST", "/v1/jobs/reschedule"): _change("reschedule_job", "Postpone a one-off job that is not due yet"),
     ("POST", "/v1/jobs/cancel"): _change("cancel_job", "Cancel a one-off job"),
     ("POST", "/v1/cancel"): _change(
         "cancel",

@@ -2014,6 +2014,62 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/jobs/reschedule:
+    post:
+      operationId: reschedule_job
+      summary: Postpone a one-off job that is not due yet
+      description: Returns 403 for a namespace outside the credential's scope.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RescheduleBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/JobChanged'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/jobs/cancel:
     post:
       operationId: cancel_job
@@ -4986,7 +5042,7 @@ components:
           - type: 'null'
           default: null
     JobChanged:
-      description: A job as of the commit of a submission or cancellation; see `JobForm`.
+      description: A job as of the commit of a submission, rescheduling or cancellation; see `JobForm`.
       type: object
       required:
       - namespace
@@ -6009,6 +6065,36 @@ components:
           description: rerun it even if its result was restored from a backup, so that it may have been rerun since.
           type: boolean
           default: false
+    RescheduleBody:
+      description: 'Body of POST /v1/jobs/reschedule: exactly one of `at` and `delay_ms`, not before the job''s
+        current due time.'
+      type: object
+      required:
+      - namespace
+      - id
+      additionalProperties: false
+      properties:
+        namespace:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        id:
+          description: chosen by the caller; printable, case-sensitive and unique within the namespace.
+          type: string
+          maxLength: 200
+          minLength: 1
+        at:
+          description: new due time in RFC 3339, UTC unless it has an offset.
+          type:
+          - string
+          - 'null'
+          default: null
+        delay_ms:
+          description: time from the commit until the job is due.
+          type:
+          - integer
+          - 'null'
+          minimum: 0
+          default: null
     RetryBody:
       description: Retry policy for confirmed failures.
       type: object
@@ -6170,7 +6256,8 @@ components:
           - string
           - 'null'
         late_s:
-          description: seconds from the scheduled time to the run's creation; null for a manual run.
+          description: seconds from the scheduled time, or a postponed job's due time, to the run's creation; null
+            for a manual run.
           type:
           - number
           - 'null'
@@ -6809,7 +6896,8 @@ components:
           - string
           - 'null'
         late_s:
-          description: seconds from the scheduled time to the run's creation; null for a manual run.
+          description: seconds from the scheduled time, or a postponed job's due time, to the run's creation; null
+            for a manual run.
           type:
           - number
           - 'null'

@@ -1,4 +1,4 @@
-"""`fencepost jobs` and `fencepost job`: list, show and cancel one-off jobs."""
+"""`fencepost jobs` and `fencepost job`: list, show, postpone and cancel one-off jobs."""
 
 import json
 from argparse import Namespace
@@ -8,14 +8,14 @@ from msgspec.structs import asdict
 
 from fencepost.cli import output
 from fencepost.cli.arguments import parse_job_name
-from fencepost.cli.declared import add_mutation, add_subject
+from fencepost.cli.declared import Option, add_mutation, add_subject
 from fencepost.cli.parser import Commands, add_command, text_argument
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.calls import Subject
 from fencepost.models.common import RUN_STATES
-from fencepost.models.jobs import CANCEL_JOB, SCHEDULED, JobForm
+from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, SCHEDULED, JobForm
 
 
 def register(commands: Commands) -> None:
@@ -24,11 +24,13 @@ def register(commands: Commands) -> None:
     listing.add_argument("--prefix", metavar="TEXT", type=text_argument, help="show only IDs that start with this")
     states = [SCHEDULED, *RUN_STATES]
     listing.add_argument("--state", type=str.capitalize, choices=states, help="show only jobs in this state")
-    job = add_command(commands, "job", "Show or cancel a one-off job.")
+    job = add_command(commands, "job", "Show, postpone or cancel a one-off job.")
     actions = job.add_subparsers(dest="action", required=True, metavar="ACTION")
     add_subject(add_read(actions, "show", "Show a job's state, due time and run ID.", _show_job), Subject.JOB)
     description = "Cancel a job. If it has launched, it stays Cancelling until the work is confirmed stopped."
     add_mutation(actions, "cancel", CANCEL_JOB, description)
+    at = Option("--at", "at", "future_time", "new due time: a timestamp, or a duration from now such as 2h", "TIME")
+    add_mutation(actions, "reschedule", RESCHEDULE_JOB, "Postpone a job that is not due yet.", at)
 
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:

@@ -52,6 +52,18 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
     on_unknown: Literal["hold", "prove", "release"] | None = None
 
 
+class RescheduleBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
+    """Body of POST /v1/jobs/reschedule: exactly one of `at` and `delay_ms`, not before the job's current due time.
+
+    Attributes:
+        at: new due time in RFC 3339, UTC unless it has an offset.
+        delay_ms: time from the commit until the job is due.
+    """
+
+    at: str | None = None
+    delay_ms: Annotated[int, Meta(ge=0)] | None = None
+
+
 class JobForm(Struct, frozen=True, kw_only=True):
     """A one-off job.
 
@@ -95,7 +107,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):
-    """A job as of the commit of a submission or cancellation; see `JobForm`.
+    """A job as of the commit of a submission, rescheduling or cancellation; see `JobForm`.
 
     Attributes:
         created: this request created the job.
@@ -115,4 +127,5 @@ class JobChanged(Struct, frozen=True, kw_only=True):
 
 
 SUBMIT_JOB: Final = Mutation("/v1/jobs", JobBody, JobChanged)
+RESCHEDULE_JOB: Final = Mutation("/v1/jobs/reschedule", RescheduleBody, JobChanged, Subject.JOB)
 CANCEL_JOB: Final = Mutation("/v1/jobs/cancel", JobName, JobChanged, Subject.JOB)

@@ -70,7 +70,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
         timezone: the schedule's current time zone.
         idempotency_key: identifies the occurrence to jobs and endpoints; the same on every attempt.
         caught_up: the catch-up policy that allowed a late run; null if it was on time.
-        late_s: seconds from the scheduled time to the run's creation; null for a manual run.
+        late_s: seconds from the scheduled time, or a postponed job's due time, to the run's creation; null for a manual run.
         beside: it runs concurrently, without taking the schedule's overlap slot.
         pool: worker pool.
         endpoint: destination of a delivery; null for other runs.

@@ -315,7 +315,7 @@ def _inspect_old_checkpoint(checkpoint: Path, origin: image.Origin, newest: Even
 
 def next_steps(restored: Restored) -> str:
     runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
-    jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled after the backup"
+    jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled or postponed after the backup"
     if not restored.frozen:
         jobs += " (to review them first, repeat the restore with --freeze)"
     lines = [

@@ -15,7 +15,7 @@ import msgspec
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp, ResumeOp
-from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import AttestIncarnationOp, Redeliver
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
@@ -31,7 +31,9 @@ _TIMES_PER_ROW: Final = 50
 """`at` times that cost as much to check as a row costs to write."""
 
 # Sets of types, because a failing `isinstance` on a Struct is slow.
-_ORDINARY: Final[frozenset[type[Op]]] = frozenset({Apply, SetEnabled, Delete, Trigger, Backfill, SubmitJob})
+_ORDINARY: Final[frozenset[type[Op]]] = frozenset(
+    {Apply, SetEnabled, Delete, Trigger, Backfill, SubmitJob, RescheduleJob}
+)
 _BULK: Final[frozenset[type[Op]]] = frozenset({Apply, Backfill, Redeliver, AttestIncarnationOp})
 WORKER_OPS: Final[frozenset[type[Op]]] = frozenset({AdmitOp, FenceOp, ReportOp, ResumeOp})
 """Frequent requests from workers. Each concerns one attempt and is proposed unchanged."""
@@ -56,7 +58,7 @@ def lane_of(op: Op) -> Lane:
             return "ordinary", op.spec.namespace
         case Apply():
             return "ordinary", op.schedules[0].namespace if op.schedules else ""
-        case SetEnabled() | Delete() | Trigger() | Backfill():
+        case SetEnabled() | Delete() | Trigger() | Backfill() | RescheduleJob():
             return "ordinary", op.namespace
         case _:
             return "urgent", getattr(op, "namespace", "")

@@ -322,6 +322,14 @@ async def one_off_jobs(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(200, "POST /v1/jobs/cancel", name)
     await at.ask(200, "GET /v1/job?namespace=ops&id=Order-43")
     await at.ask(200, "GET /v1/jobs?limit=1")
+    name["id"] = "Order-45"
+    await at.ask(404, "POST /v1/jobs/reschedule", name | {"delay_ms": 120_000})
+    await at.ask(200, "POST /v1/jobs", name | {"call": {"task": "charge"}, "delay_ms": 60_000})
+    await at.ask(200, "POST /v1/jobs/reschedule", name | {"delay_ms": 120_000})
+    await at.ask(409, "POST /v1/jobs/reschedule", name | {"delay_ms": 1})
+    for times in ({}, {"at": "2030-01-01T00:00:00Z", "delay_ms": 1}, {"delay_ms": 10**18}):
+        await at.ask(422, "POST /v1/jobs/reschedule", name | times)
+    await at.ask(400, "POST /v1/jobs/reschedule", name | {"at": "soon"})
     name["id"] = "Order-44"
     run_id = (await at.ask(200, "POST /v1/jobs", name | {"call": {"task": "charge"}}))["run_id"]
     incident.claim(run_id)

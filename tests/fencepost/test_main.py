@@ -51,6 +51,11 @@ def schedules(folder: Path, text: str = SCHEDULES) -> str:
         (["disable", "demo/close"], "/v1/disable", {"namespace": "demo", "name": "close"}),
         (["delete", "demo/close"], "/v1/delete", {"namespace": "demo", "name": "close"}),
         (["cancel", "r1"], "/v1/cancel", {"run_id": "r1"}),
+        (
+            ["job", "reschedule", "shop/a", "--at", "2030-01-01T00:00:00Z"],
+            "/v1/jobs/reschedule",
+            {"namespace": "shop", "id": "a", "at": "2030-01-01T00:00:00Z"},
+        ),
         (["job", "cancel", "shop/Order/42"], "/v1/jobs/cancel", {"namespace": "shop", "id": "Order/42"}),
         (["rerun", "r1"], "/v1/rerun", {"run_id": "r1"}),
         (["rerun", "r1", "--succeeded"], "/v1/rerun", {"run_id": "r1", "succeeded": True}),

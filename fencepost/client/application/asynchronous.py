@@ -59,6 +59,12 @@ class AsyncJob:
         """Fetch the job's current state, or raise `NotFound`."""
         return await self._client._run(self._client._operations.job_status(self.namespace, self.id))
 
+    async def reschedule(
+        self, *, at: datetime | None = None, delay: Duration | None = None, key: str | None = None
+    ) -> JobChanged:
+        """Postpone the job to `at`, or `delay` from now. An earlier time or a due or cancelled job raises `Conflict`."""
+        return await self._client._run(self._client._operations.reschedule_job(self.namespace, self.id, at, delay, key))
+
     async def cancel(self, *, key: str | None = None) -> JobChanged:
         """Cancel the job. The result's state is Cancelling if it has launched; a finished job raises `Conflict`."""
         return await self._client._run(self._client._operations.cancel_job(self.namespace, self.id, key=key))

@@ -30,7 +30,7 @@ from fencepost.client.failover import Steps
 from fencepost.models.calls import Change, Read
 from fencepost.models.common import JobStateName, ScheduleName
 from fencepost.models.definitions import Applied
-from fencepost.models.jobs import CANCEL_JOB, SUBMIT_JOB, JobChanged, JobForm, JobName
+from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, SUBMIT_JOB, JobChanged, JobForm, JobName, RescheduleBody
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved, ShowForm
 from fencepost.models.schedules import (
     DELETE_SCHEDULE,
@@ -149,6 +149,16 @@ class Operations:
     def cancel_job(self, namespace: str, job_id: str, *, key: str | None = None) -> Steps[JobChanged]:
         """Cancel a job. The result's state is Cancelling if it has launched; a finished job raises `Conflict`."""
         return self.retrier.change(CANCEL_JOB.call(JobName(namespace, job_id)), key)
+
+    def reschedule_job(
+        self, namespace: str, job_id: str, at: datetime | None, delay: Duration | None, key: str | None
+    ) -> Steps[JobChanged]:
+        """Postpone a job; raise TypeError unless exactly one of `at` and `delay` is given."""
+        if (at is None) == (delay is None):
+            raise TypeError("pass exactly one of at and delay")
+        delay_ms = to_whole_units("delay", delay, per_second=1_000)
+        body = RescheduleBody(namespace, job_id, at=to_timestamp("at", at), delay_ms=delay_ms)
+        return self.retrier.change(RESCHEDULE_JOB.call(body), key)
 
     def wait_for_job(
         self, namespace: str, job_id: str, timeout: Duration | None = None, *, existed: bool = False

@@ -1,4 +1,4 @@
-"""Submits, starts, cancels and prunes one-off jobs (docs/reference/jobs.md).
+"""Submits, reschedules, starts, cancels and prunes one-off jobs (docs/reference/jobs.md).
 
 A job is a one-off schedule whose unique name holds the caller's ID. Once due, it gets one ordinary run. The `job_`
 columns are not cached, so they are read and written without a flush.
@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, 
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs, SubmitJob
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
@@ -55,6 +55,7 @@ _CHARGE: Final = (
 )
 _START: Final = "UPDATE schedules SET job_due_ms = NULL, job_check_ms = ? WHERE schedule_id = ? AND job_due_ms <= ?"
 _CANCEL: Final = "UPDATE schedules SET job_due_ms = NULL, job_cancelled_ms = ?, job_check_ms = ? WHERE schedule_id = ?"
+_RESCHEDULE: Final = "UPDATE schedules SET job_due_ms = ? WHERE schedule_id = ?"
 _POSTPONE: Final = "UPDATE schedules SET job_check_ms = ? WHERE schedule_id = ?"
 _STORED_KEYS: Final = (
     *("namespace", "name", "schedule_id", "trigger", "timezone", "overlap", "pool", "on_unknown", "retry"),
@@ -129,11 +130,39 @@ def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
     check_ms = commit.now_ms + schedule.spec.retention_s * 1_000
     if commit.cache.db.execute(_START, (check_ms, schedule_id, commit.now_ms)).rowcount == 0:
         return False
-    at_ms = schedule.watermark_ms
-    closes_ms = min(at_ms + schedule.spec.deadline_s * 1_000 + 1, MAX_TIMESTAMP_MS)
+    assert isinstance(schedule.spec.trigger, At), "a job is a one-off schedule"
+    at_ms, due_ms = schedule.spec.trigger.instants_ms[0], schedule.watermark_ms
+    closes_ms = min(due_ms + schedule.spec.deadline_s * 1_000 + 1, MAX_TIMESTAMP_MS)
     run = replace(planned_run(commit, schedule, at_ms, _CONCURRENT), closes_ms=closes_ms, closing_ms=closes_ms)
+    if due_ms > at_ms:
+        run = replace(run, not_before_ms=due_ms, triggered_ms=due_ms)
     insert_run(commit, run, Cause(commit.voter, "materialise"))
     return True
+
+
+def reschedule(commit: Commit, op: RescheduleJob) -> OpResult:
+    """Postpone and audit a job that is neither due nor cancelled. Its run's ID and idempotency key stay the same.
+
+    A job never moves to an earlier time: a restore takes a job that is not yet due in the backup for one that has not
+    run, and would run it again.
+    """
+    job = jobs.by_name(commit.cache.db, op.namespace, op.name)
+    if job is None:
+        return OpResult("refused", NO_SUCH_JOB)
+    due_ms = op.at_ms if op.delay_ms is None else commit.now_ms + op.delay_ms
+    violations = {
+        "job_cancelled": job.cancelled_ms is not None,
+        "job_already_due": not job.is_scheduled or job.due_ms <= commit.now_ms,
+        "job_due_later": due_ms < job.due_ms,
+        "out_of_range": due_ms > MAX_TIMESTAMP_MS,
+    }
+    if (reason := next((reason for reason, applies in violations.items() if applies), None)) is not None:
+        return OpResult("refused", reason)
+    if due_ms != job.due_ms:
+        commit.cache.update_schedule(job.spec.schedule_id, watermark_ms=due_ms, revision=commit.revision)
+        commit.tables.execute(_RESCHEDULE, (due_ms, job.spec.schedule_id))  # flushes the watermark for `jobs.by_name`
+        _audit(commit, job, Cause(op.operation.principal, "reschedule_job"), SCHEDULED)
+    return _job_result(commit, replace(job, watermark_ms=due_ms))
 
 
 def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
@@ -238,7 +267,7 @@ def _audit(commit: Commit, job: Job, cause: Cause, state: str) -> None:
 def _job_result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
     """Return a `done` result with the job's ID, due time, state and run ID."""
     run = None if job.is_scheduled else commit.cache.run(job.run_id(commit.head.cluster_id))
-    identity = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": format_timestamp(job.at_ms)}
+    identity = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": format_timestamp(job.due_ms)}
     progress = {"state": job.state(run), "run_id": None if run is None else run.run_id, "created": created}
     maybe_delivered = (
         run is not None
@@ -250,5 +279,5 @@ def _job_result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
     return OpResult("done", detail={**identity, **progress, **({"maybe_delivered": True} if maybe_delivered else {})})
 
 
-CHANGES: Final[Handlers] = {SubmitJob: submit, CancelJob: cancel_job}
+CHANGES: Final[Handlers] = {SubmitJob: submit, CancelJob: cancel_job, RescheduleJob: reschedule}
 OWNER_OPS: Final[Handlers] = {StartJobs: start, PruneJobs: prune_jobs}

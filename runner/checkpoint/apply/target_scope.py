@@ -12,7 +12,7 @@ from msgspec.structs import astuple
 
 from fencepost.models.scope import matches
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
@@ -68,7 +68,7 @@ class ScopeCheck:
                 return self._check_definition(
                     op.spec, queries.schedule_named(self._db, op.spec.namespace, op.spec.name)
                 )
-            case CancelJob():
+            case CancelJob() | RescheduleJob():
                 job = jobs.by_name(self._db, op.namespace, op.name)
                 return (
                     None if job is None or allows_spec(self._targets, job.spec) else _scope_refusal("target", job.spec)

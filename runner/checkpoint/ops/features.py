@@ -107,3 +107,5 @@ class Feature(Enum):
     """A failure that the worker reports as permanent is not retried."""
     DEADLINE_AT_PERMIT = 3
     """A one-off task that was claimed in time gets no permit once its deadline has passed."""
+    RESCHEDULED_JOBS = 3
+    """A one-off job can be postponed until it is due."""

@@ -33,6 +33,20 @@ class CancelJob(Struct, frozen=True, tag="cancel_job"):
     name: str
 
 
+class RescheduleJob(Struct, frozen=True, tag="reschedule_job"):
+    """Postpone a job that is not due yet.
+
+    Attributes:
+        delay_ms: if set, replaces `at_ms` with a time relative to the commit.
+    """
+
+    operation: Operation
+    namespace: str
+    name: str
+    at_ms: int
+    delay_ms: int | None = None
+
+
 class StartJobs(Struct, frozen=True, tag="start_jobs"):
     """Create the runs of those listed jobs that are due and have none yet."""
 
@@ -46,7 +60,7 @@ class PruneJobs(Struct, frozen=True, tag="prune_jobs"):
     limit: int
 
 
-JobChange = SubmitJob | CancelJob
+JobChange = SubmitJob | CancelJob | RescheduleJob
 
 ROUTES: Final = (
     DeclaredRoute(CANCEL_JOB, lambda operation, body: CancelJob(operation, body.namespace, job_name(body.id))),

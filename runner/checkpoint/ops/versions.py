@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RenderedNotification, ReportOp
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs, SubmitJob
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Line, Note, Operation, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
@@ -34,6 +34,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     CancelJob: Feature.JOBS,
     StartJobs: Feature.JOBS,
     PruneJobs: Feature.JOBS,
+    RescheduleJob: Feature.RESCHEDULED_JOBS,
     PodTarget: Feature.PODS,
     PinZone: Feature.PINNED_OFFSETS,
     EndPause: Feature.TIMED_PAUSES,

@@ -21,7 +21,9 @@ from fencepost.runner.schedule_spec import At, ScheduleSpec
 MAX_NAMESPACES: Final = 200
 """Namespaces examined for a share of one batch of due jobs."""
 
-_JOBS: Final = "SELECT spec, digest, created_ms, job_due_ms IS NOT NULL, job_cancelled_ms, job_bytes FROM schedules"
+_JOBS: Final = (
+    "SELECT spec, digest, created_ms, job_due_ms IS NOT NULL, job_cancelled_ms, job_bytes, watermark_ms FROM schedules"
+)
 _DUE: Final = "SELECT schedule_id FROM schedules WHERE job_due_ms <= ? ORDER BY job_due_ms, schedule_id LIMIT ?"
 _WAITING: Final = "FROM schedules INDEXED BY jobs_due_in_namespace WHERE job_due_ms IS NOT NULL"
 _NEXT_NAMESPACE: Final = f"SELECT namespace {_WAITING} AND namespace > ? ORDER BY namespace LIMIT 1"
@@ -41,6 +43,7 @@ class Job(Struct, frozen=True, gc=False):
         is_scheduled: it has no run yet and was not cancelled.
         cancelled_ms: set only if it was cancelled before it had a run.
         size: bytes charged to the namespace's job quota.
+        watermark_ms: the due time, once the job is stored.
     """
 
     spec: ScheduleSpec
@@ -49,12 +52,18 @@ class Job(Struct, frozen=True, gc=False):
     is_scheduled: bool
     cancelled_ms: int | None
     size: int
+    watermark_ms: int = 0
 
     @property
     def at_ms(self) -> int:
-        """The due time."""
+        """The due time as submitted. The run's ID and idempotency key derive from it, so it never changes."""
         assert isinstance(self.spec.trigger, At), "a job is a one-off schedule"
         return self.spec.trigger.instants_ms[0]
+
+    @property
+    def due_ms(self) -> int:
+        """The due time, which is after `at_ms` if the job was rescheduled."""
+        return max(self.at_ms, self.watermark_ms)
 
     def run_id(self, cluster_id: str) -> str:
         """Derive the ID that the job's run has or would have."""

@@ -4,7 +4,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.models.jobs import JobBody
+from fencepost.models.jobs import JobBody, RescheduleBody
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.definitions.policies import (
     MAX_RETENTION_S,
@@ -33,9 +33,8 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         raise InvalidDefinition(("at",), "cannot be combined with delay_ms; set only one")
     if body.webhook is not None and body.on_unknown is not None:
         raise InvalidDefinition(("on_unknown",), "does not apply to webhooks, which are never Unknown; leave it out")
-    for key, seconds in (("delay_ms", (body.delay_ms or 0) // 1_000), ("deadline_s", body.deadline_s or 0)):
-        if seconds > MAX_RETENTION_S:
-            raise InvalidDefinition((key,), f"is too long; the maximum is {MAX_RETENTION_S // 86_400} days")
+    _check_duration("delay_ms", (body.delay_ms or 0) // 1_000)
+    _check_duration("deadline_s", body.deadline_s or 0)
     retry = checked_retry(body.retry, is_webhook=body.webhook is not None, has_exit_code=False)
     if retry.attempts is None and body.deadline_s is None:
         retry = replace(retry, attempts=DEFAULT_DELIVERIES)
@@ -55,6 +54,18 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         deadline_s=deadline_s,
         catch_up=CatchUp(window_s=deadline_s),
     )
+
+
+def check_reschedule(body: RescheduleBody) -> None:
+    """Raise `InvalidDefinition` unless the request has one valid due time."""
+    if (body.at is None) == (body.delay_ms is None):
+        raise InvalidDefinition(("at",), "set exactly one of at and delay_ms")
+    _check_duration("delay_ms", (body.delay_ms or 0) // 1_000)
+
+
+def _check_duration(key: str, seconds: int) -> None:
+    if seconds > MAX_RETENTION_S:
+        raise InvalidDefinition((key,), f"is too long; the maximum is {MAX_RETENTION_S // 86_400} days")
 
 
 def _checked_target(body: JobBody) -> TaskTarget | WebhookTarget:

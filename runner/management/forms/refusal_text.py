@@ -56,8 +56,14 @@ _ADVICE: Final = {
     ),
     "is_delivery": Advice("the run is a webhook delivery", "send it again with {}", "fencepost redeliver"),
     "is_job": Advice("this is a one-off job, not a schedule", "see {}", "fencepost jobs"),
+    "job_already_due": Advice("the job is already due, so it may have started", "see {}", "fencepost job show NS/ID"),
+    "job_cancelled": Advice("the job was cancelled", "submit it again with another id"),
     "job_conflict": Advice(
         "a job with this id exists and has a different task, arguments, timeout or webhook", "use another id"
+    ),
+    "job_due_later": Advice(
+        "a job can only be postponed, and this time is before its due time",
+        "give a later time, or cancel the job and submit it with another id",
     ),
     "job_outcome_unknown": Advice(
         "this request was first sent before a restore or over 7 days ago, so it may have created a job that ran and"

@@ -160,19 +160,20 @@ def _stored_retry_policy(run: Run) -> RetryBody:
 
 def _run_fields(run: Run, timezone: str) -> _RunFields:
     """Return the identity, timing and state fields that the run forms share."""
+    due_ms = None if run.scheduled_for_ms is None else run.triggered_ms or run.scheduled_for_ms
     return {
         "namespace": run.namespace,
         "schedule": run.schedule,
         "schedule_id": run.schedule_id,
         "timezone": timezone,
         "scheduled_for": _optional_timestamp(run.scheduled_for_ms),
-        "triggered_at": UNSET if run.triggered_ms is None else format_timestamp(run.triggered_ms),
+        "triggered_at": UNSET if due_ms is not None or run.triggered_ms is None else format_timestamp(run.triggered_ms),
         "run_id": run.run_id,
         "idempotency_key": idempotency_key(run.schedule_id, run.occurrence),
         "state": run.state.value,
         "reason": run.reason,
         "caught_up": run.caught_up,
-        "late_s": None if run.scheduled_for_ms is None else (run.created_ms - run.scheduled_for_ms) / 1_000,
+        "late_s": None if due_ms is None else (run.created_ms - due_ms) / 1_000,
         "beside": run.beside,
         "pool": run.pool,
         "endpoint": run.endpoint,

@@ -28,6 +28,7 @@ def test_fixed_seeds():
     assert counts.keys() >= {
         *("duplicate", "job_conflict", "job_outcome_unknown", "cancelled", "pruned", "retries"),
         *("unfinished and due at a restore", "runs with an attempt that did not start"),
+        *("rescheduled", "rescheduling refused: job_already_due", "rescheduling refused: job_due_later"),
         *("reruns with --succeeded", "reruns of Quiesced", "rerun refused: has_succeeded"),
     }
 
@@ -50,6 +51,24 @@ def test_every_behaviour_gets_its_documented_outcome(cause):
         result = run_plan(Plan(0, "jobs", actions=(*submits, *stops.get(cause, ()), *reruns)))
     assert result.violations == []
     assert result.oracle.counts.keys() >= {f"{cause}: {how}" for how in OUTCOMES}
+
+
+@pytest.mark.parametrize("kind", ["blocking", "webhook"])
+@pytest.mark.parametrize(("delay_s", "moved_s"), [(400, 30), (20, 40)])
+def test_a_restore_that_loses_a_rescheduling_repeats_no_task_and_changes_no_key(kind, delay_s, moved_s):
+    (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
+    job = submit.args[1] | {"kind": kind, "script": ["quick"], "delay_s": 10, "timeout_s": None}
+    actions = (
+        Action(1, "submit", ("a", job, False)),
+        Action(2, "reschedule", ("a", delay_s, False)),
+        Action(3, "backup", ()),
+        Action(5, "reschedule", ("a", moved_s, False)),
+        Action(100, "restore", (False,)),
+    )
+    with logs_silenced():
+        result = run_plan(Plan(0, "jobs", actions=actions))
+    assert result.violations == []
+    assert len(result.oracle.launches()) == (2 if kind == "webhook" and moved_s > delay_s else 1)
 
 
 # test_product.py requires the same plans to pass under the current rules.

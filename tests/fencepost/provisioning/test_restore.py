@@ -117,7 +117,7 @@ def test_scheduled_jobs_are_reported_and_a_freeze_holds_them(
         image.write(db, file, voter="node1", taken_ms=now_ms)
     assert restore(backup, cluster, *["--freeze"] * freeze) == 0
     output = capsys.readouterr().out
-    assert "scheduled one-off jobs: 1; they run even if they were cancelled after the backup" in output
+    assert "scheduled one-off jobs: 1; they run even if they were cancelled or postponed after the backup" in output
     assert ("fencepost unfreeze" in output, "--freeze" in output) == (freeze, not freeze)
     for name in NAMES:
         with closing(sqlite3.connect(cluster / "data" / name / "checkpoint.db")) as db:

@@ -86,6 +86,37 @@ def test_a_repeated_submission_shows_the_existing_state_and_due_time(client, sho
     assert client.job("a", namespace=space).state is None
 
 
+def test_a_job_is_postponed_until_it_is_due_or_cancelled(client, shop, space):
+    call, at = fencepost.call(shop.charge, 42), datetime.now(UTC).replace(microsecond=0) + timedelta(hours=2)
+    job, key = client.submit(call, namespace=space, id="a", delay=3600), fencepost.new_key()
+    assert datetime.fromisoformat(job.reschedule(at=at).at) == datetime.fromisoformat(job.status().at) == at
+    first, again = (job.reschedule(delay=timedelta(days=1), key=key) for _ in range(2))
+    assert (again.at, again.again, job.status().at) == (first.at, True, first.at)
+    done = client.submit(call, namespace=space, id="done")
+    cancelled = client.submit(call, namespace=space, id="cancelled", delay=60)
+    cancelled.cancel()
+    for each, code in ((job, "job_due_later"), (done, "job_already_due"), (cancelled, "job_cancelled")):
+        with pytest.raises(fencepost.Conflict) as raised:
+            each.reschedule(at=at)
+        assert raised.value.code == code
+    with pytest.raises(fencepost.NotFound):
+        client.job("absent", namespace=space).reschedule(at=at)
+    for times in ({}, {"at": at, "delay": 1}):
+        with pytest.raises(TypeError, match="exactly one of at and delay"):
+            job.reschedule(**times)
+
+
+def test_a_postponed_job_runs_at_its_new_time_and_is_not_late(shop):
+    client = fencepost.testing.Client()
+    job = client.submit(fencepost.call(shop.charge, 42), namespace="shop", id="a", delay=60, deadline=5)
+    job.reschedule(delay=3600)
+    client.advance(3599)
+    assert job.status().state == "Scheduled"
+    client.advance(1)
+    run = client.get_run(job.status().run_id)
+    assert (run.state, run.late_s, len(run.attempts)) == ("Succeeded", 0, 1)
+
+
 def test_jobs_are_listed_across_pages(client, shop, space, monkeypatch):
     monkeypatch.setattr(operations, "PAGE_ROWS", 2)
     ids = ["Order 1", "Order 2/ä", "Order 3", "Refund"]

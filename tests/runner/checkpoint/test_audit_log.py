@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     RevokeCredential,
     RotateCredential,
 )
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, RescheduleJob
 from fencepost.runner.checkpoint.ops.management_ops import (
     REFUSED,
     AcceptClock,
@@ -123,6 +123,7 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
         lambda by: AttestIncarnationOp(by, "w2", "b", *words, (AttestedRow(row.run_id, 1, row.revision),)),
         lambda by: Rerun(by, one),
         lambda by: replace(submission(driver, delay_ms=1), operation=by),
+        lambda by: RescheduleJob(by, "demo", "job:Order-42", 200_000),
         lambda by: CancelJob(by, "demo", "job:Order-42"),
         lambda by: CancelOp(by, one),
         lambda by: Backfill(by, *other, schedule.definition_revision, (500,)),

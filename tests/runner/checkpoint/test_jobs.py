@@ -6,9 +6,10 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import jobs as job_rules
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint
+from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.tables import claimable, jobs, queries, schedule_health, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
@@ -32,6 +33,10 @@ def driver():
 
 def cancel(driver):
     return driver.do(CancelJob(driver.operation(), "demo", job_name("Order-42")))
+
+
+def rescheduling(driver, at_ms):
+    return RescheduleJob(driver.operation(), "demo", job_name("Order-42"), at_ms)
 
 
 def job(driver, job_id="Order-42", namespace="demo"):
@@ -63,6 +68,58 @@ def test_job_gets_one_run_when_due(driver):
     assert queries.target(driver.db, driver.run(run_id).digest) == CHARGE
     driver.finish(run_id)
     assert (driver.do(start).detail, job(driver).state) == ({"started": 0}, "Succeeded")
+
+
+def test_start_that_was_planned_before_a_rescheduling_does_nothing(driver):
+    op = submission(driver, delay_ms=5_000, deadline_s=2)
+    driver.do(op)
+    start = StartJobs((op.spec.schedule_id,))
+    driver.send(start, rescheduling(driver, 9_000), rescheduling(driver, 7_000))  # one command, so one cache
+    driver.now_ms = 8_999
+    assert (driver.do(start).detail, submit(driver).detail["at"]) == ({"started": 0}, "1970-01-01T00:00:09Z")
+    turn(driver, 9_000)
+    run = driver.run(job(driver).run_id)
+    assert (run.scheduled_for_ms, run.not_before_ms, run.closes_ms) == (5_000, 9_000, 11_001)
+
+
+@pytest.mark.parametrize(
+    ("now_ms", "at_ms", "reason"),
+    [(4_999, 5_000, None), (0, 4_999, "job_due_later"), (5_000, 9_000, "job_already_due"), (0, 2**62, "out_of_range")],
+)
+def test_rescheduling_at_the_limits_leaves_the_job_unchanged(driver, now_ms, at_ms, reason):
+    submit(driver, delay_ms=5_000)
+    before, driver.now_ms = job(driver), now_ms
+    assert (driver.do(rescheduling(driver, at_ms)).reason, job(driver)) == (reason, before)
+
+
+def test_rescheduled_job_is_retained_from_its_finish_and_leaves_no_events(driver):
+    submit(driver, delay_ms=5_000)
+    driver.do(rescheduling(driver, DAY_MS))
+    turn(driver, DAY_MS - 1)
+    turn(driver, DAY_MS)
+    driver.finish(launch(driver))
+    turn(driver, DAY_MS + HOUR_MS - 1)
+    assert job(driver).state == "Succeeded"
+    turn(driver, DAY_MS + 2 * HOUR_MS)
+    assert jobs.usage(driver.db, "demo") == (0, 0)
+    assert driver.db.execute("SELECT COUNT(*) FROM events WHERE op = 'reschedule_job'").fetchone() == (0,)
+
+
+def test_restore_that_loses_a_rescheduling_reports_the_same_run_as_unknown():
+    lost, backup = (webhook_checkpoint(spec()) for _ in range(2))
+    for each in (lost, backup):
+        submit(each, delay_ms=5_000)
+    lost.do(rescheduling(lost, 9_000))
+    turn(lost, 9_000)
+    ran = lost.run(launch(lost))
+    backup.now_ms = 10_000
+    backup.restore()
+    restored = backup.run(job(backup).run_id)
+    assert (job(backup).state, restored.run_id, restored.occurrence) == ("Unknown", ran.run_id, ran.occurrence)
+
+
+def test_rescheduling_needs_cluster_version_3(driver):
+    assert required_version(rescheduling(driver, 9_000)) == 3
 
 
 def test_same_id_returns_the_same_job_whatever_the_delay(driver):

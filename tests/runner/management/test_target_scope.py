@@ -107,7 +107,8 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
         for (method, path), access in MANAGEMENT.items()
         if method == "POST" and "operator" in access.roles and access.scope is not NamespaceScope.CLUSTER_WIDE
     }
-    others = {"/v1/redeliver", "/v1/endpoints/delete", "/v1/endpoints/enable", "/v1/jobs", "/v1/jobs/cancel"}
+    others = {"/v1/redeliver", "/v1/endpoints/delete", "/v1/endpoints/enable"}
+    others |= {"/v1/jobs", "/v1/jobs/cancel", "/v1/jobs/reschedule"}
     assert routes == changes_of("", "").keys() | others
 
 
@@ -201,6 +202,8 @@ async def test_one_off_jobs_obey_the_scope(api):
     await api.done("/v1/jobs", theirs | later | FORBIDDEN["task"])
     assert await api.violation("/v1/jobs/cancel", theirs) == "target"
     await api.done("/v1/jobs", mine | later | CHARGE, APP)
+    assert await api.violation("/v1/jobs/reschedule", theirs | {"delay_ms": 120_000}) == "target"
+    await api.done("/v1/jobs/reschedule", mine | {"delay_ms": 120_000}, APP)
     await api.done("/v1/jobs/cancel", mine, APP)
 
 

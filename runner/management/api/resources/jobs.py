@@ -1,4 +1,4 @@
-"""One-off jobs: submit, get and list."""
+"""One-off jobs: submit, reschedule, get and list."""
 
 import sqlite3
 from collections.abc import Collection, Mapping
@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.jobs import SCHEDULED, SUBMIT_JOB, JobBody, JobForm
+from fencepost.models.jobs import RESCHEDULE_JOB, SCHEDULED, SUBMIT_JOB, JobBody, JobForm, RescheduleBody
 from fencepost.models.queries import GET_JOB, LIST_JOBS, MAX_ROWS, JobQuery, JobsQuery, NoQuery
-from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
 from fencepost.runner.ids import format_timestamp, job_id, job_name
@@ -29,7 +29,7 @@ from fencepost.runner.management.api.request_kinds import (
     Read,
 )
 from fencepost.runner.management.api.router import Router
-from fencepost.runner.management.definitions.job import NO_DEADLINE_S, job_spec
+from fencepost.runner.management.definitions.job import NO_DEADLINE_S, check_reschedule, job_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
@@ -47,14 +47,31 @@ def post_job(request: Request) -> ParsedRequest:
     try:
         spec = job_spec(body, 0 if body.at is None else parameters.parse_timestamp(body.at, "at"))
     except InvalidDefinition as error:
-        key = ".".join(map(str, error.keys))
-        raise Problem(422, TITLES[422], f"Invalid job: {key}: {error}.", "not_done") from error
+        raise _invalid_job(error) from error
     delay_ms = (body.delay_ms or 0) if body.at is None else None
     bounded = request.principal.namespaces is not None
     return Change(
         lambda operation, new_id: SubmitJob(operation, replace(spec, schedule_id=new_id()), delay_ms, bounded),
         warnings=partial(_submission_warnings, spec),
     )
+
+
+@router.post(RESCHEDULE_JOB)
+def post_reschedule(request: Request) -> ParsedRequest:
+    body = parameters.body_without_query(request, RescheduleBody)
+    require_access(request.principal, body.namespace)
+    try:
+        check_reschedule(body)
+    except InvalidDefinition as error:
+        raise _invalid_job(error) from error
+    at_ms = 0 if body.at is None else parameters.parse_timestamp(body.at, "at")
+    return Change(
+        lambda operation, _: RescheduleJob(operation, body.namespace, job_name(body.id), at_ms, body.delay_ms)
+    )
+
+
+def _invalid_job(error: InvalidDefinition) -> Problem:
+    return Problem(422, TITLES[422], f"Invalid job: {'.'.join(map(str, error.keys))}: {error}.", "not_done")
 
 
 @router.get(GET_JOB)
@@ -126,7 +143,7 @@ def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm
         reason=None if run is None else run.reason,
         maybe_delivered=run is not None and deliveries.may_have_been_delivered(db, run),
         run_id=None if run is None else run.run_id,
-        at=format_timestamp(job.at_ms),
+        at=format_timestamp(job.due_ms),
         task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
         endpoint=spec.delivery_endpoint,
         pool=spec.pool,

@@ -126,6 +126,13 @@ class Oracle:
             is_lost = known and known.first_try_s < first_try_s and (job_id, token, first_try_s) in self._created
             self.require(not is_lost, f"{job_id} was lost, but its retry was answered with an older job")
 
+    def rescheduled(self, job_id, sent_s, due_s):
+        job = self.jobs[job_id]
+        self.counts["rescheduled"] += 1
+        self.require(sent_s < job.due_s and not job.cancelled, f"{job_id} was rescheduled although due or cancelled")
+        job.due_s = due_s
+        job.open_window(due_s)
+
     def cancelled(self, job_id, state):
         job = self.jobs[job_id]
         running = [each for each in self._executions[job.token] if each.end is None]

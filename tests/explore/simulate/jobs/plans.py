@@ -26,8 +26,19 @@ def draw_jobs(seed):
             if step[0] != "wait":
                 steps.append((at_s, *step))
             at_s += step[1] if step[0] == "wait" else random.randrange(1, 18)
+    steps += _reschedulings(Random(f"{seed} reschedulings"), steps)
     actions = (Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
     return Plan(seed, "jobs", actions=tuple(actions))
+
+
+def _reschedulings(random, steps):
+    """Move some delayed jobs to an earlier or later time, before or after they are due."""
+    delayed = [(at_s, args[0]) for at_s, kind, *args in steps if kind == "submit" and args[1]["delay_s"]]
+    return [
+        (at_s + random.randrange(1, 45), "reschedule", job_id, random.choice((5, 60, 450)), random.random() < 0.15)
+        for at_s, job_id in delayed
+        for _ in range(random.choice((0, 1, 2)))
+    ]
 
 
 def _workflows(random, job_id, tokens, *, restores):

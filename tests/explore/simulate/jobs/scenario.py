@@ -75,6 +75,15 @@ class JobScenario(Deployment):
             due_s = datetime.fromisoformat(reply["at"]).timestamp() if "at" in reply else None
             self.oracle.submitted(job_id, job, first_try_s, reply, due_s)
 
+    async def do_reschedule(self, job_id, delay_s, loses_reply):
+        self.cluster.loses_reply, sent_s = loses_reply, self.cluster.now_s()
+        body = {"namespace": NAMESPACE, "id": job_id, "delay_ms": delay_s * 1000}
+        accepted, reply = await self._post("jobs/reschedule", body)
+        if accepted:
+            self.oracle.rescheduled(job_id, sent_s, datetime.fromisoformat(reply["at"]).timestamp())
+        else:
+            self.oracle.counts[f"rescheduling refused: {reply.get('code')}"] += 1
+
     async def do_cancel(self, job_id, loses_reply):
         self.cluster.loses_reply = loses_reply
         accepted, reply = await self._post("jobs/cancel", {"namespace": NAMESPACE, "id": job_id})
