@@ -1,4 +1,4 @@
-"""Remote jobs whose engines answer oddly, late or not at all. What all engines have in common: `test_contract.py`."""
+"""Remote jobs whose engines respond incorrectly, late or never. `test_contract.py` covers the behavior common to all engines."""
 
 import asyncio
 import json
@@ -198,7 +198,7 @@ class Patient(RemoteEngine):
 def test_thousands_of_jobs_are_polled_in_turn(folder: Path, is_new: bool) -> None:
     """So many questions at once would take all connections and the whole core. A short job is still noticed soon."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         engine, claim = Patient(folder), claim_to_store(remote_claim("http://127.0.0.1:1"))
         assert claim is not None
         engine.ends_at_s = {"/3999": 5.0}
@@ -220,7 +220,7 @@ def test_thousands_of_jobs_are_polled_in_turn(folder: Path, is_new: bool) -> Non
             each.cancel()
         await asyncio.gather(*observers, return_exceptions=True)
 
-    simulate(story)
+    simulate(scenario)
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""What an endpoint gets, and what its answer makes of a delivery; real sockets on loopback."""
+"""Webhook requests, and the outcome of each response, over real sockets on loopback."""
 
 import asyncio
 import json
