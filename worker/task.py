@@ -46,8 +46,11 @@ class StopRequest:
     fails_for = ""
 
 
-IN_HOOK_EXIT: Final = ContextVar("fencepost_in_hook_exit", default=False)
-"""Set while hooks exit. They cannot cut the function short, so their reads of `Run.cancelled` do not count."""
+EXITING_HOOKS: Final[ContextVar[StopRequest | None]] = ContextVar("fencepost_exiting_hooks", default=None)
+"""The request of the attempt whose hooks are exiting. They cannot cut its function short, so their reads do not count.
+
+It names the attempt because the garbage collector may close an abandoned task in another attempt's context.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,7 +88,7 @@ class Run:
         request = self._cancelled
         if not request.is_set:
             return False
-        if not IN_HOOK_EXIT.get():
+        if EXITING_HOOKS.get() is not request:
             request.was_seen = True
         return True
 
@@ -215,7 +218,7 @@ def interruptible_run() -> Run | None:
     A task that has already seen the request is cleaning up, and may wait for the jobs that it has just cancelled.
     """
     run = CURRENT_RUN.get()
-    return None if run is None or stop_request(run).was_seen or IN_HOOK_EXIT.get() else run
+    return None if run is None or stop_request(run).was_seen or EXITING_HOOKS.get() is stop_request(run) else run
 
 
 def registered() -> Mapping[str, Function]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from fencepost.worker.engine import task_log, task_result
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.task import CURRENT_RUN, IN_HOOK_EXIT, Hook, Run, stop_request
+from fencepost.worker.task import CURRENT_RUN, EXITING_HOOKS, Hook, Run, stop_request
 
 if TYPE_CHECKING:
     import asyncio
@@ -41,7 +41,7 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
             entered.pop().__exit__(*raised)
         except BaseException as fault:  # noqa: BLE001 - failed cleanup must not cause finished work to be retried
             result = _note_hook_failure(result, fault, raised, run)
-    IN_HOOK_EXIT.set(False)
+    EXITING_HOOKS.set(None)
     CURRENT_RUN.reset(outer_run)
     del raised  # its traceback refers to this frame, and would keep the task's locals alive
     return result
@@ -92,7 +92,7 @@ def cancel_async(body: "asyncio.Task[Any]", run: Run) -> None:
 def _begin_hook_exit(run: Run) -> None:
     """Record that the function has finished, and that only hooks run in this context from now on."""
     stop_request(run).has_returned = True
-    IN_HOOK_EXIT.set(True)
+    EXITING_HOOKS.set(stop_request(run))
 
 
 def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool) -> tuple[Result, ExcInfo]:

@@ -6,6 +6,8 @@ import math
 import sys
 import threading
 from contextlib import asynccontextmanager, contextmanager, suppress
+from contextvars import copy_context
+from dataclasses import replace
 from datetime import UTC, datetime
 from decimal import Decimal
 from unittest.mock import patch
@@ -19,8 +21,9 @@ from hypothesis import strategies as st
 from fencepost import Run, around_task, task
 from fencepost.worker import task as registry
 from fencepost.worker.engine import task_log
-from fencepost.worker.engine.task_hooks import call_blocking
+from fencepost.worker.engine.task_hooks import call_async, call_blocking
 from fencepost.worker.protocol import MAX_TAIL_BYTES
+from fencepost.worker.task import StopRequest, stop_request
 from tests.support.tasks import outcome_of
 
 RUN = Run(id="r1", instant=datetime(2026, 1, 1, tzinfo=UTC), idempotency_key="k", fencing_token=1)
@@ -214,3 +217,18 @@ async def test_a_hook_that_fails_on_entry_skips_the_task_and_unwinds(tmp_path, a
     around_task(lambda _: sys.exit(0))
     assert (await outcome_of(tmp_path, as_task(lambda: events.append("task")))).reason == "not_started"
     assert events == ["unwound"]
+
+
+def test_collecting_an_abandoned_task_does_not_hide_that_another_saw_its_stop_request():
+    """The garbage collector closes a coroutine in whichever context happens to be running."""
+    other, run = (replace(RUN, _cancelled=StopRequest()) for _ in range(2))
+    abandoned = call_async(lambda: asyncio.sleep(0), other, ())
+    copy_context().run(abandoned.send, None)
+
+    def give_up():
+        abandoned.close()
+        run.cancel()
+        return run.cancelled
+
+    call_blocking(give_up, run, ())
+    assert stop_request(run).was_seen
