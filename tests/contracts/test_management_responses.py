@@ -498,7 +498,7 @@ async def replays(*, whole_incarnation):
         for path, body in (
             ("attest/incarnation", statement | incarnation) if whole_incarnation else ("attest", statement | row),
             ("backfill", name | span),
-            ("disable", name | {"until": occurrences.at(9)}),
+            ("disable", name | {"until": occurrences.at(9), "hold": True}),
         ):
             await at.ask(200, f"POST /v1/{path}", body, key=site.key())
         await at.ask(200, "GET /v1/schedules")
