@@ -67,8 +67,10 @@ extended-python:
 	@test -x $(NEWEST_PYTHON) || { echo "$(NEWEST_PYTHON) is missing: run .ci/install --extended, or set NEWEST_PYTHON" >&2; exit 1; }
 	$(MAKE) test test-processes PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/newest
 
-test-processes: $(READY)
+# Tests whose result depends on the Python version. Those of eager tasks are skipped before Python 3.12.
+test-processes: $(VENV)/host
 	$(TEST_ENV) $(PYTEST) --tier integration -m "processes and not host"
+	$(HOST_PYTEST) --tier host tests/worker/engine/test_task_coexistence.py
 
 extended-%:
 	@echo "make test-extended has no part '$*'; choose from: $(PARTS)" >&2; exit 2
