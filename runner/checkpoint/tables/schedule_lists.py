@@ -137,4 +137,4 @@ def by_name(db: sqlite3.Connection, specs: Iterable[ScheduleSpec]) -> dict[tuple
 def ids_in_use(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> set[str]:
     """Return those of the IDs that a schedule, job or tombstone has."""
     query = "SELECT schedule_id FROM schedules WHERE schedule_id IN (SELECT value FROM json_each(?))"
-    return {row[0] for row in db.execute(query, (json.dumps(schedule_ids),))}
+    return {row[0] for row in db.execute(query, (json.dumps(schedule_ids),))} if schedule_ids else set()
