@@ -6,6 +6,7 @@ and every occurrence is accounted for.
 
 import json
 import os
+import random
 import signal
 import socket
 import subprocess
@@ -37,13 +38,14 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def free_base_port() -> int:
-    """Return a base port whose nine loopback ports are free just now."""
+    """Return a base port whose nine loopback ports are free just now.
+
+    They are below the ephemeral range, where an outgoing connection could take one before its voter starts.
+    """
     for _ in range(200):
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            base = probe.getsockname()[1]
+        base = random.randrange(8_000, 9_700)
         ports = [base + offset + i for offset in (0, 100, 200) for i in (1, 2, 3)]
-        if max(ports) < 65_536 and all(is_free(port) for port in ports):
+        if all(is_free(port) for port in ports):
             return base
     raise SystemExit("demo: could not find nine free loopback ports; free some and try again")
 
