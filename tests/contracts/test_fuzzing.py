@@ -54,7 +54,8 @@ def setting(cluster: Cluster, run_id: str) -> dict[str, Any]:
     credentials = cluster.dir / "credentials"
     examples = json.dumps(BODIES).replace('"2027-', f'"{datetime.now(UTC).year + 2}-')  # a past `at` is refused
     bodies = json.loads(examples.replace('"r1"', json.dumps(run_id)))
-    # What others are about stays; an apply makes these anew.
+    bodies["/v1/jobs/reschedule"]["id"] = run_id  # the example's job gets cancelled
+    # Other routes need the examples' own objects. An apply recreates these.
     bodies["/v1/delete"] = {"namespace": "ops", "name": "told"}
     bodies["/v1/endpoints/enable"] = {"namespace": "ops", "name": "hook"}
     return {
@@ -83,7 +84,7 @@ def test_fuzzed_requests_get_only_documented_responses(tmp_path: Path) -> None:
         assert cluster.cli("trigger", "ops/ping").returncode == 0
         run_id = cluster.runs()[0]["run_id"]
         with Client.from_config(cluster.dir / "operator.toml") as client:  # a job that the valid parameters name
-            client.submit("ops.noop", namespace="ops", id=run_id, delay=timedelta(days=1))
+            client.submit("ops.noop", namespace="ops", id=run_id, delay=timedelta(hours=1))
         told = setting(cluster, run_id)
         words = ["--url", f"http://127.0.0.1:{cluster.base + 201}", "--checks", ",".join(CHECKS), "--seed", "1"]
         words += ["--phases", "coverage,fuzzing", "--max-examples", "10", "--continue-on-failure", "--no-shrink"]
