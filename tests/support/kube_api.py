@@ -26,8 +26,85 @@ class ApiError(Exception):
         self.status = status
 
 
-class ApiServer:
-    """A control plane with its files in `folder`, and an administrator's client for it."""
+class ApiClient:
+    """An administrator's client. Subclasses set `port`, `url`, `certificate`, `_tls` and the administrator's credentials."""
+
+    def connection(self):
+        """Return a new, unopened HTTPS connection."""
+        return http.client.HTTPSConnection("127.0.0.1", self.port, context=self._tls, timeout=HANG_S)
+
+    def request(self, method, path, body=None, *, token=None):
+        """Return the response as parsed JSON or text, or raise ApiError. PATCH sends a JSON merge patch."""
+        content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Authorization": f"Bearer {token or self.admin_token}", "Content-Type": content_type}
+        with closing(self.connection()) as connection:
+            connection.request(method, path, None if body is None else json.dumps(body), headers)
+            with connection.getresponse() as response:
+                text = response.read().decode()
+        if response.status >= 400:
+            raise ApiError(response.status, text)
+        return json.loads(text) if response.getheader("Content-Type") == "application/json" else text
+
+    def create(self, manifest, *, dry_run=False, token=None):
+        """Create an object, rejecting unknown fields, and return it as stored."""
+        version, namespace = manifest["apiVersion"], manifest["metadata"].get("namespace")
+        path = ("/api/v1" if version == "v1" else f"/apis/{version}") + (
+            f"/namespaces/{namespace}" if namespace else ""
+        )
+        query = "fieldValidation=Strict" + ("&dryRun=All" if dry_run else "")
+        return self.request("POST", f"{path}/{manifest['kind'].lower()}s?{query}", manifest, token=token)
+
+    def ensure(self, manifest):
+        """Create an object unless it exists."""
+        try:
+            self.create(manifest)
+        except ApiError as error:
+            if error.status != 409:
+                raise
+
+    def new_namespace(self, *service_accounts):
+        """Create a uniquely named namespace with the service account `default` and those given. Return its name."""
+        name = f"test-{secrets.token_hex(4)}"
+        self.request("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
+        for account in ("default", *service_accounts):
+            self.ensure(
+                {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": account, "namespace": name}}
+            )
+        return name
+
+    def authorize_worker(self, namespace):
+        """Apply the chart's RBAC for `namespace`, wait for it to take effect, and return a token for the worker."""
+        for manifest in worker_rbac(self.admin_kubeconfig, namespace):
+            self.ensure(manifest)
+        token = self.issue_token()
+        review = {"spec": {"resourceAttributes": {"namespace": namespace, "verb": "create", "resource": "pods"}}}
+        path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
+        wait_for("the role binding", lambda: self.request("POST", path, review, token=token)["status"]["allowed"])
+        return token
+
+    def issue_token(self, namespace="default", account="fencepost-worker"):
+        """Return a new service account token, valid for an hour."""
+        path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{account}/token"
+        return self.request("POST", path, {"spec": {}})["status"]["token"]
+
+    def write_kubeconfig(self, path, token, url=None):
+        """Write a kubeconfig for this server, or for a proxy at `url`, and return its path."""
+        cluster = {"server": url or self.url, "certificate-authority": str(self.certificate)}
+        config = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "clusters": [{"name": "test", "cluster": cluster}],
+            "users": [{"name": "test", "user": {"token": token}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+            "current-context": "test",
+        }
+        path.touch(0o600)
+        path.write_text(json.dumps(config))
+        return path
+
+
+class ApiServer(ApiClient):
+    """A control plane with its files in `folder`."""
 
     def __init__(self, folder):
         self.folder = folder
@@ -92,73 +169,6 @@ class ApiServer:
         self.kill()
         self.kill("etcd")
         shutil.rmtree(self.folder)
-
-    def connection(self):
-        """Return a new, unopened HTTPS connection."""
-        return http.client.HTTPSConnection("127.0.0.1", self.port, context=self._tls, timeout=HANG_S)
-
-    def request(self, method, path, body=None, *, token=None):
-        """Return the response as parsed JSON or text, or raise ApiError. PATCH sends a JSON merge patch."""
-        content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        headers = {"Authorization": f"Bearer {token or self.admin_token}", "Content-Type": content_type}
-        with closing(self.connection()) as connection:
-            connection.request(method, path, None if body is None else json.dumps(body), headers)
-            with connection.getresponse() as response:
-                text = response.read().decode()
-        if response.status >= 400:
-            raise ApiError(response.status, text)
-        return json.loads(text) if response.getheader("Content-Type") == "application/json" else text
-
-    def create(self, manifest, *, dry_run=False, token=None):
-        """Create an object, rejecting unknown fields, and return it as stored."""
-        version, namespace = manifest["apiVersion"], manifest["metadata"].get("namespace")
-        path = ("/api/v1" if version == "v1" else f"/apis/{version}") + (
-            f"/namespaces/{namespace}" if namespace else ""
-        )
-        query = "fieldValidation=Strict" + ("&dryRun=All" if dry_run else "")
-        return self.request("POST", f"{path}/{manifest['kind'].lower()}s?{query}", manifest, token=token)
-
-    def new_namespace(self, *service_accounts):
-        """Create a uniquely named namespace with the service account `default` and those given. Return its name."""
-        name = f"test-{secrets.token_hex(4)}"
-        self.request("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
-        for account in ("default", *service_accounts):
-            self.request("POST", f"/api/v1/namespaces/{name}/serviceaccounts", {"metadata": {"name": account}})
-        return name
-
-    def authorize_worker(self, namespace):
-        """Apply the chart's RBAC for `namespace`, wait for it to take effect, and return a token for the worker."""
-        for manifest in worker_rbac(self.admin_kubeconfig, namespace):
-            try:
-                self.create(manifest)
-            except ApiError as error:
-                if error.status != 409:
-                    raise
-        token = self.issue_token()
-        review = {"spec": {"resourceAttributes": {"namespace": namespace, "verb": "create", "resource": "pods"}}}
-        path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
-        wait_for("the role binding", lambda: self.request("POST", path, review, token=token)["status"]["allowed"])
-        return token
-
-    def issue_token(self, namespace="default", account="fencepost-worker"):
-        """Return a new service account token, valid for an hour."""
-        path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{account}/token"
-        return self.request("POST", path, {"spec": {}})["status"]["token"]
-
-    def write_kubeconfig(self, path, token, url=None):
-        """Write a kubeconfig for this server, or for a proxy at `url`, and return its path."""
-        cluster = {"server": url or self.url, "certificate-authority": str(self.certificate)}
-        config = {
-            "apiVersion": "v1",
-            "kind": "Config",
-            "clusters": [{"name": "test", "cluster": cluster}],
-            "users": [{"name": "test", "user": {"token": token}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
-            "current-context": "test",
-        }
-        path.touch(0o600)
-        path.write_text(json.dumps(config))
-        return path
 
 
 @cache

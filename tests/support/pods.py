@@ -58,8 +58,8 @@ async def until(probe):
 class PodNamespace:
     """A new namespace with the chart's RBAC, and a stand-in `kubelet`."""
 
-    def __init__(self, folder):
-        self.folder, self.api = folder, shared_api_server()
+    def __init__(self, folder, api=None):
+        self.folder, self.api = folder, api or shared_api_server()
         self.name = self.api.new_namespace()
         self.token = self.api.authorize_worker(self.name)
         self.kubelet = Kubelet(self.api, self.name, folder / "node")
