@@ -36,7 +36,9 @@ cleanup_stack = ExitStack()
 """The engines of a test, which the fixture `kill_leftovers` closes."""
 
 
-def engine(folder: Path, limits: Limits = LIMITS, users: Collection[str] = ()) -> CommandEngine:
+def engine(
+    folder: Path, limits: Limits = LIMITS, users: Collection[str] = (), default_user: str | None = None
+) -> CommandEngine:
     """Return a command engine for one worker incarnation, closed when the test finishes."""
     folder.mkdir(exist_ok=True)
     made = CommandEngine(
@@ -46,6 +48,7 @@ def engine(folder: Path, limits: Limits = LIMITS, users: Collection[str] = ()) -
         secrets=SecretFiles(folder / "secrets"),
         limits=limits,
         users=users,
+        default_user=default_user,
     )
     return cleanup_stack.enter_context(made)
 

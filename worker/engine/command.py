@@ -63,14 +63,16 @@ class CommandEngine:
         secrets: SecretFiles,
         limits: Limits | None = None,
         users: Collection[str] = (),
+        default_user: str | None = None,
     ) -> None:
         """Store output and keeper records under `data_dir`.
 
         Args:
             host_env: the worker's environment; commands inherit only `INHERITED_VARIABLES` and the locale.
             users: the other users that a command may run as.
+            default_user: the user of commands that name none; None for the worker's own.
         """
-        self._users = frozenset(users)
+        self._users, self._default_user = frozenset(users), default_user
         self._secrets = secrets
         self._output = OutputFolder(data_dir / "output")
         self._disk = DiskSpace(data_dir)
@@ -92,12 +94,16 @@ class CommandEngine:
         """Close the keeper pool. Running commands continue."""
         self._keepers.__exit__()
 
-    async def submit(self, capability: LaunchCapability, claim: Claim) -> "CommandWork":
-        """Spend the capability and start the command, retrying temporary refusals briefly (see `base.Engine`)."""
+    async def submit(self, capability: LaunchCapability, claim: Claim, *, as_worker: bool = False) -> "CommandWork":
+        """Spend the capability and start the command, retrying temporary refusals briefly (see `base.Engine`).
+
+        With `as_worker`, the default user does not apply: the command is the worker's own code and needs its files.
+        """
         key = (claim.binding.run_id, claim.binding.attempt)
         token = capability.spend(*key)
         until_s = min(capability.expires_at_s, self._clock.mono_s() + _START_TIMEOUT_S)
-        job = self._encode_job(claim, token, expires_at_s=capability.expires_at_s)
+        default_user = None if as_worker else self._default_user
+        job = self._encode_job(claim, token, default_user, expires_at_s=capability.expires_at_s)
         while True:
             try:
                 return await self._start(key, job)
@@ -106,7 +112,7 @@ class CommandEngine:
                     raise
             await asyncio.sleep(_RETRY_S)
 
-    def _encode_job(self, claim: Claim, token: int, *, expires_at_s: float) -> bytes:
+    def _encode_job(self, claim: Claim, token: int, default_user: str | None, *, expires_at_s: float) -> bytes:
         """Resolve a claim's environment and secrets and encode the `Job` for a keeper. Raises Refused.
 
         A job is refused for an unusable secret, a user that is not allowed, or a size over `MAX_JOB_BYTES`.
@@ -115,19 +121,20 @@ class CommandEngine:
         assert isinstance(target, CommandTarget), "engines get targets of their kind"
         if target.user is not None and target.user not in self._users:
             raise Refused(f"user {target.user} is not allowed on this worker; add it to `users` in worker.toml")
+        user = default_user if target.user is None else target.user
         job_env = {name: self._secrets.resolve(binding.namespace, value) for name, value in target.env.items()}
         identity = attempt_environment(claim, token)
         job = Job(
             run_id=binding.run_id,
             attempt=binding.attempt,
             argv=list(target.argv),
-            env={**_merge_environment(self._host_env, job_env, target.user), **identity},
+            env={**_merge_environment(self._host_env, job_env, user), **identity},
             cwd=target.cwd,
             timeout_s=target.timeout_ms / 1000 if target.timeout_ms is not None else None,
             output=str(self._output.directory(binding.run_id, binding.attempt)),
             started_ms=self._clock.wall_ms(),
             begin_by_s=expires_at_s,
-            user=target.user,
+            user=user,
             umask=None if target.umask is None else int(target.umask, 8),
             nofile=target.nofile,
             memory_bytes=None if target.memory_mib is None else target.memory_mib << 20,

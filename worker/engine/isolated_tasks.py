@@ -118,9 +118,10 @@ class IsolatedTaskEngine:
         argv = (sys.executable, "-u", "-c", _BOOTSTRAP, target.task, str(folder), *map(str, sys.path))  # name: for ps
         command = CommandTarget(argv, env={**os.environ}, timeout_ms=target.timeout_ms)
         try:
-            return IsolatedWork(await self._commands.submit(capability, replace(claim, target=command)), folder, key)
+            work = await self._commands.submit(capability, replace(claim, target=command), as_worker=True)
         except Refused as refusal:  # the command line and environment are the worker's, not the job's
             raise TemporarilyRefused(f"cannot start the task's process: {refusal}") from refusal
+        return IsolatedWork(work, folder, key)
 
     def reattach(self, ref: WorkRef) -> "IsolatedWork | None":
         """Resume observing a process that an earlier incarnation started (see `base.Engine`)."""

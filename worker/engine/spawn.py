@@ -7,6 +7,7 @@ import resource
 import signal
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, Self
 
 from fencepost.worker.engine.deadline import KillTimer
@@ -131,7 +132,24 @@ def _exec_command(job: Job, path: str, output: tuple[int, int], reset_signals: I
         os.initgroups(account.pw_name, account.pw_gid)
         os.setgid(account.pw_gid)
         os.setuid(account.pw_uid)
+        _reenter_directory(is_required=job.cwd is not None)
     os.execve(path, job.argv, env)  # noqa: S606 - no shell, on purpose
+
+
+def _reenter_directory(*, is_required: bool) -> None:
+    """Enter the working directory again by its path, with the permissions of the command's user.
+
+    Root entered it first, which would expose files below a directory that this user cannot search.
+
+    Raises:
+        NotStarted: the user cannot reach a required directory. Any other is replaced with `/`.
+    """
+    try:
+        os.chdir(Path.cwd())
+    except OSError as fault:
+        if is_required:
+            raise NotStarted.from_os_error(fault) from fault
+        os.chdir("/")
 
 
 def _find_program(name: str, env: dict[str, str]) -> str:
