@@ -24,6 +24,7 @@ from fencepost.errors import Exit, InputError
 ETC = (Path("/etc/fencepost"), Path("/etc/fencepost-worker"))
 """The Debian package's directories for a voter and a worker."""
 RESTART_ADVICE = "if `fencepost dev` or `fencepost up` has stopped, start it again with the same arguments"
+VOTER_HOST_ADVICE = "run this on a host with a running voter, or see docs/how-to/remote-access.md"
 GC_THRESHOLD = 100_000
 """Allocations between cycle collections. At Python's default, a long list's rows are scanned many times."""
 SWITCH_INTERVAL_S = 0.0001
@@ -104,9 +105,14 @@ def is_loopback_only(urls: Iterable[str]) -> bool:
 def _client_from_config(path: Path) -> Client:
     """Return a retrying, prefetching HTTP client for the configuration file at `path`."""
     config = load_client(path)
-    is_dev_folder = path.absolute().parent.name == FOLDER or os.access(path.parent / NAMES_FILE, os.F_OK)
     retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)
-    client = http_client(
-        config, retry, config.tls, unreachable_advice=RESTART_ADVICE if is_dev_folder else UNREACHABLE_ADVICE
-    )
-    return replace(client, prefetch=True)
+    advice = _unreachable_advice(path.absolute().parent, config.management_urls)
+    return replace(http_client(config, retry, config.tls, unreachable_advice=advice), prefetch=True)
+
+
+def _unreachable_advice(folder: Path, urls: Iterable[str]) -> str:
+    """Return what to do if no voter accepts a connection. Only a folder with the cluster token is a voter's."""
+    if folder.name == FOLDER or os.access(folder / NAMES_FILE, os.F_OK):
+        return RESTART_ADVICE
+    is_voter_folder = os.access(folder / "credentials" / "cluster.token", os.F_OK)
+    return VOTER_HOST_ADVICE if is_loopback_only(urls) and not is_voter_folder else UNREACHABLE_ADVICE

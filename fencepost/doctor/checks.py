@@ -5,31 +5,38 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
-from statistics import median
 from typing import Final, Literal
 
 from fencepost.client.formatting import plural
-from fencepost.client.health import CERTIFICATE_WARNING_DAYS, Quorum, can_vote
+from fencepost.client.health import Quorum, can_vote
 from fencepost.client.problems import describe_tolerance, job_problems, stranded_problems
-from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
 from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.config.layout import FOLDER
-from fencepost.doctor.facts import ClientFacts, CredentialScope, Disk, Facts, NodeFacts, Probe, Unreadable, WorkerFacts
+from fencepost.doctor.facts import (
+    ClientFacts,
+    CredentialScope,
+    Facts,
+    NodeFacts,
+    Probe,
+    ServiceFacts,
+    Unreadable,
+    WorkerFacts,
+)
+from fencepost.doctor.host_checks import (
+    Check,
+    Verdict,
+    check_certificates,
+    check_disk,
+    check_open_file_limit,
+    check_service,
+)
 from fencepost.models.cluster import ALLOW_POOL_HINT, StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
 
-Verdict = Literal["good", "note", "wrong"]
-
-SLOW_FSYNC_S: Final = 0.02
-"""An fsync latency that noticeably delays every change."""
-CRITICAL_FSYNC_S: Final = 0.2
-"""An fsync latency that risks leader elections."""
-SCARCE_BYTES: Final = 1 << 30
 WORKER_LOW_BYTES: Final = 80 << 20
 """Below this a worker accepts no work; see `worker/engine/disk_space.py`."""
 CLOCK_TOLERANCE_S: Final = 2.0
 _AUTHENTICATED: Final = (HTTPStatus.OK, HTTPStatus.NOT_FOUND)  # older voters lack /v1/scope
-FEW_CONNECTIONS: Final = 300
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,10 +56,6 @@ class Finding:
     says: str
 
 
-Check = tuple[str, Verdict, str]
-"""A finding's code, verdict and message."""
-
-
 def evaluate(facts: Sequence[Facts]) -> list[Finding]:
     """Run every check on the facts collected for each configuration file, and return the findings. Does no I/O.
 
@@ -70,6 +73,8 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
                 result = _check_voter(each, reports_cluster=each in reporters)
             case WorkerFacts():
                 result = _check_worker(each, nodes)
+            case ServiceFacts():
+                result = check_service(each)
             case ClientFacts():
                 result = [
                     *_credential_mismatches(each.config.token, nodes, each.voters),
@@ -104,9 +109,9 @@ def _check_voter(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
     if facts.identity_error is not None:
         yield "data", "wrong", facts.identity_error
     if facts.disk is not None and not (facts.identity_error and facts.disk.error):
-        yield from _check_disk(facts.disk, LOW_BYTES)
-    yield _check_open_file_limit(facts.connections)
-    yield from _check_certificates(facts.certificates)
+        yield from check_disk(facts.disk, LOW_BYTES)
+    yield check_open_file_limit(facts.connections)
+    yield from check_certificates(facts.certificates)
     if reports_cluster:
         yield from _check_peers(facts)
         yield _check_quorum(facts)
@@ -295,58 +300,6 @@ def _check_quorum(facts: NodeFacts) -> Check:
     return "quorum", "good", f"{count}, leader: {leader.name}. {describe_tolerance(Quorum(quorum.total, voting))}"
 
 
-def _check_disk(disk: Disk, low_bytes: int) -> Iterator[Check]:
-    """Yield checks of the measured writability, free space and fsync latency."""
-    if disk.error is not None:
-        yield (
-            "disk",
-            "wrong",
-            f"{disk.folder} cannot be written ({disk.error}): correct data_dir, or run this as its user",
-        )
-        return
-    free = f"{disk.free_bytes >> 20:,} MiB are free in {disk.folder}"
-    if disk.free_bytes < low_bytes:
-        yield "disk", "wrong", f"{free}, and no new work starts below {low_bytes >> 20}: make room there"
-    else:
-        scarce = disk.free_bytes < SCARCE_BYTES
-        yield "disk", "note" if scarce else "good", free + (": free space soon" if scarce else "")
-    if not disk.syncs_s:
-        return
-    median_s, worst_s = median(disk.syncs_s), max(disk.syncs_s)
-    latency = f"fsync takes {median_s * 1000:.1f} ms, {worst_s * 1000:.1f} ms at worst"
-    if median_s > SLOW_FSYNC_S or worst_s > CRITICAL_FSYNC_S:
-        verdict: Verdict = "wrong" if median_s > CRITICAL_FSYNC_S else "note"
-        yield "fsync", verdict, f"{latency}: every change waits for it. Move data_dir to a faster or dedicated disk"
-    else:
-        yield "fsync", "good", latency
-
-
-def _check_open_file_limit(connections: int) -> Check:
-    """Check that the open file limit allows enough connections per listener."""
-    if connections >= FEW_CONNECTIONS:
-        most = min(connections, DEFAULT_LIMITS.connections)
-        return "limits", "good", f"the open file limit allows {most:,} connections per listener"
-    few = f"the open file limit allows {connections} connections per listener"
-    return "limits", "note", f"{few}: raise LimitNOFILE= of its unit, or ulimit -Hn"
-
-
-def _check_certificates(certificates: Mapping[str, int]) -> Iterator[Check]:
-    """Yield a check of each holder's days left, which fails below `CERTIFICATE_WARNING_DAYS`.
-
-    A running worker renews its certificate long before that.
-    """
-    for holder, days in certificates.items():
-        if days >= CERTIFICATE_WARNING_DAYS:
-            yield "certificates", "good", f"the certificate of {holder} is valid for {days:,} days"
-        else:
-            ends = f"expires in {days} days" if days > 0 else "has expired or expires today"
-            yield (
-                "certificates",
-                "wrong",
-                f"the certificate of {holder} {ends}: see docs/how-to/tls.md to replace it",
-            )
-
-
 def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
     """Yield checks of a worker's process, credential, TLS, connectivity, pools, kernel, secrets, disk and limits."""
     config = facts.config
@@ -366,7 +319,7 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
             f"its certificate belongs to {others[0]}: install the one for {config.name} (docs/how-to/tls.md)",
         )
     else:
-        yield from _check_certificates(facts.certificates)
+        yield from check_certificates(facts.certificates)
     yield from _check_admission(facts.voters)
     yield from _denied_pools(facts, nodes)
     if facts.kernel_warning is not None:
@@ -379,7 +332,7 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
             "wrong",
             f"{first}{and_more}: accessible to other users, so jobs cannot use them: run chmod 600 on each",
         )
-    yield from _check_disk(facts.disk, WORKER_LOW_BYTES)
+    yield from check_disk(facts.disk, WORKER_LOW_BYTES)
     if facts.output_error is not None:
         fix = f"make {config.data_dir / 'output'} a directory with free space, and `chown -R` it to the worker's user"
         yield "output", "wrong", f"job output is lost, because {facts.output_error}: {fix}"

@@ -16,13 +16,15 @@ from fencepost.cluster.storage.disk_identity import check_identity, read_identit
 from fencepost.config.client_file import load_client
 from fencepost.config.console_file import load_console
 from fencepost.config.files import NodeConfig, load_node, load_worker
+from fencepost.config.packaged import service_of
 from fencepost.config.toml_file import TomlFile
 from fencepost.doctor import host
 from fencepost.doctor.certificates import voter_tls, worker_tls
-from fencepost.doctor.facts import ClientFacts, Facts, NodeFacts, Unreadable, WorkerFacts
+from fencepost.doctor.facts import ClientFacts, Facts, NodeFacts, ServiceFacts, Unreadable, WorkerFacts
 from fencepost.doctor.probes import probe_all
 from fencepost.errors import InputError
 from fencepost.process.host_limits import reserve_listener_connections
+from fencepost.process.systemd import CONSOLE_UNIT, read_unit
 from fencepost.provisioning.requirements import kernel_warning, sqlite_problem
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
@@ -54,7 +56,10 @@ def collect_facts(paths: Sequence[Path], clocks: Clocks) -> list[Facts]:
             raise InputError(f"{path}: not found; --config takes a configuration file or its directory")
     files = [file for path in paths for file in _toml_files(path)]
     facts = [
-        found for file in files if (found := _collect_file_facts(file, clocks, explicit=file in paths)) is not None
+        found
+        for file in files
+        for found in (_collect_file_facts(file, clocks, explicit=file in paths), _collect_service_facts(file))
+        if found is not None
     ]
     if not facts:
         raise InputError(
@@ -129,6 +134,21 @@ def _collect_file_facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts 
     except (InputError, Unfit) as error:
         return Unreadable(file, str(error))
     return Unreadable(file, f"{file}: not a voter, worker or client configuration") if explicit else None
+
+
+def _collect_service_facts(file: Path) -> ServiceFacts | None:
+    """Inspect the packaged unit that reads a voter's, worker's or console's file; None if there is none."""
+    with suppress(InputError):  # reported as `Unreadable`
+        kind = _file_kind(file)
+        name = None
+        if kind in {"node", "worker"}:
+            name = service_of("runner" if kind == "node" else "worker", file)
+        elif kind == "console" and file.name == "console.toml" and service_of("runner", file):  # the same directory
+            name = CONSOLE_UNIT
+        if name is not None and (unit := read_unit(name)) is not None:
+            tls = TomlFile.read(file).table.get("tls") if kind == "console" else None
+            return ServiceFacts(file, unit, tuple(map(str, tls.values())) if isinstance(tls, dict) else ())
+    return None
 
 
 def _collect_client_facts(file: Path, clocks: Clocks) -> ClientFacts:

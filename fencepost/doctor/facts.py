@@ -11,6 +11,7 @@ from fencepost.client.results import Result
 from fencepost.config.address import Address
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.files import NodeConfig, WorkerConfig
+from fencepost.process.systemd import Unit
 
 T = TypeVar("T")
 
@@ -157,6 +158,19 @@ class ClientFacts:
 
 
 @dataclass(frozen=True, slots=True)
+class ServiceFacts:
+    """The systemd unit that reads a configuration file.
+
+    Attributes:
+        tls_files: a console's certificate and key, as written in its file.
+    """
+
+    file: Path
+    unit: Unit
+    tls_files: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Unreadable:
     """An invalid configuration file and its error message."""
 
@@ -164,4 +178,4 @@ class Unreadable:
     error: str
 
 
-Facts = NodeFacts | WorkerFacts | ClientFacts | Unreadable
+Facts = NodeFacts | WorkerFacts | ClientFacts | ServiceFacts | Unreadable
