@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Literal
 
 from fencepost.cluster.errors import REPLACE_DISK, Unfit
+from fencepost.full_disk import full_disk_advice
 
 Durability = Literal["FULL", "NORMAL"]
 UNREADABLE = (sqlite3.Error, UnicodeDecodeError)
@@ -86,7 +87,8 @@ def unusable_file_error(path: Path, error: Exception) -> Unfit:
     fault = " ".join(str(error).split())  # SQLite may quote a statement of several lines
     if isinstance(error, UNREADABLE) and not isinstance(error, sqlite3.OperationalError):
         return Unfit(f"{path}: {fault}; if the file belongs to this voter, it is corrupt: {REPLACE_DISK}")
-    return Unfit(f"{path}: {fault}; check the file's path and permissions, and the free disk space")
+    advice = full_disk_advice(path.parent) or "check the file's path and permissions, and the free disk space"
+    return Unfit(f"{path}: {fault}; {advice}")
 
 
 def _uri(path: Path, mode: str) -> str:

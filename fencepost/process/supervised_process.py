@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.errors import Failure
+from fencepost.full_disk import full_disk_advice
 
 ERROR_PREFIX: Final = "fencepost: "
 """Prefix of the last log line of a process that refuses to start."""
@@ -108,8 +109,9 @@ def _signal_name(number: int) -> str:
 
 
 def _exit_reason(log: Path) -> str:
-    """Return ": MESSAGE" if the log ends with a Fencepost error; otherwise ""."""
+    """Return ": MESSAGE" if the log ends with a Fencepost error, or if its disk is too full for one; otherwise ""."""
     with log.open("rb") as file:
         file.seek(max(0, log.stat().st_size - LOG_TAIL_BYTES))
         last = file.read().decode(errors="replace").rstrip().rpartition("\n")[2]
-    return f": {last.removeprefix(ERROR_PREFIX)}" if last.startswith(ERROR_PREFIX) else ""
+    reason = full_disk_advice(log.parent) or (last.removeprefix(ERROR_PREFIX) if last.startswith(ERROR_PREFIX) else "")
+    return f": {reason}" if reason else ""

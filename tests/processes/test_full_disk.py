@@ -118,7 +118,7 @@ def test_an_owner_with_a_full_disk_steps_down_and_recovers(tmp_path: Path, mount
                 lambda: ask(cluster, full, "/readyz")[0] == 503 or cluster.processes[full].poll() is not None,
             )
         if cluster.processes[full].poll() is not None:
-            assert "space" in cluster.log(full).read_text().splitlines()[-1]
+            assert "disk full: " in cluster.log(full).read_text().splitlines()[-1]
             cluster.start(full)
         wait_for(f"{full} to be ready again", lambda: is_ready(cluster, full))
         wait_for(f"{full} to have caught up", lambda: caught_up(cluster, full))

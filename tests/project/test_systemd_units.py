@@ -13,11 +13,11 @@ from fencepost.process.supervised_process import STOP_TIMEOUT_S
 UNITS = sorted((Path(__file__).parents[2] / "deploy" / "systemd").glob("*.service"))
 
 
-def service(unit: Path) -> dict[str, str]:
+def service(unit: Path, section: str = "Service") -> dict[str, str]:
     text = ConfigParser(interpolation=None, strict=False)
     text.optionxform = str
     text.read(unit)
-    return dict(text["Service"])
+    return dict(text[section])
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="this host has no systemd-analyze")
@@ -35,6 +35,11 @@ def test_unit_commands_parse(unit: Path) -> None:
     words = service(unit)["ExecStart"].partition("/usr/bin/fencepost ")[2].partition("<")[0].split()
     arguments = parser().parse_words(words)
     assert arguments.command in unit.stem
+
+
+@pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.stem)
+def test_units_restart_without_limit(unit):
+    assert (service(unit)["Restart"], service(unit, "Unit")["StartLimitIntervalSec"]) == ("always", "0")
 
 
 def test_the_worker_unit_hands_over_jobs_and_kills_only_its_main_process() -> None:

@@ -19,6 +19,7 @@ BASE: Final = ROOT / "build" / "debian"
 """Minimal Debian with ssh, sudo and the package's dependencies preinstalled, since the hosts cannot reach a mirror."""
 PACKAGES: Final = "systemd-sysv,dbus,python3,adduser,libstdc++6,iproute2,openssh-server,sudo"
 _TOOLS: Final = ("mmdebstrap", "dpkg-buildpackage", "dh", "lintian", "ip", "ssh-keygen")
+_SHUTDOWN_S: Final = 240
 _OVERLAY_PROBE: Final = "cd $0 && mkdir a b c d && mount -t overlay overlay -o lowerdir=a,upperdir=b,workdir=c d"
 
 
@@ -52,6 +53,8 @@ ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
 mount -t tmpfs tmpfs run -o mode=755
 echo "$NAME" > etc/hostname
+cat proc/sys/kernel/random/uuid > dev/boot_id
+mount --bind dev/boot_id proc/sys/kernel/random/boot_id
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 pivot_root . dev/old
 umount -l /dev/old
@@ -77,10 +80,54 @@ def base_image() -> Path:
 
 
 class Host:
-    """A running Debian host."""
+    """A Debian host, whose disk is kept across boots."""
 
-    def __init__(self, name: str, init: int) -> None:
-        self.name, self._init = name, init
+    def __init__(self, name: str, folder: Path, cgroup: Path, network: str | None) -> None:
+        self.name, self._folder, self._cgroup, self._network = name, folder, cgroup, network
+        self._process: subprocess.Popen[bytes] | None = None
+        self._init = 0
+
+    def boot(self) -> None:
+        """Start the host with a new boot ID, cutting its power first if it is running, and wait until it is up."""
+        self.power_off()
+        self._cgroup.mkdir()
+        spaces = ["--mount", "--pid", "--uts", "--ipc", "--fork", "--kill-child"]
+        enter = ["unshare", "--net"] if self._network is None else ["nsenter", f"--net={self._network}", "unshare"]
+        names = {"BASE": base_image(), "FOLDER": self._folder, "CGROUP": self._cgroup, "NAME": self.name}
+        with (self._folder / "boot.log").open("ab") as log:
+            self._process = process = subprocess.Popen(
+                [*enter, *spaces, "sh", "-c", _BOOT],
+                env={**os.environ, **{name: str(value) for name, value in names.items()}},
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+        self._init = wait_for(f"systemd of {self.name}", lambda: _systemd_pid(process))
+        is_up = {"running", "degraded"}
+        wait_for(f"{self.name} to be up", lambda: self.stdout_of("systemctl is-system-running") in is_up)
+
+    def power_off(self) -> None:
+        """Kill the host's processes, if any, and wait until they are gone."""
+        if self._process is not None:
+            self._process.kill()
+            self._process.wait()
+        wait_for(f"the end of {self.name}", lambda: _try_remove_cgroup(self._cgroup))
+
+    @contextmanager
+    def rebooting(self) -> Iterator[None]:
+        """Run `systemctl reboot`, then the block; wait for the shutdown to finish, and boot again.
+
+        The kernel confines a reboot to the caller's PID namespace, whose first process it kills.
+        """
+        self.run("systemctl reboot", check=False)  # the shutdown may kill the command
+        yield
+        self._process.wait(_SHUTDOWN_S)
+        self.boot()
+
+    def reboot(self) -> None:
+        """Run `systemctl reboot`, and wait until the host is up again."""
+        with self.rebooting():
+            pass
 
     def run(self, command: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run a shell command as root; with `check`, assert that it succeeds."""
@@ -115,26 +162,12 @@ def running_host(folder: Path, name: str, network: str | None = None) -> Iterato
     for each in ("upper", "work", "root"):
         (folder / each).mkdir(parents=True, exist_ok=True)
     cgroup = Path(MOUNTS[0], f"fencepost-{name}-{secrets.token_hex(4)}")
-    cgroup.mkdir()
-    spaces = ["--mount", "--pid", "--uts", "--ipc", "--fork", "--kill-child", *(["--net"] if network is None else [])]
-    enter = [] if network is None else ["nsenter", f"--net={network}"]
-    environ = {**os.environ, "BASE": str(base_image()), "FOLDER": str(folder), "CGROUP": str(cgroup), "NAME": name}
-    with (folder / "boot.log").open("ab") as log:
-        process = subprocess.Popen(
-            [*enter, "unshare", *spaces, "sh", "-c", _BOOT],
-            env=environ,
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-        )
+    host = Host(name, folder, cgroup, network)
     try:
-        host = Host(name, wait_for(f"systemd of {name}", lambda: _systemd_pid(process)))
-        wait_for(f"{name} to be up", lambda: host.stdout_of("systemctl is-system-running") in {"running", "degraded"})
+        host.boot()
         yield host
     finally:
-        process.kill()
-        process.wait()
-        wait_for(f"the end of {name}", lambda: _try_remove_cgroup(cgroup))
+        host.power_off()
 
 
 def _systemd_pid(process: subprocess.Popen[bytes]) -> int | None:

@@ -18,6 +18,7 @@ from zlib import crc32
 
 import msgspec
 
+from fencepost.full_disk import full_disk_advice
 from fencepost.log import get_logger
 from fencepost.worker.errors import DataDirLocked, Unfit
 from fencepost.worker.ledger.incarnation import random_id
@@ -102,7 +103,7 @@ def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: b
             raise Unfit(f"{path} contains an attempt from a newer version ({fault}): run that version") from fault
         except (sqlite3.Error, UnicodeDecodeError, OSError, msgspec.MsgspecError) as fault:
             why = " ".join(str(fault).split())  # SQLite may quote a statement of several lines
-            raise Unfit(f"{path} cannot be used as a ledger ({why}): {_open_error_advice(fault)}") from fault
+            raise Unfit(f"{path} cannot be used as a ledger ({why}): {_open_error_advice(fault, data_dir)}") from fault
         undoing.pop_all()
     return opened
 
@@ -132,10 +133,10 @@ def has_unanswered_rows(data_dir: Path) -> bool:
     return False
 
 
-def _open_error_advice(fault: Exception) -> str:
-    """Return the fix for a ledger that cannot be opened. SQLite may report a full disk as a generic I/O error."""
+def _open_error_advice(fault: Exception, data_dir: Path) -> str:
+    """Return the fix for a ledger that cannot be opened."""
     if isinstance(fault, sqlite3.OperationalError | OSError):
-        return (
+        return full_disk_advice(data_dir) or (
             "check free disk space and write permissions. Keep the directory: with another data_dir,"
             " this worker's unfinished jobs become Unknown"
         )

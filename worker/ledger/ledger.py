@@ -15,6 +15,7 @@ from typing import Final, Self
 
 import msgspec
 
+from fencepost.full_disk import full_disk_advice
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine import forks
 from fencepost.worker.errors import LedgerBroken
@@ -66,6 +67,7 @@ class Ledger:
         self.lineage = file.lineage
         self.answered_count = file.answered
         self._db = file.db
+        self._data_dir = Path(file.db.execute("PRAGMA database_list").fetchone()[2]).parent
         self._locks = list(file.locks)
         forks.close_in_children(self, Ledger._close_locks)
         self._clock = clock
@@ -263,4 +265,5 @@ class Ledger:
             yield
             self._db.execute("COMMIT")
         except sqlite3.Error as fault:
-            raise LedgerBroken(f"a write to the ledger failed: {fault}") from fault
+            why = "; ".join(filter(None, (str(fault), full_disk_advice(self._data_dir))))
+            raise LedgerBroken(f"a write to the ledger failed: {why}") from fault

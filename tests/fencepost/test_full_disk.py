@@ -1,0 +1,32 @@
+"""Errors name a full disk, whatever SQLite calls it."""
+
+import os
+import sqlite3
+from types import SimpleNamespace
+
+import pytest
+
+from fencepost.cluster.storage.sqlite import unusable_file_error
+from fencepost.full_disk import full_disk_advice
+
+
+def pretend_disk(monkeypatch, **changes):
+    sizes = {"f_frsize": 4096, "f_blocks": 10**6, "f_bavail": 10**5, "f_files": 1000, "f_favail": 500}
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(**sizes | changes))
+
+
+@pytest.mark.parametrize(("disk", "left"), [({"f_bavail": 2}, "8 KiB"), ({"f_favail": 0}, "no inodes")])
+def test_an_io_error_on_a_full_disk_says_so(monkeypatch, tmp_path, disk, left):
+    pretend_disk(monkeypatch, **disk)
+    error = unusable_file_error(tmp_path / "raft.db", sqlite3.OperationalError("disk I/O error"))
+    assert f"disk full: {left} free on the file system of {tmp_path}" in str(error)
+
+
+@pytest.mark.parametrize("disk", [{}, {"f_files": 0, "f_favail": 0}, {"f_blocks": 0, "f_bavail": 0}])
+def test_a_disk_with_space_or_without_limits_is_not_full(monkeypatch, tmp_path, disk):
+    pretend_disk(monkeypatch, **disk)
+    assert full_disk_advice(tmp_path) is None
+
+
+def test_a_missing_directory_is_not_a_full_disk(tmp_path):
+    assert full_disk_advice(tmp_path / "missing") is None
