@@ -104,12 +104,19 @@ class Page:
         return r"\s+".join(words)
 
     def _said(self, kind: str, command: str) -> str:
+        command = command.replace("/etc/fencepost/", "cluster/")
         if kind == "text":
             return str(self.desk.ask(Template(command).substitute(self.known))["text"])
         words = [Template(word).safe_substitute(self.known) for word in shlex.split(command)]
         match words:
-            case ["fencepost", "worker", "--config", "cluster/worker.toml", "&"]:
+            case ["systemctl", "start", "fencepost-worker"]:
                 self.cluster.start("worker")
+                return ""
+            case ["fencepost", "credential", "rotate", *_]:  # the page's alternative for a file-based credential
+                (self.cluster.dir / "data" / "worker1").mkdir(mode=0o700)
+                self.cluster.start("worker")
+                return ""
+            case ["fencepost", "credential", "revoke", *_]:  # tests/deploy runs both as written
                 return ""
             case ["fencepost", *rest]:
                 done = self.cluster.cli(*rest)
@@ -208,9 +215,7 @@ def test_the_recovery_guide_works_as_written(tmp_path: Path, monkeypatch: pytest
         # "If an attested job reappears": the worker of the last part only hung.
         page.signal("worker", signal.SIGCONT)
         page.follow("console", END_OF_IT, [])
-        page.follow(
-            "console", "fencepost show $RUN --config cluster/recovery.toml", ["state  Quiesced", "… finish Failed"]
-        )
+        page.follow("console", "fencepost show $RUN", ["state  Quiesced", "… finish Failed"])
         assert cluster.processes["worker"].poll() is None, "one attempt was attested, not its worker"
     finally:
         release_jobs(tmp_path)
