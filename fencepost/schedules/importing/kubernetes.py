@@ -20,8 +20,9 @@ from fencepost.schedules.importing.job import (
     Untranslatable,
 )
 from fencepost.schedules.importing.kubernetes_fields import review_fields
-from fencepost.schedules.importing.limits import MAX_LINE_CHARS, check_limit
+from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit
 from fencepost.schedules.importing.pod_template import pod_target
+from fencepost.schedules.importing.secret_names import SecretKey, SecretNames
 from fencepost.worker.protocol import CommandTarget, SecretName, Value
 from fencepost.worker.protocol.targets import PodTarget
 
@@ -34,7 +35,6 @@ _DEFAULT_BACKOFF_LIMIT: Final = 6
 _Count = Annotated[int, Meta(ge=0, le=1 << 40)]
 _OVERLAP: Final[dict[str, Overlap]] = {"Allow": "allow", "Forbid": "queue_one", "Replace": "cancel_previous"}
 _REFERENCE: Final = re.compile(r"\$(\$|\(([-._a-zA-Z0-9]+)\))")
-_NOT_IN_A_NAME: Final = re.compile(r"[^a-z0-9._-]+")
 
 
 class _Key(Struct):
@@ -105,18 +105,42 @@ class _CronJob(Struct):
 
 def jobs(documents: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
     """Translate each CronJob, including those in lists. Objects of other kinds are skipped."""
+    manifests = list(_find_cronjobs(documents))
+    check_limit(len(manifests), MAX_JOBS, "jobs")
+    secrets = SecretNames(key for each in manifests for key in _secret_keys(each, defaults))
+    for manifest in manifests:
+        yield _translate(manifest, defaults, secrets)
+
+
+def _find_cronjobs(documents: list[Any]) -> Iterator[dict[str, Any]]:
     for document in documents:
         if not isinstance(document, dict):
             continue
         if isinstance(document.get("items"), list):
-            yield from jobs(
-                [{"kind": "CronJob", **each} for each in document["items"] if isinstance(each, dict)], defaults
+            yield from _find_cronjobs(
+                [{"kind": "CronJob", **each} for each in document["items"] if isinstance(each, dict)]
             )
         elif document.get("kind") == "CronJob":
-            yield _translate(document, defaults)
+            yield document
 
 
-def _translate(document: dict[str, Any], defaults: Defaults) -> Job | Rejected:
+def _secret_keys(document: dict[str, Any], defaults: Defaults) -> Iterator[SecretKey]:
+    """Yield the Secret keys that a valid CronJob's first container reads into variables."""
+    try:
+        cronjob = msgspec.convert(document, _CronJob)
+    except (msgspec.ValidationError, UnicodeEncodeError):
+        return
+    for variable in cronjob.spec.job_template.spec.template.spec.containers[0].env or []:
+        if variable.value_from and variable.value_from.secret_key_ref:
+            yield _secret_key(variable.value_from.secret_key_ref, cronjob.metadata.namespace, defaults)
+
+
+def _secret_key(reference: _Key, kubernetes_namespace: str | None, defaults: Defaults) -> SecretKey:
+    origin = kubernetes_namespace or "default"
+    return SecretKey(defaults.namespace or origin, origin, reference.name, reference.key)
+
+
+def _translate(document: dict[str, Any], defaults: Defaults, secrets: SecretNames) -> Job | Rejected:
     """Convert a CronJob manifest to a schedule with review notes, or return why it cannot be converted."""
     metadata = document.get("metadata")
     named = {key: text for key, text in metadata.items() if isinstance(text, str)} if isinstance(metadata, dict) else {}
@@ -128,7 +152,7 @@ def _translate(document: dict[str, Any], defaults: Defaults) -> Job | Rejected:
     review = Review()
     template = document["spec"]["jobTemplate"]["spec"]["template"] if defaults.pods else None
     try:
-        schedule = _Translator(cronjob, defaults, review).schedule(template)
+        schedule = _Translator(cronjob, defaults, secrets, review).schedule(template)
     except Untranslatable as error:
         return Rejected(origin, str(error))
     review_fields(document, cronjob, review, skip_template=defaults.pods)
@@ -138,13 +162,13 @@ def _translate(document: dict[str, Any], defaults: Defaults) -> Job | Rejected:
 class _Translator:
     """Builds the schedule of one Kubernetes CronJob. Holds its spec and the review that collects notes and blockers."""
 
-    def __init__(self, cronjob: _CronJob, defaults: Defaults, review: Review) -> None:
+    def __init__(self, cronjob: _CronJob, defaults: Defaults, secrets: SecretNames, review: Review) -> None:
         """Choose the namespace, preferring the option, and the time zone, preferring the manifest."""
         self._name, self._spec, self._job = cronjob.metadata.name, cronjob.spec, cronjob.spec.job_template.spec
         self._namespace = defaults.namespace or cronjob.metadata.namespace or "default"
         self._kubernetes_namespace = cronjob.metadata.namespace
         self._timezone = cronjob.spec.time_zone or defaults.source_timezone
-        self._review = review
+        self._defaults, self._secrets, self._review = defaults, secrets, review
         self._expanded_chars = 0
 
     def schedule(self, template: dict[str, Any] | None) -> ScheduleBody:
@@ -217,10 +241,12 @@ class _Translator:
         if source is None:
             return self._expand(variable.value or "", earlier)
         if source.secret_key_ref is not None:
-            key = source.secret_key_ref
-            name = _NOT_IN_A_NAME.sub("-", f"{key.name}.{key.key}".lower())[:64].strip("._-")
-            path = f"secrets/{self._namespace}/{name}"
-            self._review.note(f"{variable.name}: copy {key.key} of Secret {key.name} into {path} on each worker")
+            key = _secret_key(source.secret_key_ref, self._kubernetes_namespace, self._defaults)
+            name = self._secrets.name_of(key)
+            self._review.note(
+                f"{variable.name}: copy {key.key} of Secret {key.kubernetes_namespace}/{key.secret} "
+                f"into secrets/{key.namespace}/{name} on each worker"
+            )
             return SecretName(name)
         origin = f"ConfigMap {source.config_map_key_ref.name}" if source.config_map_key_ref else "its pod"
         self._review.block(f"{variable.name} comes from {origin}; set its value in command.env")

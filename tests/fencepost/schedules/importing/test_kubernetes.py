@@ -8,6 +8,7 @@ import pytest
 
 from fencepost.errors import InputError
 from fencepost.models.definitions import CatchUpBody, RetryBody
+from fencepost.schedules.importing.job import Defaults
 from fencepost.worker.protocol import SecretName
 from tests.support.imported import Imported, run_import, runs
 
@@ -75,7 +76,7 @@ def cronjob(
 def test_kubectl_list(tmp_path: Path) -> None:
     found = run_import(tmp_path, LIST)
     assert found.text.count("\n[[schedule]]") == 2
-    assert "Secret ledger-db into secrets/billing/ledger-db.password" in found.comments()
+    assert "Secret billing/ledger-db into secrets/billing/ledger-db.password" in found.comments()
     assert "image registry.example/ledger:7" in found.comments()
     staging = found.schedules["ledger-close"]  # the same name in another namespace
     assert (staging.namespace, staging.cron, staging.overlap, staging.max_concurrent) == (
@@ -186,3 +187,41 @@ def test_dates_times_and_aliases_in_yaml(tmp_path):
 def test_unrendered_helm_template(tmp_path):
     with pytest.raises(InputError, match="helm template"):
         run_import(tmp_path, "{{- if .Values.enabled }}\nkind: CronJob\n{{- end }}\n")
+
+
+def reading_secrets(name, namespace, *keys):
+    env = [{"name": f"V{i}", "valueFrom": {"secretKeyRef": {"name": s, "key": k}}} for i, (s, k) in enumerate(keys)]
+    pod = {"containers": [{"name": "main", "image": "busybox", "command": ["true"], "env": env}]}
+    spec = {"schedule": "@daily", "jobTemplate": {"spec": {"template": {"spec": pod}}}}
+    return {
+        "apiVersion": "batch/v1",
+        "kind": "CronJob",
+        "metadata": {"name": name, "namespace": namespace},
+        "spec": spec,
+    }
+
+
+def imported_secrets(folder, manifests, namespace="k8s"):
+    found = run_import(folder, json.dumps(manifests), defaults=Defaults(namespace=namespace))
+    return {name: [*each.command.env.values()] for name, each in found.schedules.items()}
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (("staging", ("db", "url")), ("prod", ("db", "url"))),
+        (("prod", ("s" * 64, "username")), ("prod", ("s" * 64, "password"))),
+        (("prod", ("db", "url")), ("prod", ("db", "URL"))),
+        (("prod", ("a.b", "c")), ("prod", ("a", "b.c"))),
+    ],
+)
+def test_different_secret_keys_never_share_a_file(tmp_path, first, second):
+    manifests = [reading_secrets("a", *first), reading_secrets("b", *second), reading_secrets("c", *first)]
+    names = imported_secrets(tmp_path, manifests)
+    assert names["a"] == names["c"] != names["b"]
+    assert imported_secrets(tmp_path, manifests[::-1]) == names
+
+
+def test_secrets_in_separate_namespaces_keep_their_short_names(tmp_path):
+    manifests = [reading_secrets("a", "staging", ("db", "url")), reading_secrets("b", "prod", ("db", "url"))]
+    assert imported_secrets(tmp_path, manifests, None) == {"a": [SecretName("db.url")], "b": [SecretName("db.url")]}
