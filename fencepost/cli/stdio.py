@@ -1,6 +1,7 @@
 """Output and prompts on the standard streams."""
 
 import errno
+import io
 import os
 import platform
 import sys
@@ -38,6 +39,12 @@ def ask_yes_no(question: str) -> bool:
 def write_stdout(text: str) -> None:
     """Print on standard output; raises OutputError."""
     write_line(text, sys.stdout)
+
+
+def use_utf8_stdout() -> None:
+    """Make standard output UTF-8 in any locale, as a TOML file must be."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")
 
 
 def write_line(text: str, stream: TextIO | None) -> None:

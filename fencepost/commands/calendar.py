@@ -3,7 +3,7 @@
 from argparse import Namespace
 
 from fencepost.cli.parser import Commands, add_command
-from fencepost.cli.stdio import write_stdout
+from fencepost.cli.stdio import use_utf8_stdout, write_stdout
 from fencepost.errors import Exit
 from fencepost.schedules.public_holidays import holidays_file_text, parse_years
 
@@ -19,5 +19,6 @@ def register(commands: Commands) -> None:
 
 
 def print_calendar(arguments: Namespace) -> Exit:
+    use_utf8_stdout()
     write_stdout(holidays_file_text(arguments.country, arguments.part, parse_years(arguments.years)))
     return Exit.DONE

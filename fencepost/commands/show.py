@@ -7,6 +7,7 @@ from functools import partial
 from fencepost.cli import run_text
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
+from fencepost.cli.stdio import use_utf8_stdout
 from fencepost.client import api
 from fencepost.client.results import UnexpectedResponse
 from fencepost.errors import Exit, Failure, Forbidden
@@ -44,6 +45,7 @@ def _show_definition(arguments: Namespace, shell: Shell) -> Exit:
     except Forbidden as error:
         hint = "`fencepost schedules`, `next`, `why` and `runs` show a schedule without its target"
         raise Failure(f"{error}; {hint}") from error
+    use_utf8_stdout()
     try:  # decode strictly: a file that dropped unknown keys would reset them when applied
         shell.show(arguments, result, lambda _: file_text(result.json))
     except TypeError as error:

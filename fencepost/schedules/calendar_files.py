@@ -8,7 +8,7 @@ from typing import Final
 from msgspec import Struct
 
 from fencepost.config.nearest import quoted
-from fencepost.config.toml_file import NAME_FORM, TomlFile
+from fencepost.config.toml_file import NAME_FORM, TomlError, TomlFile
 from fencepost.config.toml_lines import Keys
 from fencepost.config.toml_types import TypeContext
 from fencepost.errors import InputError
@@ -19,6 +19,7 @@ from fencepost.runner.management.definitions.spelling import Normalizer
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 
 MAX_INCLUDED_CHARS: Final = 2 << 20  # of all date files together; twice the size of an apply request
+_EXPECTED_FORMAT: Final = '; a date file is TOML with one key, dates = ["2026-12-25"], not iCalendar, JSON or CSV'
 
 
 class CalendarForm(Struct, forbid_unknown_fields=True):
@@ -98,7 +99,11 @@ def _load_dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[Calenda
     try:
         date_file = TomlFile.read(_resolve_date_file(file.path, form.file))
     except InputError as error:
-        raise file.error_at(("calendar", index, "file"), f"calendar {form.name}: file: {error}") from error
+        is_foreign = isinstance(error, TomlError) and (error.line == 1 or not form.file.endswith(".toml"))
+        message = f"calendar {form.name}: file: {error}{_EXPECTED_FORMAT if is_foreign else ''}"
+        raise file.error_at(("calendar", index, "file"), message) from error
+    if "dates" not in date_file.table and not form.file.endswith(".toml"):  # `["2026-12-25"]` is also valid TOML
+        raise file.error_at(("calendar", index, "file"), f"calendar {form.name}: file: no dates{_EXPECTED_FORMAT}")
     included = date_file.convert(_DatesForm, value=Normalizer(date_file.literal).normalize(date_file.table, _DatesForm))
     return CalendarBody(form.name, (*inline, *included.dates)), _Source(len(inline), date_file)
 

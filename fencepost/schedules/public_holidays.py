@@ -33,7 +33,7 @@ def holidays_file_text(country: str, subdivision: str | None, years: range) -> s
         subdivision: a code such as `BY`; None for national holidays only.
 
     Raises:
-        InputError: the package is not installed, or does not support the country or subdivision.
+        InputError: the package is not installed, or does not support the country, the subdivision or a year.
     """
     package, country = _import_holidays(), country.upper()
     known: dict[str, list[str]] = package.list_supported_countries()
@@ -42,7 +42,10 @@ def holidays_file_text(country: str, subdivision: str | None, years: range) -> s
     if subdivision is not None and subdivision not in known[country]:
         parts = suggestion(subdivision, known[country]) if known[country] else "omit --part"
         raise InputError(f"--part {quoted(subdivision)} is not a subdivision of {country}; {parts}")
-    holidays = sorted(package.country_holidays(country, subdiv=subdivision, years=years).items())
+    found = package.country_holidays(country, subdiv=subdivision, years=years)
+    if years[0] < found.start_year or years[-1] > found.end_year:
+        raise InputError(f"--years: the holidays of {country} are known only for {found.start_year}..{found.end_year}")
+    holidays = sorted(found.items())
     region = country if subdivision is None else f"{country}, {subdivision}"
     lines = [f'  "{day.isoformat()}",  # {_printable(name)}' for day, name in holidays if day.year in years]
     head = (

@@ -190,3 +190,18 @@ def test_any_file_yields_a_body_or_a_printable_one_line_error(
         assert str(fault).isprintable()  # noqa: PT017 - what is not raised is checked below
         return
     assert msgspec.json.decode(msgspec.json.encode(body), type=ApplyBody) == body
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("de.ics", "BEGIN:VCALENDAR\r\nEND:VCALENDAR\r\n"),
+        ("de.json", '[\n  {"date": "2026-12-25"}\n]'),
+        ("de.json", '["2026-12-25"]'),
+        ("de.toml", '{"dates": ["2026-12-25"]}'),
+    ],
+)
+def test_a_date_file_in_another_format_names_the_expected_one(tmp_path, name, content):
+    (tmp_path / name).write_text(content)
+    with pytest.raises(InputError, match=r'a date file is TOML with one key, dates = \["2026-12-25"\]'):
+        load_schedules(written(tmp_path, f'{HEAD}every = "1d"\n[[calendar]]\nname = "de"\nfile = "{name}"\n'))

@@ -1,6 +1,9 @@
 """`fencepost calendar write`, with a stand-in for the `holidays` package, which the lock file does not have."""
 
+import os
+import subprocess
 import sys
+import tomllib
 from datetime import date
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,10 +15,14 @@ from fencepost.main import main
 from fencepost.schedules.schedule_file import load_schedules
 
 
+class Holidays(dict):
+    start_year, end_year = 1991, 2100
+
+
 def country_holidays(country: str, subdiv: str | None, years: range) -> dict[date, str]:
     assert country == "DE"
     found = {date(year, 12, 25): "Erster\nWeihnachtstag" for year in (*years, years[-1] + 1)}
-    return found | ({date(years[0], 8, 15): "Mariä Himmelfahrt"} if subdiv == "BY" else {})
+    return Holidays(found | ({date(years[0], 8, 15): "Mariä Himmelfahrt"} if subdiv == "BY" else {}))
 
 
 @pytest.fixture
@@ -50,6 +57,8 @@ def test_the_written_file_loads_as_a_calendar(tmp_path: Path, capsys: pytest.Cap
         (["DE", "--years", "soon"], '--years "soon" is invalid; write 2026 or 2026..2028'),
         (["DE", "--years", "2027..2026"], '--years "2027..2026" is out of range'),
         (["DE", "--years", "2026..2126"], "1 to 100 years between 1970 and 9995"),
+        (["DE", "--years", "2099..2101"], "known only for 1991..2100"),
+        (["DE", "--years", "1990"], "known only for 1991..2100"),
         (["DE", "--years", "1969"], '--years "1969" is out of range'),
     ],
 )
@@ -66,3 +75,16 @@ def test_a_missing_holidays_package_gives_install_advice(
     monkeypatch.setitem(sys.modules, "holidays", None)
     assert main(["calendar", "write", "DE", "--years", "2026"]) == 2
     assert "install fencepost[holidays]" in capsys.readouterr().err
+
+
+@pytest.mark.host
+def test_the_real_package_gives_utf_8_and_no_plain_sundays():
+    """Swedish law (1989:253) names 13 public holidays, besides every Sunday."""
+    command = [sys.executable, "-m", "fencepost", "calendar", "write", "SE", "--years", "2027"]
+    text = subprocess.check_output(
+        command, env={**os.environ, "PYTHONIOENCODING": "latin-1", "LANGUAGE": "sv"}
+    ).decode()
+    assert "Påskdagen" in text
+    assert len(tomllib.loads(text)["dates"]) == 13
+    beyond = subprocess.run([*command[:-1], "2101"], capture_output=True, text=True, check=False)
+    assert (beyond.returncode, beyond.stdout) == (2, "")
