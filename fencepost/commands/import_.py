@@ -1,8 +1,6 @@
 """`fencepost import`."""
 
-import io
 import os
-import sys
 import time
 from argparse import Namespace
 from functools import cache
@@ -10,7 +8,7 @@ from pathlib import Path
 
 from fencepost.cli.arguments import schedule_name
 from fencepost.cli.parser import Commands, add_command
-from fencepost.cli.stdio import warn, write_stdout
+from fencepost.cli.stdio import use_utf8_stdout, warn, write_stdout
 from fencepost.errors import Exit, InputError
 
 
@@ -63,7 +61,7 @@ def register(commands: Commands) -> None:
 def import_jobs(arguments: Namespace) -> Exit:
     """Print another scheduler's jobs as a schedule file, or write files with --into. Counts go to stderr.
 
-    Printing switches stdout to UTF-8, and raises InputError if the jobs need more than one file.
+    Printing raises InputError if the jobs need more than one file.
     """
     from fencepost.schedules.importing import files, formats, host
     from fencepost.schedules.importing.job import Defaults
@@ -81,6 +79,7 @@ def import_jobs(arguments: Namespace) -> Exit:
         is_program=cache(host.is_program),
         instances=tuple(arguments.instance or ()),
         pods=arguments.pods,
+        in_etc_crontab=arguments.file.absolute().parts[-2:] == ("etc", "crontab"),
     )
     source = files.read_source(arguments.file, system=bool(system), encoding=arguments.encoding)
     try:
@@ -95,8 +94,7 @@ def import_jobs(arguments: Namespace) -> Exit:
             f"{arguments.file}: {problem}; --into DIR writes {len(written.files)} files to a new directory"
         )
     else:
-        if isinstance(sys.stdout, io.TextIOWrapper):
-            sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")  # TOML is UTF-8 in any locale
+        use_utf8_stdout()
         write_stdout(written.files[0])
     warn(written.summary)
     return Exit.DONE

@@ -29,6 +29,18 @@ def has_user_column(commands: Sequence[str]) -> bool:
     return len(users) == len(commands) and not _ONLY_ACCOUNTS.isdisjoint(users)
 
 
+def is_system_table(commands: Sequence[str], defaults: Defaults) -> bool:
+    """Return whether an `etc/crontab` has its usual user column: every line can have one, or some line clearly does."""
+    users = [
+        match[1] for each in commands if (match := _USER_COLUMN.fullmatch(each)) and _can_be_user(match[1], defaults)
+    ]
+    return defaults.in_etc_crontab and (len(users) == len(commands) or not _ONLY_ACCOUNTS.isdisjoint(users))
+
+
+def _can_be_user(word: str, defaults: Defaults) -> bool:
+    return not _PROGRAM.fullmatch(word) or defaults.is_user(word) or word == "node"
+
+
 def split_user(text: str, defaults: Defaults, review: Review) -> tuple[str | None, str]:
     """Split the text after the time fields into user and command; the user is None unless `defaults.system` is set.
 
@@ -36,7 +48,7 @@ def split_user(text: str, defaults: Defaults, review: Review) -> tuple[str | Non
     """
     match = _USER_COLUMN.fullmatch(text)
     if defaults.system:
-        if match and (not _PROGRAM.fullmatch(match[1]) or defaults.is_user(match[1]) or match[1] == "node"):
+        if match and _can_be_user(match[1], defaults):
             return match[1], match[2] + match[3]
         review.block("this line seems to lack the user column; set command.user, or import a user crontab with --user")
     elif defaults.system is None and match and _may_be_user(match, defaults):

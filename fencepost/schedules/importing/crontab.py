@@ -85,6 +85,8 @@ class _Crontab:
         self._supercronic = dialect == "supercronic"
         if self._supercronic:
             self._defaults = replace(defaults, system=False)
+        elif defaults.system is None and cron_users.is_system_table([each.rest for each in entries], defaults):
+            self._defaults = replace(defaults, system=True)
         elif defaults.system is None and cron_users.has_user_column([each.rest for each in entries]):
             self._defaults = replace(defaults, system=True)
             self._notes.append("detected a user column; import with --user if that is wrong")

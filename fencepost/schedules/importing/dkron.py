@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody
 from fencepost.schedules.importing import go_time
-from fencepost.schedules.importing.background import in_foreground
+from fencepost.schedules.importing.background import in_foreground, review_detaching
 from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected, Review, Untranslatable
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit
 from fencepost.worker.protocol import CommandTarget
@@ -22,6 +22,7 @@ HEADER: Final = """\
 _HARMLESS: Final = frozenset(
     {"id", "displayname", "owner", "metadata", "status", "next"}
     | {"success_count", "error_count", "last_success", "last_error"}
+    | {"shell"}  # replaced by executor_config.shell, and ignored by dkron
 )
 # `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
 _TOKEN: Final = re.compile(
@@ -206,11 +207,13 @@ def _translate_shell_executor(name: str, config: Mapping[str, str], review: Revi
     user, _, group = config.get("su", "").partition(":")
     if group:
         review.block(f"the group {group} is not applied; the command runs with its user's groups")
-    has_shell = config.get("shell") in _TRUE
+    if config.get("shell") in _TRUE:
+        argv: tuple[str, ...] = ("/bin/sh", "-c", in_foreground(command, "/bin/sh", review))
+    else:
+        argv = _split_shell_words(command, review)
+        review_detaching(argv, review)
     return CommandTarget(
-        argv=("/bin/sh", "-c", in_foreground(command, "/bin/sh", review))
-        if has_shell
-        else _split_shell_words(command, review),
+        argv=argv,
         env={**{variable: value for variable, equals, value in variables if equals}, "ENV_JOB_NAME": name},
         cwd=config.get("cwd") or None,
         timeout_ms=round(go_time.parse_duration_s(config.get("timeout") or "0") * 1000) or None,

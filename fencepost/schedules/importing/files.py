@@ -42,9 +42,8 @@ def read_source(path: Path, *, system: bool = False, encoding: str | None = None
 
 
 def is_system_crontab(path: Path) -> bool:
-    """Return whether the path is `etc/crontab`, `cron.d` or a file in it, under any root; these have a user column."""
-    last = path.absolute().parts[-2:]
-    return last == ("etc", "crontab") or "cron.d" in last
+    """Return whether the path is `cron.d` or a file in it, under any root; these have a user column."""
+    return "cron.d" in path.absolute().parts[-2:]
 
 
 def write_into(folder: Path, texts: Sequence[str]) -> None:

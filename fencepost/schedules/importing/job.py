@@ -49,6 +49,7 @@ class Defaults:
         namespace: None for the Kubernetes namespace or the source scheduler's name.
         timezone: IANA name given with --tz.
         system: True for a system crontab or system units, False for a user's, None to detect it.
+        in_etc_crontab: the file is an `etc/crontab`, which images and repositories also use for a user's crontab.
         host_timezone: IANA name of this host's zone, if known.
         is_user: whether an account exists on this host.
         is_program: whether a program is on this host's PATH.
@@ -66,6 +67,7 @@ class Defaults:
     is_program: Callable[[str], bool] = lambda _: False
     instances: tuple[str, ...] = ()
     pods: bool = False
+    in_etc_crontab: bool = False
 
     def __post_init__(self) -> None:
         """Raise InputError for an invalid pool name or time zone, which would invalidate every job."""

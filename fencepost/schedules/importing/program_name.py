@@ -49,11 +49,11 @@ def program_name(line: str) -> str | None:
 
     That is the first one that is not a setup command such as `cd`, or else the first one.
     """
-    programs = [name for words in _split_commands(line) if (name := _unwrapped_program(words))]
+    programs = [name for words in split_commands(line) if (name := _unwrapped_program(words))]
     return next((name for name in programs if name not in _SETUP_COMMANDS), programs[0] if programs else None)
 
 
-def _split_commands(line: str) -> Iterator[list[str]]:
+def split_commands(line: str) -> Iterator[list[str]]:
     """Split a shell line at `;`, `&`, `|` and parentheses, and yield the words of each command.
 
     Command substitutions become `_`. Stops at an unterminated quote or after `_MAX_SCANNED_CHARS`.

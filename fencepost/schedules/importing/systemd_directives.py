@@ -41,6 +41,14 @@ _BOOT_TARGET: Final = re.compile(
     r"|initrd-switch-root)\.target"
 )
 """Milestones of a running host, which start no work on a job's behalf."""
+_BASE_DIRECTORY: Final = re.compile(r"(/(etc|usr|tmp|var(/(cache|lib|log|spool|tmp))?))?/?")
+"""Directories that are mounted before any service starts."""
+_COMMON_DIRECTIVES: Final = (
+    *("Description", "Documentation", "After", "Before", "Wants", "Requires", "WantedBy", "OnFailure"),
+    *("OnCalendar", "OnBootSec", "OnUnitActiveSec", "Persistent", "RandomizedDelaySec", "AccuracySec", "Unit"),
+    *("Type", "User", "Group", "Environment", "EnvironmentFile", "WorkingDirectory", "TimeoutStartSec", "Restart"),
+    *("ExecStart", "ExecStartPre", "ExecStartPost", "StandardOutput", "StandardError", "RemainAfterExit"),
+)
 _MAY_HOLD_SECRETS: Final = re.compile(r"(?i)SetCredential|StandardInput|Env")
 _TEMPORARY_PATH: Final = re.compile(r"(?<![\w.])(/var)?/tmp(?![\w.-])|%[TV]")
 _ADVICE: Final = {
@@ -66,7 +74,7 @@ def review_directives(unit: Unit, sections: Collection[str], own_units: Collecti
         is_check = section == "Unit" and key.startswith(tuple(EXIT_CODES))  # reviewed by `systemd_conditions`
         if is_check or (key in _OFF_BY_DEFAULT and values[-1].lower() in FALSE):
             continue
-        directive = f"{key}={'...' if _MAY_HOLD_SECRETS.match(key) else ' '.join(values)}"
+        directive = f"{key}={'...' if _MAY_HOLD_SECRETS.match(misspelled_directive(key) or key) else ' '.join(values)}"
         if not key:
             review.block(f"[{section}] has a line that is not a directive: {values[0]}")
         elif section == "Unit" and key in _DEPENDENCIES:
@@ -79,12 +87,38 @@ def review_directives(unit: Unit, sections: Collection[str], own_units: Collecti
                 )
         elif problem := _lost_safeguard(unit, key, values[-1]):
             review.block(f"{directive} {problem}")
-        elif label := next((label for label, pattern in _NOTED.items() if pattern.fullmatch(name)), None):
+        elif label := _minor_difference(section, key, values):
             noted.setdefault(label, []).append(directive)
         else:
             review.block(f"[{section}] {directive} is not translated; {_ADVICE.get(key, 'handle it in the command')}")
     for label, directives in noted.items():
         review.note(f"{label}: {', '.join(directives)}")
+
+
+def _minor_difference(section: str, key: str, values: list[str]) -> str | None:
+    """Return the note for a directive without which the job can still run, or None."""
+    if key == "RequiresMountsFor" and all(map(_BASE_DIRECTORY.fullmatch, " ".join(values).split())):
+        return "dependencies are not checked"
+    if meant := misspelled_directive(key):
+        return f"misspelling of {meant}, ignored as in systemd"
+    return next((label for label, pattern in _NOTED.items() if pattern.fullmatch(f"{section}.{key}")), None)
+
+
+def misspelled_directive(key: str) -> str | None:
+    """Return the common directive from which `key` differs only in case or by one typing error, if any.
+
+    Any other unknown key could be a directive of a newer systemd.
+    """
+    if key in _COMMON_DIRECTIVES:
+        return None
+    return next((each for each in _COMMON_DIRECTIVES if _within_one_edit(key.lower(), each.lower())), None)
+
+
+def _within_one_edit(a: str, b: str) -> bool:
+    """Return whether one insertion, deletion, substitution or swap of neighbours, or none, makes two words equal."""
+    same = next((i for i, (x, y) in enumerate(zip(a, b, strict=False)) if x != y), min(len(a), len(b)))
+    a, b = a[same:], b[same:]
+    return a[1:] in {b, b[1:]} or a == b[1:] or a[1::-1] + a[2:] == b
 
 
 def _lost_safeguard(unit: Unit, key: str, value: str) -> str | None:

@@ -7,8 +7,10 @@ from itertools import groupby
 from typing import Final
 
 from fencepost.schedules.importing import systemd_time
+from fencepost.schedules.importing.background import review_detaching
 from fencepost.schedules.importing.job import Review, Untranslatable
 from fencepost.schedules.importing.limits import MAX_LINE_CHARS, check_limit
+from fencepost.schedules.importing.systemd_conditions import require_visible
 from fencepost.schedules.importing.unit_files import Unit
 from fencepost.schedules.importing.unit_words import (
     Specifiers,
@@ -211,6 +213,8 @@ class ServiceTranslator:
         words: list[str | _SplitVariable] = [self._expand(program)]
         for word in map(self._expand, arguments):
             words += [word] if ":" in prefix else self._substitute(word)
+        if self._value("KillMode") in {"process", "none"}:  # otherwise systemd also kills what is left
+            review_detaching([word for word in words if isinstance(word, str)], self._review)
         return _Step(words, may_fail="-" in prefix)
 
     def _substitute(self, word: str) -> list[str | _SplitVariable]:
@@ -267,7 +271,10 @@ class ServiceTranslator:
             )
             if re.search(r"[*?\[]", "".join(value.split("\0")[::2])):
                 self._review.block(f"EnvironmentFile={path} has a wildcard; load each file by name")
-            yield f"[ ! -e {path} ] || load_env {path}" if value.startswith("-") else f"load_env {path}"
+            if value.startswith("-"):
+                yield f"{require_visible(path, 'EnvironmentFile')}; [ ! -e {path} ] || load_env {path}"
+            else:
+                yield f"load_env {path}"
 
     def _redirections(self) -> list[str]:
         """Return the shell redirections equivalent to StandardInput, StandardOutput and StandardError."""

@@ -248,3 +248,18 @@ def test_a_command_that_percent_cuts_short_is_commented_out(tmp_path, command):
     found = run_import(tmp_path, f"0 1 * * * {command}")
     assert not found.schedules
     assert "cron cuts this command at %" in found.job_comments()
+
+
+@pytest.mark.parametrize(
+    ("path", "first", "summary"),
+    [
+        ("etc/crontab", "php /srv/artisan", "imported 2 of 2"),
+        ("etc/crontab", "root /bin/a", "imported 1 of 2"),
+        ("cron.d/app", "php /srv/artisan", "imported 0 of 2"),
+    ],
+)
+def test_only_etc_crontab_may_hold_a_users_crontab(tmp_path, capsys, path, first, summary):
+    (tmp_path / path).parent.mkdir()
+    (tmp_path / path).write_text(f"0 3 * * * {first}\n0 4 * * * /bin/b\n")
+    assert main(["import", str(tmp_path / path)]) == 0
+    assert summary in capsys.readouterr().err

@@ -183,3 +183,7 @@ def test_commands_split_at_whitespace_only(tmp_path, command, argv):
 
 def test_a_manual_job_becomes_a_manual_schedule(tmp_path):
     assert job(tmp_path, schedule="@manually", timezone="Europe/Berlin").schedules["one"].manual
+
+
+def test_the_legacy_shell_field_is_ignored(tmp_path):
+    assert job(tmp_path, config={"command": "echo a"}, shell=True).only().command.argv == ("echo", "a")

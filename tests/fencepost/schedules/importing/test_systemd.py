@@ -1,5 +1,6 @@
 """Importing systemd timers. test_systemd_analyze.py compares calendars and unit merging with systemd itself."""
 
+import os
 import subprocess
 from pathlib import Path
 
@@ -356,3 +357,52 @@ def test_a_job_that_excludes_containers_does_nothing_in_one(tmp_path, detected, 
     (tmp_path / "systemd-detect-virt").chmod(0o700)
     lines = f"Environment=PATH={tmp_path}\nExecStart=/bin/echo ran\n[Unit]\nConditionVirtualization=!container"
     assert run_service(tmp_path, lines).stdout == output
+
+
+def test_a_missing_systemd_detect_virt_fails_the_run(tmp_path):
+    lines = f"Environment=PATH={tmp_path}\nExecStart=/bin/echo ran\n[Unit]\nConditionVirtualization=!container"
+    done = run_service(tmp_path, lines)
+    assert (done.returncode, done.stdout) == (78, "")
+    assert "cannot evaluate ConditionVirtualization" in done.stderr
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "[Unit]\nConditionPathExists=DIR/private/env",
+        "[Unit]\nConditionPathExists=!DIR/private/env",
+        "[Unit]\nAssertFileNotEmpty=DIR/link",
+        "EnvironmentFile=-DIR/private/env",
+    ],
+)
+def test_a_path_that_the_user_cannot_see_fails_the_run(tmp_path, line):
+    (tmp_path / "private").mkdir()
+    (tmp_path / "private/env").write_text("A=b\n")
+    (tmp_path / "link").symlink_to("private/env")
+    (tmp_path / "private").chmod(0)
+    unit = f"[Timer]\nOnCalendar=daily\n[Service]\nExecStart=/bin/echo ran\n{line.replace('DIR', str(tmp_path))}\n"
+    argv = run_import(tmp_path, unit).only().command.argv
+    done = subprocess.run(argv, user=65534 if os.geteuid() == 0 else None, capture_output=True, text=True, check=False)
+    (tmp_path / "private").chmod(0o700)
+    assert (done.returncode, done.stdout) == (78, "")
+    assert "cannot evaluate" in done.stderr
+    assert "Permission denied" in done.stderr
+
+
+@pytest.mark.parametrize(("paths", "active"), [("/var/log", 1), ("/var/log/ /tmp", 1), ("/var/log /mnt/backup", 0)])
+def test_only_mounts_of_the_base_system_are_taken_for_granted(tmp_path, paths, active):
+    assert len(timer(tmp_path, "OnCalendar=daily", f"{SERVICE}[Unit]\nRequiresMountsFor={paths}\n").schedules) == active
+
+
+@pytest.mark.parametrize(
+    ("line", "meant"),
+    [
+        ("Persistant=true", "Persistent"),
+        ("randomizeddelaysec=1h", "RandomizedDelaySec"),
+        ("AccuracySecs=1", "AccuracySec"),
+    ],
+)
+def test_a_misspelled_directive_is_ignored_as_in_systemd(tmp_path, line, meant):
+    found = timer(tmp_path, f"OnCalendar=daily\n{line}")
+    assert (found.only().catch_up.policy, found.only().jitter_ms) == ("none", 0)
+    assert f"misspelling of {meant}, ignored as in systemd: {line}" in found.job_comments()

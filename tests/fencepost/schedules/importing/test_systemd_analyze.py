@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from fencepost.schedules.importing.files import read_source
+from fencepost.schedules.importing.systemd_directives import misspelled_directive
 from tests.support.imported import NOW, run_import, runs
 
 pytestmark = pytest.mark.host
@@ -98,3 +99,10 @@ ExecStart=/bin/true %i %I %n %N %p %P %j %J %f %u %U %g %G %C %E %L %S %t %T %V 
 """
     files = {(1, "a-b@.timer"): "[Timer]\nOnCalendar=daily\n", (1, "a-b@.service"): service}
     compare_units(tmp_path, f"a-b@{instance}", files)
+
+
+def test_no_directive_of_systemd_is_taken_for_a_misspelling():
+    command = ["/usr/lib/systemd/systemd", "--dump-configuration-items"]
+    keys = set(re.findall(r"^(\w+)=", subprocess.check_output(command, text=True), re.MULTILINE))
+    assert {"ExecStop", "OnCalendar"} <= keys
+    assert {key: meant for key in keys if (meant := misspelled_directive(key))} == {}
