@@ -78,6 +78,9 @@ class Hello(Struct, frozen=True):
         generation: restore generation.
         nonce: 16 random bytes, new for each connection.
         life: random ID of the sender's process, new at each start.
+        url: the cluster URL that the sender announces; empty if it announces nothing.
+        admission_url: likewise, its admission URL.
+        peer_urls: the cluster URLs that other voters have announced to the sender.
     """
 
     version: Count
@@ -89,6 +92,9 @@ class Hello(Struct, frozen=True):
     last_index: Index
     nonce: Annotated[bytes, Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
     life: ShortText = ""
+    url: str = ""
+    admission_url: str = ""
+    peer_urls: dict[str, str] = {}
 
 
 class VoterStatus(Struct, frozen=True, array_like=True, tag=1):

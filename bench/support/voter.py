@@ -23,6 +23,7 @@ from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, SocketRoute, bind_socket
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
 from fencepost.cluster.http.problem import Problem
+from fencepost.cluster.membership.addresses import AddressBook
 from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Timing
 from fencepost.cluster.transport import websocket
@@ -88,7 +89,7 @@ async def serve(plan: Plan, name: str) -> None:
         stack.push_async_callback(node.close)
         token = plan.token.encode("ascii")
         urls = {member: f"http://127.0.0.1:{port}" for member, port in plan.ports.items()}
-        peers = PeerLinks(node=node, urls=urls, token=token, randomness=randomness)
+        peers = PeerLinks(node=node, addresses=AddressBook(urls), token=token, randomness=randomness)
         served = routes(node, peers)
         listener = Listener(
             name="bench",

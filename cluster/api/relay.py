@@ -64,13 +64,13 @@ class RelayClient:
         """Configure the client; connections are opened per request.
 
         Args:
-            urls: base URL of each voter's cluster listener.
+            urls: base URL of each voter's cluster listener, looked up for each request.
             token: the cluster bearer token. Assign the attribute to rotate it.
             connect_s: connection timeout.
             reply_s: timeout for the whole request.
             tls: the context for https URLs. A voter's certificate must match its name.
         """
-        self._urls = dict(urls)
+        self._urls = urls
         self.token = token
         self._timeout = aiohttp.ClientTimeout(total=reply_s, connect=connect_s)
         self._tls = tls

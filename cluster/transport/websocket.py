@@ -1,7 +1,8 @@
 """Maintains one WebSocket link between each pair of voters.
 
 The voter whose name sorts later dials and sends its hello. The listener responds with its own, or with a goodbye that
-explains the rejection.
+explains the rejection. While there is no link, the other voter *calls*: it connects only to send its hello, which
+tells the dialer where to find it.
 
 When a link closes, each side probes the other's address. Only a refused TCP connection shows that no process is
 listening and triggers a fast failover. Silence, resets and timeouts may be network faults, and a proxy accepts
@@ -11,7 +12,6 @@ connections for a dead voter; those cases wait for the election timeout.
 import asyncio
 import socket
 import ssl
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, Protocol
 from urllib.parse import urlsplit
@@ -19,11 +19,13 @@ from urllib.parse import urlsplit
 import aiohttp
 import structlog
 from aiohttp import web
+from msgspec.structs import replace
 
 from fencepost.cluster import messages
 from fencepost.cluster.http.aiohttp_server import redact_aiohttp_logs
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.client_certificates import certificate_subject
+from fencepost.cluster.membership.addresses import AddressBook, Addresses
 from fencepost.cluster.ports import Identity, Link, Randomness
 from fencepost.cluster.transport.peer_link import CONNECTION_ERRORS, PeerLink, Socket, close_reason, close_socket
 from fencepost.tls.faults import describe_tls_error
@@ -139,7 +141,7 @@ class PeerLinks:
         self,
         *,
         node: Voter,
-        urls: Mapping[str, str],
+        addresses: AddressBook,
         token: bytes,
         randomness: Randomness,
         timing: LinkTiming | None = None,
@@ -148,19 +150,20 @@ class PeerLinks:
         """Configure the links and draw a random ID for this process; `run` connects them.
 
         Args:
-            urls: base URL of each voter's cluster listener; may include this voter's.
+            addresses: each voter's addresses, which handshakes update; may include this voter's.
             token: the cluster bearer token. Assign the attribute to rotate it.
             randomness: for nonces and reconnect jitter.
             tls: the context for https URLs. A peer's certificate must match its name.
         """
         self._node = node
-        self._urls = dict(urls)
+        self._addresses, self._urls = addresses, addresses.cluster_urls
         self.token = token
         self._randomness = randomness
         self._timing = timing or LinkTiming()
         self._tls = tls
         self._links: dict[str, PeerLink] = {}
-        self._link_closed = {peer: asyncio.Event() for peer in urls}
+        self._link_closed = {peer: asyncio.Event() for peer in self._urls}
+        self._tried_urls: dict[str, set[str]] = {peer: set() for peer in self._urls}
         self._last_errors: dict[str, str] = {}
         self._process_id = self._new_nonce().hex()
         self._open = False
@@ -183,7 +186,9 @@ class PeerLinks:
                         group.create_task(self._probe_on_disconnect(peer))
                     if peer < own:
                         group.create_task(self._reconnect_forever(session, peer))
-                await asyncio.Event().wait()  # the first voter by name has no peer to dial and still accepts links
+                    if peer > own:
+                        group.create_task(self._call_while_unlinked(session, peer))
+                await asyncio.Event().wait()  # a voter without peers still accepts connections
         finally:
             self._open = False
             for link in list(self._links.values()):
@@ -211,6 +216,30 @@ class PeerLinks:
             delay_s = self._timing.redial_min_s if linked else min(2 * delay_s, self._timing.redial_max_s)
             await asyncio.sleep(delay_s * (0.5 + 0.5 * self._randomness.random()))
 
+    async def _call_while_unlinked(self, session: aiohttp.ClientSession, peer: str) -> None:
+        """Send our hello to a peer that should dial this voter but does not, since it may be dialling another address.
+
+        A voter that announces nothing is normally dialled, so it first waits for `handshake_s`.
+        """
+        patience_s = self._timing.handshake_s if self._addresses.own is None else 0.0
+        now_s = asyncio.get_running_loop().time
+        linked_s = now_s()
+        while True:
+            if peer in self._links:
+                linked_s = now_s()
+            elif now_s() - linked_s >= patience_s:
+                await self._dial(session, peer)
+            await asyncio.sleep(self._timing.redial_max_s)
+
+    def _next_url(self, peer: str) -> str:
+        """Return the peer's most likely URL that has not been tried in this round."""
+        urls, tried = self._addresses.urls_to_dial(peer), self._tried_urls[peer]
+        if tried.issuperset(urls):
+            tried.clear()
+        url = next(each for each in urls if each not in tried)
+        tried.add(url)
+        return url
+
     async def _probe_on_disconnect(self, peer: str) -> None:
         """Each time a peer's link ends, probe whether its address refuses connections, and tell the voter.
 
@@ -229,12 +258,12 @@ class PeerLinks:
 
     async def _dial(self, session: aiohttp.ClientSession, peer: str) -> bool:
         """Dial once and serve the link until it closes; log failures, and return whether a link was established."""
-        linked = False
+        url, linked, failure = self._next_url(peer), False, None
         try:
             async with (
                 asyncio.timeout(self._timing.handshake_s) as limit,
                 session.ws_connect(
-                    self._urls[peer].rstrip("/") + PATH,
+                    url.rstrip("/") + PATH,
                     headers={"Authorization": f"Bearer {self.token.decode('ascii')}"},
                     heartbeat=self._timing.heartbeat_s,
                     max_msg_size=MAX_MESSAGE_BYTES,
@@ -246,18 +275,20 @@ class PeerLinks:
                 try:
                     link = await self._handshake_outgoing(socket, peer)
                 except HandshakeRejected as refused:
-                    await self._abort_handshake(socket, refused)
+                    await self._abort_handshake(socket, refused, report=url == self._urls[peer])
                     return False
                 limit.reschedule(None)
                 linked = True
                 await self._serve(link)
         except TimeoutError:
-            self._log_failure(peer, f"no response within {self._timing.handshake_s:g} s")
+            failure = f"no response within {self._timing.handshake_s:g} s"
         except aiohttp.WSServerHandshakeError as error:
             hint = "; check that both use the same cluster credential" if error.status in {401, 403} else ""
-            self._log_failure(peer, f"its listener returned HTTP {error.status}{hint}")
+            failure = f"its listener returned HTTP {error.status}{hint}"
         except CONNECTION_ERRORS as error:
-            self._log_failure(peer, describe_tls_error(error) or f"cannot connect ({type(error).__name__})")
+            failure = describe_tls_error(error) or f"cannot connect ({type(error).__name__})"
+        if failure is not None and url == self._urls[peer]:  # the other URLs are expected to fail
+            self._log_failure(peer, failure)
         return linked
 
     async def _handshake_outgoing(self, socket: Socket, peer: str) -> PeerLink:
@@ -266,35 +297,56 @@ class PeerLinks:
         This side rejects an unacceptable hello, a copied disk, or a voter other than `peer`.
         """
         nonce = self._new_nonce()
-        await socket.send_bytes(self._node.hello(nonce, self._process_id))
+        await socket.send_bytes(self._hello(nonce))
         hello = await _receive_hello(socket, peer)
         why = self._node.hello_rejection(hello) or self._duplicate_disk_error(hello)
         if why is None and hello.name != peer:
             why = f"found {hello.name} at the address of {peer}"
         if why is not None:
             raise HandshakeRejected(why, here=True, peer=peer)
+        self._record_addresses(hello)
         return self._make_link(socket, hello, messages.derive_session_id(nonce, hello.nonce))
 
     async def _handshake_incoming(self, socket: Socket) -> PeerLink:
         """Exchange hellos on an incoming connection; raise `HandshakeRejected` if either side rejects the other.
 
-        This side rejects an unacceptable hello, a copied disk, another holder's certificate, a peer that should
-        wait to be dialled, and any peer while `run` is not active.
+        This side rejects an unacceptable hello, a copied disk, another holder's certificate, and any peer while `run`
+        is not active. From a peer that should wait to be dialled, it takes only the addresses.
         """
         hello = await _receive_hello(socket, "?")
         own, why = self._node.identity, self._node.hello_rejection(hello) or self._duplicate_disk_error(hello)
         peer_cert = socket.get_extra_info("peercert")
         if why is None and peer_cert is not None and certificate_subject(peer_cert) != ("voter", hello.name):
             why = f"{hello.name} presented the certificate of {' '.join(certificate_subject(peer_cert))}"
-        if why is None and hello.name < own.name:
-            why = f"{hello.name} must wait to be dialled by {own.name}, whose name sorts later"
         if why is None and not self._open:
             why = f"{own.name} is not accepting connections"
         if why is not None:
             raise HandshakeRejected(why, here=True, peer=hello.name)
+        self._record_addresses(hello)
+        if hello.name < own.name:
+            if (older := self._links.get(hello.name)) is not None and older.life != hello.life:
+                older.close("replaced by a newer connection")
+            raise HandshakeRejected(_wait_to_be_dialled(hello.name, own.name), here=True, peer=hello.name)
         nonce = self._new_nonce()
-        await socket.send_bytes(self._node.hello(nonce, self._process_id))
+        await socket.send_bytes(self._hello(nonce))
         return self._make_link(socket, hello, messages.derive_session_id(hello.nonce, nonce))
+
+    def _hello(self, nonce: bytes) -> bytes:
+        """Return the node's hello, with this voter's announcement and those that it has received."""
+        hello = messages.decode_hello(self._node.hello(nonce, self._process_id))
+        own = self._addresses.own or Addresses("")
+        return messages.encode_hello(
+            replace(hello, url=own.cluster, admission_url=own.admission, peer_urls=self._addresses.hints())
+        )
+
+    def _record_addresses(self, hello: messages.Hello) -> None:
+        """Take the addresses from a hello that has passed every check, and dial the sender's current URL next."""
+        peer, before = hello.name, self._urls.get(hello.name)
+        self._addresses.record(peer, hello.disk_id, Addresses(hello.url, hello.admission_url) if hello.url else None)
+        self._addresses.record_hints(hello.peer_urls)
+        self._tried_urls.get(peer, set()).clear()
+        if self._urls.get(peer) != before:
+            _log.warning("voter address changed", peer=peer, old=before, new=self._urls[peer])
 
     def _duplicate_disk_error(self, hello: messages.Hello) -> str | None:
         """Return a rejection if another process with the same disk ID is connected, otherwise None.
@@ -339,11 +391,13 @@ class PeerLinks:
             if link.peer in self._link_closed:
                 self._link_closed[link.peer].set()
 
-    async def _abort_handshake(self, socket: Socket, refused: HandshakeRejected) -> None:
-        """Log the refusal and close the socket; send our own refusal to the peer, or report theirs to the node."""
-        self._log_failure(refused.peer, f"{'refused' if refused.here else 'it refused'}: {refused.why}")
-        if not refused.here and refused.peer in self._urls:
-            self._node.record_rejection(refused.peer, refused.why)
+    async def _abort_handshake(self, socket: Socket, refused: HandshakeRejected, *, report: bool = True) -> None:
+        """Close the socket, sending our own refusal to the peer. With `report`, log it and pass theirs to the node."""
+        is_call = refused.why == _wait_to_be_dialled(*sorted((self._node.identity.name, refused.peer)))
+        if report and not is_call:
+            self._log_failure(refused.peer, f"{'refused' if refused.here else 'it refused'}: {refused.why}")
+            if not refused.here and refused.peer in self._urls:
+                self._node.record_rejection(refused.peer, refused.why)
         await close_socket(socket, messages.encode_goodbye("", refused.why) if refused.here else None, refused.why)
 
     def _log_failure(self, peer: str, why: str) -> None:
@@ -356,6 +410,11 @@ class PeerLinks:
     def _new_nonce(self) -> bytes:
         """Draw `NONCE_BYTES` random bytes."""
         return self._randomness.getrandbits(8 * messages.NONCE_BYTES).to_bytes(messages.NONCE_BYTES, "big")
+
+
+def _wait_to_be_dialled(caller: str, dialer: str) -> str:
+    """Return the response to a call. Callers recognize this text, which every release sends."""
+    return f"{caller} must wait to be dialled by {dialer}, whose name sorts later"
 
 
 async def _receive_hello(socket: Socket, peer: str) -> messages.Hello:

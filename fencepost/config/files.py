@@ -80,6 +80,7 @@ class NodeConfig:
     Attributes:
         voters: name of each voter, this one's included → base URL of its cluster listener.
         admission_urls: base URLs of all admission listeners, as advertised to workers.
+        announce: the other voters are to use this voter's own entries in `voters` and `admission_urls`.
         cluster_tokens: tokens between voters; the first is sent, and all are accepted.
         principals: callers of the admission and management listeners, with one entry per token.
         tls: None if nothing leaves this machine, or the network encrypts.
@@ -96,6 +97,7 @@ class NodeConfig:
     raft: RaftTiming
     timing: RunnerTiming
     tls: NodeTls | None = None
+    announce: bool = False
     log_url: str | None = None
 
 
@@ -176,6 +178,7 @@ class _NodeForm(Struct, forbid_unknown_fields=True):
     timing: dict[str, float | str] = {}
     tls: NodeTlsForm | None = None
     insecure_network: InsecureNetwork | None = None
+    announce: bool = False
     log_url: str | None = None
 
 
@@ -241,6 +244,7 @@ def load_node(path: Path) -> NodeConfig:
         raft=raft,
         timing=parse_timing(file, form.timing, RunnerTiming, RaftTiming),
         tls=_load_node_tls(file, form, listen, voters, admission_urls),
+        announce=form.announce,
         log_url=form.log_url,
     )
 

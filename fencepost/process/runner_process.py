@@ -24,6 +24,7 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Clock, Status
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.config.files import NodeConfig
+from fencepost.config.voter_addresses import open_address_book
 from fencepost.process.certificates import load_voter_tls
 from fencepost.process.file_credentials import FileCredentials
 from fencepost.process.host_limits import reserve_listener_connections
@@ -125,13 +126,14 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], open_input:
             tzdata=zones.version(),
         )
         stack.push_async_callback(node.close)
-        relay = RelayClient(urls=config.voters, token=config.cluster_tokens[0], tls=client_tls)
+        addresses = open_address_book(config)
+        relay = RelayClient(urls=addresses.cluster_urls, token=config.cluster_tokens[0], tls=client_tls)
         stack.push_async_callback(relay.close)
         runner = Runner(
             node=node, memory=machine, clock=clock, name=config.name, voters=len(config.voters), timing=config.timing
         )
         peers = PeerLinks(
-            node=node, urls=config.voters, token=config.cluster_tokens[0], randomness=randomness, tls=client_tls
+            node=node, addresses=addresses, token=config.cluster_tokens[0], randomness=randomness, tls=client_tls
         )
         credentials = FileCredentials(config, load, relay, peers)
         credentials.reload_on_sighup()
@@ -147,11 +149,11 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], open_input:
             timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
             bearers=credentials.callers,
             log_url=config.log_url,
-            join_config=_join_terms(config, tls),
+            join_config=_join_terms(config, addresses.admission_urls, tls),
             certificates=dict if tls is None else tls.expiry_times_ms,
         )
         admission = Admission(
-            runner=runner, node=node, memory=machine, clock=clock, urls=config.admission_urls, timing=config.timing
+            runner=runner, node=node, memory=machine, clock=clock, urls=addresses.admission_urls, timing=config.timing
         )
         refusals = RefusalAuditor(name=config.name, owner=runner, send_summary=relay.send_refusals)
         listeners = _build_listeners(config, sockets, node, peers, management, admission, credentials, refusals, tls)
@@ -160,11 +162,11 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], open_input:
         await _run_components(config, node, peers, runner, shared, refusals, listeners, stdin, tls)
 
 
-def _join_terms(config: NodeConfig, tls: "VoterTls | None") -> JoinConfig:
+def _join_terms(config: NodeConfig, admission_urls: Sequence[str], tls: "VoterTls | None") -> JoinConfig:
     """Return the admission URLs, CA and certificate issuer for joining hosts; only URLs without admission TLS."""
     if tls is None or config.tls is None or not config.tls.admission:
-        return JoinConfig(config.admission_urls)
-    return JoinConfig(config.admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)
+        return JoinConfig(admission_urls)
+    return JoinConfig(admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)
 
 
 def _build_listeners(

@@ -69,7 +69,7 @@ class Admission:
     def __init__(
         self, *, runner: Runner, node: Node, memory: CheckpointCache, clock: Clock, urls: Sequence[str], timing: Timing
     ) -> None:
-        """`urls` are all voters' admission URLs, returned to workers that contact a non-owner.
+        """`urls` are all voters' current admission URLs, returned to workers that contact a non-owner.
 
         Polls are held for at most `timing.poll_s`, or less if that could make a live worker look lost.
         """
@@ -77,7 +77,7 @@ class Admission:
         self._node = node
         self._memory = memory
         self._clock = clock
-        self._urls = tuple(urls)
+        self._urls = urls
         self._timing = timing
         # Polls are the heartbeat: holding one any longer would make a live worker look lost.
         self._max_hold_s = min(timing.poll_s, timing.contact_s / POLLS_PER_CONTACT_TIMEOUT)

@@ -12,6 +12,7 @@ from fencepost.cluster import messages
 from fencepost.cluster.http.access import VOTERS
 from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, SocketRoute, bind_socket
+from fencepost.cluster.membership.addresses import AddressBook
 from fencepost.cluster.ports import Identity, Link
 from fencepost.cluster.transport.websocket import MAX_MESSAGE_BYTES, PATH, LinkTiming, PeerLinks
 from fencepost.tls.contexts import TlsContexts
@@ -87,19 +88,21 @@ async def serving(
     voter: FakeVoter,
     *,
     urls: dict[str, str] | None = None,
+    addresses: AddressBook | None = None,
     timing: LinkTiming = QUICK,
     token: bytes = TOKEN,
     running: bool = True,
     port: int = 0,
     tls: TlsContexts | None = None,
+    seed: str = "",
 ) -> AsyncIterator[str]:
     """Run the peers and the cluster listener of one voter; yields the listener's base URL."""
     own = voter.identity.name
     peers = PeerLinks(
         node=voter,
-        urls=urls or {},
+        addresses=addresses or AddressBook(urls or {}),
         token=token,
-        randomness=random.Random(own),
+        randomness=random.Random(own + seed),
         timing=timing,
         tls=None if tls is None else tls.client,
     )

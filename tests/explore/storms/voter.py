@@ -26,6 +26,7 @@ from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.access import VOTERS
 from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Listener, SocketRoute, bind_socket
+from fencepost.cluster.membership.addresses import AddressBook
 from fencepost.cluster.node import Node
 from fencepost.cluster.transport import websocket
 from fencepost.cluster.transport.websocket import PeerLinks
@@ -140,7 +141,11 @@ async def serve(folder: Path, plan: plans.Plan, name: str) -> None:
         )
         token = plan.token.encode()
         peers = PeerLinks(
-            node=node, urls=plan.urls[name], token=token, randomness=secrets.SystemRandom(), timing=plans.LINKS
+            node=node,
+            addresses=AddressBook(plan.urls[name]),
+            token=token,
+            randomness=secrets.SystemRandom(),
+            timing=plans.LINKS,
         )
         raft = SocketRoute(
             websocket.PATH,
