@@ -6,7 +6,7 @@ from pathlib import Path
 from fencepost.cli.declared import add_mutation
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import add_change
-from fencepost.cli.stdio import require_linux
+from fencepost.cli.stdio import report_done, require_linux
 from fencepost.commands.credentials import add_credential, names_argument
 from fencepost.config.files import load_worker
 from fencepost.errors import InputError
@@ -59,11 +59,25 @@ def _add_actions(worker: Parser) -> None:
         help="restrict the worker to these namespaces (default: all)",
     )
     new.set_defaults(role="worker", targets=None, rate_limit=None)
+    description = (
+        "Let this host's packaged worker run jobs as other users, and restart it. Its service then runs as root, and"
+        " jobs that name no user stay unprivileged."
+    )
+    allow = add_command(actions, "allow-users", description)
+    allow.add_argument("users", metavar="USER,...", type=text_argument, help="OS users to add to the worker's `users`")
+    allow.set_defaults(main=_allow_users)
 
 
 def add_tasks_option(command: Parser) -> None:
     description = "import this module to register its @task functions; repeatable"
     command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
+
+
+def _allow_users(arguments: Namespace) -> int:
+    require_linux(arguments.command)
+    from fencepost.provisioning.allow_users import allow_users
+
+    return report_done(allow_users(arguments.users.split(",")), f"allowed {arguments.users}")
 
 
 def _serve(arguments: Namespace) -> int:

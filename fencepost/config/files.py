@@ -106,7 +106,9 @@ class WorkerConfig:
     """A worker's configuration.
 
     Attributes:
+        pools: the subset of its credential's pools that it serves; None for all of them.
         users: other OS users that commands may run as.
+        default_user: the OS user of commands that name none; None for the worker's own.
         serves: the kinds of work that it takes; None for all.
         copies: several processes use this file, each as a separate worker instance.
         secrets: the folder of secret files, as NAMESPACE/NAME.
@@ -116,7 +118,7 @@ class WorkerConfig:
     """
 
     name: str
-    pools: frozenset[str]
+    pools: frozenset[str] | None
     slots: Places
     data_dir: Path
     admission_urls: tuple[str, ...]
@@ -124,6 +126,7 @@ class WorkerConfig:
     timing: WorkerTiming
     secrets: Path
     users: frozenset[str] = frozenset()
+    default_user: str | None = None
     serves: tuple[Kind, ...] | None = None
     copies: bool = False
     log_output: bool = False
@@ -184,12 +187,13 @@ class _NodeForm(Struct, forbid_unknown_fields=True):
 
 class _WorkerForm(Struct, forbid_unknown_fields=True):
     name: str
-    pools: list[str]
     slots: int | SlotsForm
     data_dir: str
     admission_urls: list[str]
     credential: str
+    pools: list[str] | None = None
     users: list[str] = []
+    default_user: str | None = None
     serves: list[Kind] | None = None
     copies: bool = False
     log_output: bool = False
@@ -254,11 +258,11 @@ def load_worker(path: Path) -> WorkerConfig:
     file = TomlFile.read(path)
     form = file.convert(_WorkerForm)
     _check_name(file, ("name",), form.name)
-    if not form.pools:
-        raise file.error_at(("pools",), 'pools is empty; name at least one, such as ["default"]')
-    if len(form.pools) > MAX_POOLS:
+    if form.pools == []:
+        raise file.error_at(("pools",), 'pools is empty; name at least one, such as ["default"], or remove the key')
+    if form.pools is not None and len(form.pools) > MAX_POOLS:
         raise file.error_at(("pools",), f"pools has {len(form.pools)} entries; a worker serves at most {MAX_POOLS}")
-    for i, pool in enumerate(form.pools):
+    for i, pool in enumerate(form.pools or ()):
         _check_name(file, ("pools", i), pool)
     serves = served_kinds(file, form.serves, form.kubernetes)
     places = parse_slots(file, form.slots, form.pools, serves)
@@ -274,7 +278,7 @@ def load_worker(path: Path) -> WorkerConfig:
     urls = parse_urls(file, ("admission_urls",), form.admission_urls)
     return WorkerConfig(
         name=form.name,
-        pools=frozenset(form.pools),
+        pools=None if form.pools is None else frozenset(form.pools),
         slots=places,
         data_dir=resolve_path(file, ("data_dir",), form.data_dir),
         admission_urls=urls,
@@ -282,6 +286,7 @@ def load_worker(path: Path) -> WorkerConfig:
         credential=credential,
         timing=timing,
         users=frozenset(form.users),
+        default_user=form.default_user,
         serves=serves,
         copies=form.copies,
         log_output=form.log_output,

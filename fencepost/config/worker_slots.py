@@ -23,11 +23,11 @@ class SlotsForm(Struct, forbid_unknown_fields=True):
 
 
 def parse_slots(
-    file: TomlFile, slots: int | SlotsForm, pools: Collection[str], serves: Collection[Kind] | None
+    file: TomlFile, slots: int | SlotsForm, pools: Collection[str] | None, serves: Collection[Kind] | None
 ) -> Places:
     """Convert a worker's `slots` setting, a total or a table by job kind and pool, into its slot limits.
 
-    Raises InputError unless they fit the worker's pools and kinds (`serves`, None for all).
+    Raises InputError unless they fit the worker's `pools` and the kinds that it `serves` (None for all).
     """
     if isinstance(slots, int):
         return Places(_check_slot_count(file, ("slots",), slots))
@@ -55,7 +55,7 @@ def parse_slots(
     if limits.total > MAX_SLOTS:
         raise file.error_at(("slots",), f"slots has {limits.total} in total; {MAX_SLOTS} is the maximum")
     for pool, limit in limits.pools.items():
-        if pool not in pools:
+        if pools is not None and pool not in pools:
             raise file.error_at(
                 ("slots", "pool", pool), f"slots.pool.{pool} has no effect, because pools does not list it"
             )

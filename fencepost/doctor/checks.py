@@ -303,11 +303,8 @@ def _check_quorum(facts: NodeFacts) -> Check:
 def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
     """Yield checks of a worker's process, credential, TLS, connectivity, pools, kernel, secrets, disk and limits."""
     config = facts.config
-    yield (
-        "configuration",
-        "good",
-        f"{config.name}, {config.slots.total} slots, pools {', '.join(sorted(config.pools))}",
-    )
+    pools = "of its credential" if config.pools is None else ", ".join(sorted(config.pools))
+    yield "configuration", "good", f"{config.name}, {config.slots.total} slots, pools {pools}"
     if facts.stopped:
         yield "process", "wrong", f"{config.name} is not running: start it with {_start_command('worker', facts.file)}"
     yield from _credential_mismatches(config.token, nodes, facts.voters, config.name)
@@ -322,6 +319,9 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
         yield from check_certificates(facts.certificates)
     yield from _check_admission(facts.voters)
     yield from _denied_pools(facts, nodes)
+    if facts.accounts_error is not None:
+        yield "users", "wrong", facts.accounts_error
+    yield from (("users", "note", each) for each in facts.root_warnings)
     if facts.kernel_warning is not None:
         yield "kernel", "note", facts.kernel_warning
     if facts.exposed_secrets:
@@ -353,7 +353,7 @@ def _denied_pools(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
         for principal, token in node.config.principals:
             if hmac.compare_digest(token, facts.config.token):
                 allowed[node.file.name] = principal.pools
-    for pool in sorted(facts.config.pools):
+    for pool in sorted(facts.config.pools or ()):
         if sources := ", ".join(name for name, pools in allowed.items() if pools is not None and pool not in pools):
             yield "pools", "wrong", f"its credential does not allow pool {pool} ({sources}): {ALLOW_POOL_HINT}"
 

@@ -19,6 +19,7 @@ from fencepost.config.files import NodeConfig, load_node, load_worker
 from fencepost.config.packaged import service_of
 from fencepost.config.toml_file import TomlFile
 from fencepost.doctor import host
+from fencepost.doctor.accounts import account_problems
 from fencepost.doctor.certificates import voter_tls, worker_tls
 from fencepost.doctor.facts import ClientFacts, Facts, NodeFacts, ServiceFacts, Unreadable, WorkerFacts
 from fencepost.doctor.probes import probe_all
@@ -217,12 +218,15 @@ def _collect_worker_facts(file: Path, clocks: Clocks) -> WorkerFacts:
     """
     config = load_worker(file)
     tls, certificates = worker_tls(config, clocks.wall_ms)
+    accounts_error, root_warnings = account_problems(file, config)
     return WorkerFacts(
         file=file,
         config=config,
         voters=probe_all({url: url for url in config.admission_urls}, "/v1/scope", config.token, clocks.wall_s, tls),
         disk=host.measure_disk(config.data_dir, clocks.mono_s),
         limits_error=host.check_limits(config),
+        accounts_error=accounts_error,
+        root_warnings=root_warnings,
         kernel_warning=kernel_warning(),
         output_error=host.find_unwritable_output(config.data_dir),
         exposed_secrets=host.exposed_secrets(config.secrets),

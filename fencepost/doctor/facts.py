@@ -123,7 +123,9 @@ class WorkerFacts:
 
     Attributes:
         voters: probes of the admission listeners.
-        limits_error: why the host cannot support its slots or users, if it cannot.
+        limits_error: why the host cannot support its slots, if it cannot.
+        accounts_error: why it cannot run commands as its users, if it cannot.
+        root_warnings: the work that would run as root although `users` omits it.
         kernel_warning: what the kernel lacks, if anything.
         output_error: why it cannot store job output, if it cannot.
         exposed_secrets: secret files that other users can access.
@@ -139,6 +141,8 @@ class WorkerFacts:
     exposed_secrets: tuple[Path, ...]
     kernel_warning: str | None = None
     output_error: str | None = None
+    accounts_error: str | None = None
+    root_warnings: tuple[str, ...] = ()
     stopped: bool = False
     certificates: Mapping[str, int] = field(default_factory=dict)
 

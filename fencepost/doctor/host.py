@@ -46,18 +46,23 @@ def port_state(address: Address) -> Port:
 def has_stopped(folder: Path, marker: str) -> bool:
     """Return whether a data directory was used before and is unlocked now; False if that is unknown.
 
-    Reads /proc/locks, because taking the lock could make a concurrent start fail.
-
     Args:
         marker: a file that the first start creates.
     """
     try:
-        if not (folder / marker).exists():
-            return False
-        inode = f":{(folder / LOCK_NAME).stat().st_ino} "
-        return not any("FLOCK" in line and inode in line for line in _LOCKS.read_text().splitlines())
+        return (folder / marker).exists() and lock_holder(folder) is None
     except OSError:
         return False
+
+
+def lock_holder(folder: Path) -> int | None:
+    """Return the PID that has locked a data directory, or None. Raises OSError.
+
+    Reads /proc/locks, because taking the lock could make a concurrent start fail.
+    """
+    inode = f":{(folder / LOCK_NAME).stat().st_ino} "
+    lines = (line for line in _LOCKS.read_text().splitlines() if "FLOCK" in line and inode in line)
+    return next((int(line.split()[-4]) for line in lines), None)
 
 
 def measure_disk(folder: Path, mono_s: Callable[[], float]) -> Disk:
@@ -108,10 +113,9 @@ def find_unwritable_output(data_dir: Path) -> str | None:
 
 
 def check_limits(config: WorkerConfig) -> str | None:
-    """Raise the soft open file limit as a worker would; return why limits or privileges fall short, or None."""
+    """Raise the soft open file limit as a worker would; return why the limits fall short, or None."""
     try:
         host_limits.ensure_limits(config.slots, DEFAULT_KINDS if config.serves is None else config.serves)
-        host_limits.check_users(config.users)
     except Unfit as error:
         return str(error)
     return None

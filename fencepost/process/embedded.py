@@ -2,17 +2,21 @@
 
 import asyncio
 import logging
+import os
 import platform
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
 from typing import Final
 
 from fencepost.cluster.errors import Unfit
-from fencepost.config.files import load_worker
+from fencepost.config.files import WorkerConfig, load_worker
+from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.log import ROOT, get_logger
+from fencepost.process.accounts import root_warnings
 from fencepost.process.certificates import open_admission
 from fencepost.process.system import SystemClock
 from fencepost.process.task_engines import task_engines
@@ -49,7 +53,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
     if platform.system() != "Linux":
         raise Unfit(f"workers require Linux, but this is {platform.system()}")
     _add_fallback_handler()
-    settings = load_worker(Path(config))
+    settings = _load_settings(Path(config))
     clock, randomness = SystemClock(), SystemRandom()
     try:
         if not (tasks := signatures(registered())):
@@ -96,6 +100,15 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
         if engine.calls:
             _log.warning("tasks_still_run", worker=ledger.worker, attempts=sorted(map(str, engine.calls)))
         ledger.close(keep_lock=bool(engine.calls))  # while they run, no other incarnation may report them stopped
+
+
+def _load_settings(path: Path) -> WorkerConfig:
+    """Load the configuration, and warn if the tasks would run as root. Raises as `run_embedded`."""
+    settings = replace(load_worker(path), serves=KINDS)
+    refuse_root_by_hand("worker", settings.name, settings.data_dir)
+    for warning in root_warnings(settings, os.geteuid(), has_tasks=True):
+        _log.warning("runs_as_root", why=warning)
+    return settings
 
 
 async def _wait_drained(worker_task: "asyncio.Task[None]") -> None:

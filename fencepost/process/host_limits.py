@@ -1,7 +1,6 @@
 """Checks and raises the limits on open files and processes before a runner or worker starts."""
 
 import os
-import pwd
 import resource
 from collections.abc import Collection, Mapping
 from contextlib import suppress
@@ -50,24 +49,6 @@ def ensure_limits(slots: Places, serves: Collection[Kind]) -> None:
         _, max_processes = resource.getrlimit(resource.RLIMIT_NPROC)
         _require_limit(slots, processes, max_processes, "processes", "LimitNPROC=, ulimit -Hu")
     _require_limit(slots, processes, _cgroup_pids_max(), "processes", "TasksMax=, --pids-limit")
-
-
-def check_users(users: Collection[str]) -> None:
-    """Check that this process can start commands as each of the users.
-
-    Raises:
-        Unfit: a user does not exist, or this process is not running as root.
-    """
-    for user in users:
-        try:
-            pwd.getpwnam(user)
-        except KeyError:
-            raise Unfit(f"users lists {user}, but there is no such user on this host; create or remove it") from None
-    if users and os.geteuid() != 0:
-        raise Unfit(
-            f"users lists {', '.join(sorted(users))}, but only a worker that runs as root can switch users;"
-            " under systemd, set User=root with `systemctl edit fencepost-worker`"
-        )
 
 
 def _peak_usage(slots: Places, serves: Collection[Kind], cost_by_kind: Mapping[Kind, int]) -> int:

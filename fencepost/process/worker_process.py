@@ -11,8 +11,10 @@ import structlog
 
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
+from fencepost.config.packaged import refuse_root_by_hand
+from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
 from fencepost.process.certificates import open_admission
-from fencepost.process.host_limits import check_users, ensure_limits
+from fencepost.process.host_limits import ensure_limits
 from fencepost.process.ledger_upgrade import await_migrated_voters
 from fencepost.process.pod_engine import check_kubernetes_client, open_pod_engine
 from fencepost.process.shutdown import exit_now, exit_on, log_failures, on_signal
@@ -65,8 +67,9 @@ def run(
         log_to_stderr(worker=config.name, never_block=config.log_output)
     if logging.lastResort:  # prints task tracebacks unless a task module configures logging
         logging.lastResort.setFormatter(EscapingFormatter())
+    refuse_root_by_hand("worker", config.name, config.data_dir)
     ensure_limits(config.slots, DEFAULT_KINDS if config.serves is None else config.serves)
-    check_users(config.users)
+    check_accounts(config, os.geteuid())
     this_host = Host(host.machine(), host.boot_id(), _enter_own_cgroup() if own_cgroup else None)
     clock, randomness = SystemClock(), SystemRandom()
     if config.kubernetes is not None:
@@ -80,6 +83,8 @@ def run(
         ledger, folder = _open_ledger(config, clock, randomness)
     except errors.Unfit as error:
         raise Unfit(str(error)) from error
+    for warning in root_warnings(config, os.geteuid(), has_tasks=bool(tasks)):
+        _log.warning("runs_as_root", why=warning)
     if not tasks:  # user code may rely on the collector to close connections and files
         raise_gc_threshold()
     forks.reset_signals_in_children()
@@ -118,6 +123,13 @@ def _open_ledger(config: WorkerConfig, clock: SystemClock, randomness: SystemRan
     return Ledger.open(config.data_dir, worker=config.name, clock=clock, randomness=randomness), config.data_dir
 
 
+def _command_engine(config: WorkerConfig, folder: Path, clock: SystemClock, secrets: SecretFiles) -> CommandEngine:
+    default_user = user_to_switch_to(config, os.geteuid())
+    return CommandEngine(
+        folder, host_env=os.environ, clock=clock, secrets=secrets, users=config.users, default_user=default_user
+    )
+
+
 async def _run_worker(
     config: WorkerConfig,
     ledger: Ledger,
@@ -136,7 +148,7 @@ async def _run_worker(
     secrets = SecretFiles(config.secrets)
     poll_settings = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
     task_engine = TaskEngine(tasks, clock, folder)
-    with CommandEngine(folder, host_env=os.environ, clock=clock, secrets=secrets, users=config.users) as commands:
+    with _command_engine(config, folder, clock, secrets) as commands:
         async with (
             WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
             RemoteEngine(

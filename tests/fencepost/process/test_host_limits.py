@@ -70,17 +70,6 @@ def test_a_webhook_only_worker_needs_no_process_limit(limits: Limits, monkeypatc
         host_limits.ensure_limits(Places(200), ("webhook",))
 
 
-def test_unusable_command_users_are_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("os.geteuid", lambda: 0)
-    host_limits.check_users({"nobody"})
-    with pytest.raises(Unfit, match="users lists no-such-user, but there is no such user"):
-        host_limits.check_users({"no-such-user"})
-    monkeypatch.setattr("os.geteuid", lambda: 1000)
-    host_limits.check_users(())
-    with pytest.raises(Unfit, match="only a worker that runs as root"):
-        host_limits.check_users({"nobody"})
-
-
 def test_the_cgroup_limit_is_checked(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     lines = Path("/proc/self/cgroup").read_text().splitlines()
     _, controllers, path = next(line.split(":", 2) for line in lines if line.split(":")[1] in {"", "pids"})

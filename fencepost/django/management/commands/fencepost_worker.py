@@ -1,5 +1,6 @@
 """`manage.py fencepost_worker`."""
 
+import os
 import platform
 from argparse import ArgumentParser
 from dataclasses import replace
@@ -41,7 +42,9 @@ class Command(BaseCommand):
 
         db.connections.close_all()  # system checks may have connected, and no task runs its queries in this thread
         try:
-            settings = replace(load_worker(Path(config)), serves=("task",), copies=True, users=frozenset())
+            loaded = load_worker(Path(config))
+            users = loaded.users & {"root"} if os.geteuid() == 0 else frozenset[str]()  # only affects the root warning
+            settings = replace(loaded, serves=("task",), copies=True, users=users, default_user=None)
             status = worker_process.run(settings, hands_over=hand_over)
         except InputError as error:
             raise CommandError("\n".join(error.lines), returncode=Exit.USAGE) from error

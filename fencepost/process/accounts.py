@@ -1,0 +1,73 @@
+"""Checks the OS accounts that a worker runs jobs as, at startup and for `doctor`."""
+
+import pwd
+from contextlib import suppress
+from typing import Final
+
+from fencepost.cluster.errors import Unfit
+from fencepost.config.files import WorkerConfig
+
+_GUIDE: Final = "docs/how-to/run-as-user.md"
+
+
+def check_accounts(config: WorkerConfig, worker_uid: int) -> None:
+    """Check that a worker with this user ID can start commands as each configured user.
+
+    Raises:
+        Unfit: a user does not exist, the worker cannot switch users, or its default user could take it over.
+    """
+    for user in sorted(config.users):
+        _uid_of(user, f"users lists {user}")
+    if config.users and worker_uid != 0:
+        raise _root_required(f"users lists {', '.join(sorted(config.users))}")
+    if config.default_user is None:
+        return
+    setting = f"default_user is {config.default_user}"
+    if (uid := _uid_of(config.default_user, setting)) == worker_uid:
+        return
+    if worker_uid != 0:
+        raise _root_required(setting)
+    for path in (config.data_dir, config.credential):
+        with suppress(OSError):  # reported when the worker opens it
+            if path.stat().st_uid == uid:
+                raise Unfit(
+                    f"{setting}, who owns {path}, so its jobs could control this root worker;"
+                    " run `chown -R root` on the worker's configuration and data"
+                )
+
+
+def user_to_switch_to(config: WorkerConfig, worker_uid: int) -> str | None:
+    """Return the user for commands that name none; None if they keep the worker's. Requires `check_accounts`."""
+    user = config.default_user
+    return None if user is None or pwd.getpwnam(user).pw_uid == worker_uid else user
+
+
+def root_warnings(config: WorkerConfig, worker_uid: int, *, has_tasks: bool) -> list[str]:
+    """Describe the work that would run as root although the configuration never names root."""
+    if worker_uid != 0 or "root" in {*config.users, config.default_user}:
+        return []
+    warnings = []
+    if config.default_user is None and (config.serves is None or "command" in config.serves):
+        warnings.append(
+            "jobs and notification commands without command.user run as root, although `users` omits it:"
+            f" set `default_user` to an unprivileged account ({_GUIDE})"
+        )
+    if has_tasks:
+        warnings.append(
+            "Python tasks and their hooks run as root, although `users` omits it: serve them from an unprivileged worker"
+        )
+    return warnings
+
+
+def _uid_of(user: str, setting: str) -> int:
+    try:
+        return pwd.getpwnam(user).pw_uid
+    except (KeyError, ValueError):
+        raise Unfit(f"{setting}, but there is no such user on this host; create or remove it") from None
+
+
+def _root_required(setting: str) -> Unfit:
+    return Unfit(
+        f"{setting}, but only a worker that runs as root can switch users; its systemd unit needs User=root,"
+        f" which `fencepost worker allow-users USER,...` sets safely for the Debian package ({_GUIDE})"
+    )
