@@ -38,6 +38,7 @@ from bench.support import host
 from bench.support.budget import time_limit
 from bench.support.jobs import Workload
 from bench.support.processes import Failed
+from bench.support.submit import CLIENTS
 from bench.support.table import print_line
 
 SLOTS = 200
@@ -95,7 +96,9 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--loads", type=int, nargs="+", default=[500, 1_000, 3_000], help="overload: schedule counts")
     parser.add_argument("--duration", type=int, default=40, help="overload: seconds measured per load")
     parser.add_argument(
-        "--slots", type=int, help=f"worker slots; if unset, {TASK_SLOTS} for overload, otherwise {SLOTS}"
+        "--slots",
+        type=int,
+        help=f"worker slots; if unset, {TASK_SLOTS} for overload, 8 for commands, otherwise {SLOTS}",
     )
     parser.add_argument("--tasks", action=BooleanOptionalAction, default=True, help="path: real tasks or a stub engine")
     parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
@@ -168,7 +171,7 @@ def _measure_end_to_end(options: Namespace, folder: Path) -> None:
         print_line(f"\n## Listing {options.listed:,} schedules: median (min-max) of {options.rounds}\n")
         listing.run(folder, options.listed, options.rounds)
     if "submissions" in scenarios:
-        print_line(f"\n## One-off jobs from {submissions.CLIENTS} clients")
+        print_line(f"\n## One-off jobs from {CLIENTS} clients")
         submissions.run(folder, options.pending)
     if "cold-start" in scenarios:
         print_line("\n## Cold start and voter replacement\n")
@@ -195,7 +198,7 @@ def _measure_components(options: Namespace, folder: Path) -> None:
     scenarios = options.scenarios
     if "commands" in scenarios:
         print_line(f"\n## Commands: median (min-max) of {options.rounds} rounds, alternating\n")
-        commands.run(folder, options.rounds, options.commands, options.slots or SLOTS)
+        commands.run(folder, options.rounds, options.commands, options.slots or commands.DEFAULT_SLOTS)
     if "webhooks" in scenarios:
         print_line(f"\n## Webhooks: median (min-max) of {options.rounds} rounds, alternating\n")
         webhooks.run(folder, options.rounds, options.deliveries, options.slots or SLOTS, options.late)

@@ -5,11 +5,11 @@ import time
 from pathlib import Path
 from typing import Final
 
-from bench.scenarios.submissions import submit_jobs
 from bench.support import noop_tasks, runners
 from bench.support.canary import read_delays_ms
 from bench.support.figures import quantile
 from bench.support.product import SETTLE_S, Product, sleep_until, timestamp
+from bench.support.submit import RATE_LIMIT, submit_jobs
 from bench.support.table import table
 from fencepost.models.jobs import JobBody
 from fencepost.worker.protocol import TaskTarget
@@ -23,7 +23,7 @@ _HEADINGS: Final = ("due jobs", "still waiting", "runs/s", "schedule's runs", "i
 
 def run(folder: Path, jobs: int) -> None:
     """Make `jobs` fall due at once, and follow a one-second schedule for `WINDOW_S` from then."""
-    with runners.running(folder / "backlog", rate_limit=100_000) as voters:
+    with runners.running(folder / "backlog", rate_limit=RATE_LIMIT) as voters:
         cluster = Product(voters, SLOTS, noop_tasks.WORKER, target='call = { task = "bench.canary" }')
         log = voters.cluster.parent / noop_tasks.CANARY_LOG
         log.touch()

@@ -18,28 +18,32 @@ from fencepost.worker.engine.command import CommandEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.protocol import Binding, Claim, CommandTarget
 
-CONCURRENCY: Final = 20
-LATENCY_WINDOW_S: Final = 10
+DEFAULT_SLOTS: Final = 8
+LATENCY_WINDOW_S: Final = 5
 
 
 def run(folder: Path, rounds: int, commands: int, slots: int) -> None:
-    """Run `true` through asyncio, the engine and a new cluster; print the rates and the cluster's start latency."""
+    """Run `true` through asyncio, the engine and a cluster in turn, `slots` at a time; print rates and latency."""
     (folder / "engine").mkdir()
-    ours, theirs = asyncio.run(_compare_rates(folder / "engine", rounds, commands))
+    bare, engine, end_to_end = [], [], []
     with product.running(folder / "commands", slots, ("-m", "fencepost", "worker", "--config")) as system:
+        system.add_catch_all_rule()
         start_delays_ms = system.start_delays_ms(1, LATENCY_WINDOW_S)
-        end_to_end = [commands / system.burst_s(commands) for _ in range(rounds)]
+        for round_number in range(rounds):
+            bare.append(asyncio.run(_commands_per_s(commands, slots, lambda _: _run_with_asyncio())))
+            engine.append(asyncio.run(_engine_per_s(folder / "engine", round_number, commands, slots)))
+            end_to_end.append(commands / system.burst_s(commands))
     table(
-        ["`true`", "commands/s", "ratio to asyncio", "target"],
+        [f"`true`, {slots} at a time", "commands/s", "ratio to asyncio", "target"],
         [
-            [f"asyncio, {CONCURRENCY} at once: output in memory, no process tracking", spread(theirs), "", ""],
+            ["asyncio: output in memory, no process tracking", spread(bare), "", ""],
             [
-                f"engine only, {CONCURRENCY} at once: verifies that all descendants exited",
-                spread(ours),
-                ratio(ours, theirs),
+                "engine only: verifies that all descendants exited",
+                spread(engine),
+                ratio(engine, bare),
                 "at least 0.7 x",
             ],
-            [f"end to end, {commands:,} due at once, {slots} slots", spread(end_to_end), "", "at least 300"],
+            [f"end to end, {commands:,} due at once", spread(end_to_end), ratio(end_to_end, bare), "at least 0.4 x"],
         ],
     )
     print_line(
@@ -47,19 +51,14 @@ def run(folder: Path, rounds: int, commands: int, slots: int) -> None:
     )
 
 
-async def _compare_rates(folder: Path, rounds: int, commands: int) -> tuple[list[float], list[float]]:
-    """Alternate between the engine and asyncio; return their rates per round, in that order."""
-    ours, theirs = [], []
+async def _engine_per_s(folder: Path, round_number: int, commands: int, slots: int) -> float:
     with CommandEngine(folder, host_env=os.environ, clock=SystemClock(), secrets=SecretFiles(folder)) as engine:
-        for round_number in range(rounds):
-            theirs.append(await _commands_per_s(commands, lambda _: _run_with_asyncio()))
-            ours.append(await _commands_per_s(commands, partial(_run_with_engine, engine, round_number)))
-    return ours, theirs
+        return await _commands_per_s(commands, slots, partial(_run_with_engine, engine, round_number))
 
 
-async def _commands_per_s(commands: int, run_command: Callable[[int], Awaitable[None]]) -> float:
-    """Await `run_command(n)` for each command number, `CONCURRENCY` at a time, and return the rate."""
-    semaphore = asyncio.Semaphore(CONCURRENCY)
+async def _commands_per_s(commands: int, slots: int, run_command: Callable[[int], Awaitable[None]]) -> float:
+    """Await `run_command(n)` for each command number, `slots` at a time, and return the rate."""
+    semaphore = asyncio.Semaphore(slots)
 
     async def run_limited(number: int) -> None:
         """Await `run_command(number)` while holding the semaphore."""

@@ -68,6 +68,7 @@ def _measure(folder: Path, schedules: int, seconds: int, slots: int) -> Result:
     """
     with runners.running(folder, with_canary=True) as voters:
         cluster = Product(voters, slots, noop_tasks.WORKER, target=noop_tasks.TARGET)
+        cluster.add_catch_all_rule()
         canary = Canary(voters)
         _, loaded = cluster.schedule_each_second(schedules, WARM_S + seconds + 1)
         window = loaded[WARM_S:-1]

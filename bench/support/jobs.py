@@ -111,9 +111,9 @@ def measure_round(system: System, burst: int, latency_window_s: int, large_burst
     return RoundResult(start_delays_ms, burst_per_s, large_burst_s, _find_peak_rate(system, FIRST_SHARE * burst_per_s))
 
 
-def report_burst(jobs: int, elapsed_s: float) -> float:
+def report_burst(jobs: int, elapsed_s: float, kind: str = "due") -> float:
     """Print a burst's duration and rate as progress, and return `elapsed_s`."""
-    print_progress(f"  {jobs:,} at once: {elapsed_s:.2f} s, {jobs / elapsed_s:,.0f}/s")
+    print_progress(f"  {jobs:,} {kind} at once: {elapsed_s:.2f} s, {jobs / elapsed_s:,.0f}/s")
     return elapsed_s
 
 

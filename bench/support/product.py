@@ -12,6 +12,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import convert
 from msgspec.structs import replace
 
 from bench.support import runners
@@ -19,7 +20,9 @@ from bench.support.figures import MS
 from bench.support.jobs import Reading, Steady
 from bench.support.member import leader_of
 from bench.support.processes import Failed
+from bench.support.submit import submit_jobs
 from bench.support.table import print_progress
+from fencepost.models.jobs import JobBody
 
 APPLY_BATCH: Final = 500  # half the limit, since a larger command could depose a busy owner
 POLL_S: Final = 0.25
@@ -76,18 +79,41 @@ class Product:
         due = range(first_s, first_s + seconds)
         return self.add_schedules(schedules, every_s=1, start=timestamp(due[0]), end=timestamp(due[-1])), due
 
+    def add_catch_all_rule(self) -> None:
+        """Apply a notification rule for all namespaces, as a production cluster has."""
+        events = ["failed", "recovered", "unknown", "missed", "overdue"]
+        rule = {"namespace": "*", "name": "all", "run_in": "ops", "on": events, "command": {"argv": ["true"]}}
+        self._voters.post("/v1/apply", {"notify": [rule]})
+
     def burst_s(self, jobs: int) -> float:
-        """Return the seconds to finish `jobs` one-off schedules due at once; repeat if they were applied too late."""
+        """Return the seconds to finish `jobs` schedules due at once; repeat if they were applied too late."""
         due_s, goal = self._earliest_due_s(jobs), self._succeeded_count() + jobs
         self.add_schedules(jobs, at=timestamp(due_s))
-        early_s = due_s - time.time()
-        if early_s <= 0:
-            print_progress(f"  the schedules were applied {-early_s:.1f} s late; the burst will be repeated")
-        time.sleep(max(0.0, early_s))
-        self._wait_until(lambda runs: runs["Succeeded"] >= goal)
+        return self._finish_burst(due_s, goal) or self.burst_s(jobs)
+
+    def job_burst_s(self, jobs: int, submitted_per_s: float = 500) -> float:
+        """Return the seconds to finish `jobs` one-off jobs due at once; repeat if they were submitted too late."""
+        due_s, goal = math.ceil(time.time() + jobs / submitted_per_s), self._succeeded_count() + jobs
+        fields = {"namespace": "bench", "at": timestamp(due_s), **self._target}
+        submit_jobs(self._voters, (convert({**fields, "id": next(self._names)}, JobBody) for _ in range(jobs)))
+        return self._finish_burst(due_s, goal) or self.job_burst_s(jobs, submitted_per_s / 2)
+
+    def _finish_burst(self, due_s: int, goal: int) -> float | None:
+        """Wait for `goal` succeeded runs in total; return the seconds since `due_s`, or None if that had passed.
+
+        Raises:
+            Failed: an occurrence was skipped, which would overstate the rate.
+        """
+        late_s, skipped = time.time() - due_s, self.run_counts()["Skipped"]
+        sleep_until(due_s)
+        self._wait_until(lambda runs: runs["Succeeded"] >= goal or runs["Skipped"] > skipped)
+        if self.run_counts()["Skipped"] > skipped:
+            raise Failed("occurrences of a burst were skipped")
+        if late_s >= 0:
+            print_progress(f"  the burst was stored {late_s:.1f} s late, and will be repeated")
+            return None
         last: str = self._get_from_owner("/v1/events?limit=1")[0]["at"]
-        elapsed_s = datetime.fromisoformat(last).timestamp() - due_s
-        return elapsed_s if early_s > 0 else self.burst_s(jobs)  # applied too late; retry with a better estimate
+        return datetime.fromisoformat(last).timestamp() - due_s
 
     def burst(self, jobs: int) -> Steady:
         """Run a burst and return its throughput and CPU cost, including the cost of applying its schedules."""
