@@ -105,6 +105,46 @@ def test_the_secrets_recipe_reaches_a_job(host):
     host.run("fencepost delete ops/sync")
 
 
+def test_doctor_notices_a_service_that_would_not_return_after_a_reboot(host):
+    units = "fencepost-runner@node1", "fencepost-worker"
+    host.run(f"systemctl disable {' '.join(units)}")
+    done = host.run("fencepost doctor", check=False)
+    assert done.returncode == 1
+    for unit in units:
+        host.run(re.search(rf"{unit} will not start after a reboot: run `(.*)`", done.stdout)[1])
+    assert host.stdout_of("fencepost doctor").count("starts at boot") == 2
+
+
+def test_the_console_service_serves_tls_as_documented(host):
+    def responds(scheme):
+        trust = "ssl.create_default_context(cafile='/root/console.pem')"
+        fetch = f"import ssl, urllib.request as u; u.urlopen('{scheme}://127.0.0.1:7501/', context={trust})"
+        return host.run(f'python3 -c "{fetch}"', check=False).returncode == 0
+
+    subject = "-subj /CN=console -addext subjectAltName=IP:127.0.0.1"
+    request = f"openssl req -x509 -newkey rsa:2048 -noenc {subject} -keyout - -out -"
+    host.put("console.pem", subprocess.run(request.split(), check=True, capture_output=True).stdout)
+    host.run("systemctl enable --now fencepost-console")
+    wait_for("the console without TLS", lambda: responds("http"))
+
+    page = (ROOT / "docs" / "how-to" / "console.md").read_text()
+    host.put("tls.toml", re.search(r"```toml\n(.*?)```", page, re.DOTALL)[1].encode())
+    host.run("sed -i /^listen/d /etc/fencepost/console.toml && cat tls.toml >> /etc/fencepost/console.toml")
+    host.run("for name in console.pem console.key site.key; do install -m 600 console.pem /etc/fencepost/$name; done")
+    host.run("systemctl restart fencepost-console")
+    wait_for("the console with TLS", lambda: responds("https"))
+    assert "cannot read" not in host.stdout_of("fencepost doctor")
+
+    host.run("sed -i s/console.key/site.key/ /etc/fencepost/console.toml")
+    line = re.search(r"cannot read site.key: .* add (\S+) under", host.stdout_of("fencepost doctor"))[1]
+    folder = "/run/systemd/system/fencepost-console.service.d"
+    host.run(f"mkdir {folder} && printf '[Service]\\n{line}\\n' > {folder}/override.conf")
+    host.run("systemctl daemon-reload && systemctl restart fencepost-console")
+    wait_for("the console with another key file", lambda: responds("https"))
+    assert "cannot read" not in host.stdout_of("fencepost doctor")
+    host.run("systemctl disable --now fencepost-console")
+
+
 def test_the_voter_unit_has_a_low_systemd_exposure_score(host: Host) -> None:
     """From 0 (safe) to 10; a unit that says nothing of it has 9.6."""
     said = host.run("systemd-analyze security --no-pager fencepost-runner@node1").stdout
@@ -159,7 +199,12 @@ def test_the_backup_guide_works_as_written(host: Host) -> None:
     assert "Last backup: 20" in host.stdout_of("fencepost status")
     assert "credentials/operator.token" in host.stdout_of("tar --list --file /root/fencepost-files.tar.gz")
     assert host.stdout_of("stat --format %a /root/fencepost-files.tar.gz") == "600"
-    assert "data/" not in host.stdout_of("tar --list --file /root/fencepost-files.tar.gz")
+    archived = host.stdout_of("tar --list --file /root/fencepost-files.tar.gz").split()
+    assert "fencepost-worker/./credentials/worker1.token" in archived
+    assert [name for name in archived if "/data/" in name] == [
+        "fencepost-worker/./data/",
+        "fencepost-worker/./data/worker1/",
+    ]
     listed = host.stdout_of(f"/usr/lib/fencepost/bin/python3 schedules.py /var/backups/fencepost/{first}")
     assert sorted(listed.splitlines()) == ["demo long", "demo who"]
     host.run("sudo -u fencepost-worker sudo -n -u fencepost /usr/bin/fencepost backup --into /tmp && exit 1 || true")

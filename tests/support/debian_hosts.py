@@ -58,6 +58,7 @@ mount --bind dev/boot_id proc/sys/kernel/random/boot_id
 mount -t cgroup2 cgroup2 sys/fs/cgroup
 pivot_root . dev/old
 umount -l /dev/old
+mount --make-rshared /  # as on a real host; systemd passes credentials to services by mount propagation
 exec env -i container=test PATH=/usr/sbin:/usr/bin /sbin/init
 """
 

@@ -128,12 +128,18 @@ class Namespaces:
         ip("netns", "add", self._hub)
         ip("-n", self._hub, "link", "add", "bridge0", "type", "bridge")
         ip("-n", self._hub, "link", "set", "bridge0", "up")
-        for name, space in self._spaces.items():
-            ip("netns", "add", space)
-            ip("-n", self._hub, "link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", space)
-            ip("-n", self._hub, "link", "set", name, "master", "bridge0", "up")
-            ip("-n", space, "address", "add", f"{self.listen[name][0]}/24", "dev", "eth0")
-            ip("-n", space, "link", "set", "eth0", "up")
+        for name, (address, _) in self.listen.items():
+            self.attach(name, address)
+
+    def attach(self, name: str, address: str) -> str:
+        """Make a namespace with an address on the bridge, and return its file."""
+        space = self._spaces.setdefault(name, self._hub.removesuffix("hub") + name)
+        ip("netns", "add", space)
+        ip("-n", self._hub, "link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", space)
+        ip("-n", self._hub, "link", "set", name, "master", "bridge0", "up")
+        ip("-n", space, "address", "add", f"{address}/24", "dev", "eth0")
+        ip("-n", space, "link", "set", "eth0", "up")
+        return f"/run/netns/{space}"
 
     def destroy(self) -> None:
         """Delete any namespaces that were created."""
