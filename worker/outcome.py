@@ -1,8 +1,13 @@
 """The receipts and outcomes that engines return. Timestamps are Unix milliseconds."""
 
+from typing import Final
+
 from msgspec import Struct
 
 from fencepost.worker.protocol import INTERRUPTED, MAX_TAIL_BYTES
+
+RESULT_LOST: Final = "result_lost"
+"""The reason of work that stopped without a request or a result. It is stored and reported only as a host proof."""
 
 
 class Receipt(Struct, frozen=True):

@@ -26,7 +26,7 @@ ENDINGS = {
     Ending.SUCCESS_AFTER_STOP: "Reported success after the request reached it",
     Ending.FAILED: "Failed or gave up",
     Ending.PERMANENT: "Raised `PermanentError`",
-    Ending.NO_RESULT: "Got no complete response",
+    Ending.NO_RESULT: "Stopped without a complete response or exit status",
     Ending.NOT_STARTED: "Never started",
     Ending.UNCONFIRMED: "Is not confirmed to have stopped",
 }

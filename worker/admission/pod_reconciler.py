@@ -1,11 +1,12 @@
 """Reconciles a worker's pods with its ledger: reports why they are stuck, and deletes those no longer needed.
 
-It keeps no durable state, so the next incarnation completes any cleanup that a crash interrupts.
+Its only durable state is each row's `history`, so the next incarnation completes any cleanup that a crash interrupts.
 """
 
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
+from datetime import UTC, datetime
 from http import HTTPStatus
 from itertools import islice
 from typing import Final
@@ -15,12 +16,12 @@ from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.reports import last_report, status_report
 from fencepost.worker.engine.pods.api import ApiError
 from fencepost.worker.engine.pods.engine import PodEngine
-from fencepost.worker.engine.pods.evidence import is_running
+from fencepost.worker.engine.pods.evidence import assess, is_running
 from fencepost.worker.engine.pods.model import FINALIZER, Pod
-from fencepost.worker.engine.pods.status_text import describe, problems
+from fencepost.worker.engine.pods.status_text import describe, problems, updated_history
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.row import LedgerRow, RowState
+from fencepost.worker.ledger.row import LedgerRow, RecordHistory, RowState
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import RESOLVED, VERSION, Answer, AnyReport, FenceRequest, Reports
 from fencepost.worker.timing import Timing
@@ -37,13 +38,13 @@ def may_purge(pod: Pod, row: LedgerRow | None, answer: Answer | None) -> bool:
     """Return whether a pod is no longer needed as evidence. `answer` is the owner's latest for a lost row.
 
     Without a row, the pod must still be gated; otherwise its final report must be acknowledged. A lost attempt
-    must also be resolved, or have a pruned run and a pod that is not running.
+    must also be proved stopped or resolved, or have a pruned run and a pod that is not running.
     """
     if row is None:
         return pod.is_gated  # left by a delayed create; any other pod is for an operator to examine
     if row.answer is None:
         return False
-    if row.state is not RowState.LOST:
+    if row.state is not RowState.LOST or row.quiet:
         return True
     return answer is not None and (answer.reason == RESOLVED or (answer.kind == "no_such_run" and not is_running(pod)))
 
@@ -72,6 +73,7 @@ class PodReconciler:
         while True:
             await asyncio.sleep(_INTERVAL_S)
             self._engine.check_watches()
+            await self.record_histories()
             with suppress(RequestFailed):
                 await self._report_statuses()
                 if self._clock.mono_s() >= ask_at_s:
@@ -79,8 +81,21 @@ class PodReconciler:
                     ask_at_s = self._clock.mono_s() + self._timing.prune_every_s
             await self.clean_up()
 
+    async def record_histories(self) -> None:
+        """Store new observations of unfinished pods in the ledger, so that they outlast the status and this process."""
+        now = f"{datetime.fromtimestamp(self._clock.wall_ms() // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+        updates: list[tuple[Key, RecordHistory]] = []
+        for key, pod in self._engine.cache.pods.items():
+            row = self._ledger.unanswered_row(key)
+            if row is not None and row.state is RowState.ACCEPTED and assess(pod) is None:
+                history = updated_history(row.history or {}, pod, "; ".join(problems(pod)), now)
+                if history != (row.history or {}):
+                    updates.append((key, RecordHistory(history)))
+        if updates:
+            await self._ledger.steps(updates)
+
     async def clean_up(self) -> None:
-        """Delete the pods whose result is recorded or attested. A later call retries any failures."""
+        """Delete the pods whose result or stop is recorded or attested. A later call retries any failures."""
         due = (
             pod
             for key, pod in list(self._engine.cache.pods.items())
@@ -102,7 +117,7 @@ class PodReconciler:
                 _log.warning("pod_cleanup_failed", pod=pod.qualified_name, why=str(error))
 
     async def _report_statuses(self) -> None:
-        """Send the owner each pod's new problems, and its start if a problem preceded it.
+        """Send the owner each pod's new problems and its start, which then remain visible if this worker is lost.
 
         A pod's problems are no longer sent after `_MAX_STATUS_REPORTS` distinct statuses.
         """
@@ -113,7 +128,7 @@ class PodReconciler:
             row, sent = self._ledger.unanswered_row(key), self._reported.get(key, ())
             if row is None or row.state is not RowState.ACCEPTED:
                 continue
-            is_notable = len(sent) < _MAX_STATUS_REPORTS if any(problems(pod)) else sent and is_running(pod)
+            is_notable = len(sent) < _MAX_STATUS_REPORTS if any(problems(pod)) else is_running(pod)
             if is_notable and (report := status_report(row, describe(pod))).evidence not in sent:
                 reports[key] = report
         for key in await self._send_reports(reports):

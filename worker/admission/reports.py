@@ -69,7 +69,7 @@ def pending_reports(row: LedgerRow) -> tuple[PendingReport, ...]:
             if row.quiet:
                 lost: AnyReport = _quiet_report(row)
             else:
-                lost = CannotTell(**_report_identity(row), evidence=row.evidence, alive=row.alive)
+                lost = CannotTell(**_report_identity(row), evidence=_with_history(row.evidence, row), alive=row.alive)
             return (*_accept_reports(row), lost)
 
 
@@ -184,6 +184,8 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
     assert noted_ms is not None, "a stop was noted"
     if outcome is None:
         evidence = f"fenced in the ledger before its permit was consumed: {row.evidence}"
+    elif outcome.result == "unknown" and row.kind == "pod":
+        evidence = _with_history(outcome.evidence, row)
     else:
         result = "success" if outcome.succeeded or outcome.result == "succeeded" else f"failure ({outcome.reason})"
         evidence = f"finished after the stop request; its own result was {result}. {outcome.evidence}"
@@ -200,10 +202,20 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
 
 def _quiet_report(row: LedgerRow) -> Quiet:
     """Build the report of work that has stopped without a definite result: it was interrupted, or lost."""
-    report, outcome = Quiet(**_report_identity(row), evidence=row.evidence), row.outcome
+    report, outcome = Quiet(**_report_identity(row), evidence=_with_history(row.evidence, row)), row.outcome
     if outcome is None:
         return report
     return replace(report, interrupted=Interruption(outcome.result or "unknown", outcome.ended_ms))
+
+
+def _with_history(evidence: str, row: LedgerRow) -> str:
+    """Append the row's earlier observations, which get up to half of the space."""
+    if not row.history:
+        return evidence
+    earlier = f"; earlier: {'; '.join(text for _, text in sorted(row.history.items(), reverse=True))}"[
+        : MAX_EVIDENCE // 2
+    ]
+    return evidence[: MAX_EVIDENCE - len(earlier)] + earlier
 
 
 def _fenced_report(row: LedgerRow) -> PendingReport:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from fencepost.worker.outcome import Outcome
+from fencepost.worker.outcome import RESULT_LOST, Outcome
 from fencepost.worker.protocol import INTERRUPTED, PERMANENT, POSSIBLY_COMPLETE, WorkResult
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 
@@ -36,6 +36,7 @@ class Ending(Enum):
     PERMANENT = "permanent"
     """It failed, and declared that a retry cannot help."""
     NO_RESULT = "no_result"
+    """It may have finished, given up or never started."""
     NOT_STARTED = "not_started"
     UNCONFIRMED = "unconfirmed"
     """The engine raised `OutcomeUnknown`: the work may still be running."""
@@ -50,6 +51,7 @@ class Verdict(Enum):
     CANCELLED = "Cancelled"
     POSSIBLY_COMPLETE = f"Cancelled (`{POSSIBLY_COMPLETE}`)"
     INTERRUPTED = f"Quiesced (`{INTERRUPTED}`)"
+    PROVED_STOPPED = "Unknown, with a [host proof](#host-proofs)"
     UNKNOWN = "Unknown"
     CANCELLING = "Cancelling"
 
@@ -68,12 +70,12 @@ _ALL: Final = tuple(TARGET_KINDS)
 _V = Verdict
 ROWS: Final = (
     Row(_ALL, Ending.COMPLETED, (_V.SUCCEEDED, _V.SUCCEEDED, _V.SUCCEEDED, _V.SUCCEEDED)),
-    Row(("task",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.INTERRUPTED, _V.INTERRUPTED)),
-    Row(("command",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.FAILED, None)),
-    Row(("pod",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.SUCCEEDED, _V.SUCCEEDED)),
+    Row(("task", "pod"), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.INTERRUPTED, _V.INTERRUPTED)),
+    Row(("command",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.FAILED, _V.INTERRUPTED)),
     Row(_ALL, Ending.FAILED, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
     Row(("task",), Ending.PERMANENT, (_V.PERMANENT, _V.CANCELLED, _V.PERMANENT, _V.PERMANENT)),
     Row(("webhook",), Ending.NO_RESULT, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
+    Row(("pod",), Ending.NO_RESULT, (_V.PROVED_STOPPED, _V.CANCELLED, _V.INTERRUPTED, _V.INTERRUPTED)),
     Row(_ALL, Ending.NOT_STARTED, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
     Row(
         tuple(kind for kind in _ALL if kind != "webhook"),
@@ -106,6 +108,7 @@ _REASONS: Final = {
     Verdict.SUCCEEDED: None,
     Verdict.POSSIBLY_COMPLETE: POSSIBLY_COMPLETE,
     Verdict.INTERRUPTED: INTERRUPTED,
+    Verdict.PROVED_STOPPED: RESULT_LOST,
 }
 
 

@@ -63,7 +63,8 @@ def recheck_lost(
     Args:
         scan_processes: also scan all processes for survivors, which is slow.
     """
-    outcome = engine.late_outcome(work_ref(row))
+    is_final = row.quiet and row.kind == "pod"  # the proof came from the kubelet's final status
+    outcome = None if is_final else engine.late_outcome(work_ref(row))
     if outcome is not None:
         return outcome_command(outcome)
     if row.quiet:

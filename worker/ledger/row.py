@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.outcome import Outcome, Receipt
+from fencepost.worker.outcome import RESULT_LOST, Outcome, Receipt
 from fencepost.worker.protocol import Binding, Claim
 from fencepost.worker.protocol.slots import KindName
 
@@ -49,6 +49,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
         answered_ms: when that answer arrived, or when the owner last confirmed that it still has the run.
         isolated_task: the work is a task under a keeper. Its `kind` is `command`, so that version 0.1, which ignores
             this field, resumes it instead of reporting it dead.
+        history: observations that a pod's final status may no longer show, by subject. Reported if it has no result.
     """
 
     binding: Binding
@@ -71,6 +72,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
     answer: str | None = None
     answered_ms: int | None = None
     isolated_task: bool = False
+    history: dict[str, str] | None = None
 
 
 class Reserve(Struct, frozen=True):
@@ -128,6 +130,12 @@ class RecordStop(Struct, frozen=True):
     """The owner committed a cancellation of this attempt."""
 
 
+class RecordHistory(Struct, frozen=True):
+    """Replace the row's `history`."""
+
+    history: dict[str, str]
+
+
 class MarkLost(Struct, frozen=True):
     """Mark the outcome as unobservable, or add new evidence to an acknowledged lost row.
 
@@ -149,6 +157,8 @@ def outcome_command(outcome: Outcome) -> StoreOutcome | MarkLost:
     Interrupted work is stored as lost but provably stopped. Every release reads such a row, and its report, as neither
     a success nor a failure to retry.
     """
+    if outcome.reason == RESULT_LOST:
+        return MarkLost(outcome.evidence, quiet=True)
     return MarkLost(outcome.evidence, quiet=True, outcome=outcome) if outcome.is_interrupted else StoreOutcome(outcome)
 
 
@@ -174,6 +184,7 @@ Command = (
     | StoreReceipt
     | StoreOutcome
     | RecordStop
+    | RecordHistory
     | MarkLost
     | AcknowledgeAccept
     | Acknowledge
@@ -218,6 +229,7 @@ TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], Row
         (_R.ACCEPTED, AcknowledgeAccept): _R.ACCEPTED,
         (_R.ACCEPTED, StoreOutcome): _R.ENDED,
         (_R.ACCEPTED, RecordStop): _R.ACCEPTED,
+        (_R.ACCEPTED, RecordHistory): _R.ACCEPTED,
         (_R.ACCEPTED, MarkLost): _R.LOST,
         (_R.ENDED, AcknowledgeAccept): _R.ENDED,
         (_R.ENDED, Acknowledge): _R.ENDED,
@@ -286,7 +298,7 @@ def _denial_reason(row: LedgerRow, command: Command) -> Reason | None:
     return Reason.GRANT_EXPIRED if command.waited_s > command.limit_s else None
 
 
-def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow:  # noqa: C901, PLR0911 - one line per command
+def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow:  # noqa: C901, PLR0911, PLR0912 - one line per command
     """Return the row with the data of an already validated command applied."""
     match command:  # the steps of a normal run come first, because cases are tried in order
         case Consume():
@@ -308,6 +320,8 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
         case MarkLost(evidence=evidence, alive=alive, quiet=quiet):
             outcome = command.outcome or row.outcome
             return replace(row, evidence=evidence[:MAX_EVIDENCE], alive=alive, quiet=quiet, outcome=outcome)
+        case RecordHistory(history=history):
+            return replace(row, history=history)
         case AcknowledgeAccept():
             return replace(row, accept_answered=True)
         case ExtendRetention():

@@ -28,7 +28,7 @@ def with_cancelled_work(form: Form, db: sqlite3.Connection, run: Run) -> Form:
     if run.state is not RunState.CANCELLED:
         return form
     launched = [each for each in queries.attempts(db, run.run_id) if _may_have_started(each)]
-    started: bool | None = any(each.execution_id is not None for each in launched)
+    started: bool | None = any(map(_has_started, launched))
     if not started and (launched or may_have_been_delivered(db, run) or predates_restore(queries.head(db), run)):
         started = None
     results = [_reported_result(each) for each in launched]
@@ -38,6 +38,11 @@ def with_cancelled_work(form: Form, db: sqlite3.Connection, run: Run) -> Form:
 
 def _may_have_started(attempt: Attempt) -> bool:
     return was_launched(attempt) and (reason_if_cancelled(attempt) or attempt.reason) not in _NEVER_STARTED
+
+
+def _has_started(attempt: Attempt) -> bool:
+    """A pod is accepted before it has a node, so only a result shows that it started."""
+    return attempt.execution_id is not None and (attempt.kind != "pod" or _reported_result(attempt) is not None)
 
 
 def _reported_result(attempt: Attempt) -> Literal["succeeded", "failed"] | None:

@@ -87,7 +87,8 @@ class Scenario:
         ("task", Ending.FAILED, ("Cancelled", None), ("Failed", "timeout")),
         ("task", SAW_STOP, ("Cancelled", "possibly_complete"), ("Quiesced", "interrupted")),
         ("command", SAW_STOP, ("Cancelled", "possibly_complete"), ("Failed", "timeout")),
-        ("pod", SAW_STOP, ("Cancelled", "possibly_complete"), ("Succeeded", None)),
+        ("pod", SAW_STOP, ("Cancelled", "possibly_complete"), ("Quiesced", "interrupted")),
+        ("pod", Ending.NO_RESULT, ("Cancelled", None), ("Quiesced", "interrupted")),
         ("remote", Ending.COMPLETED, ("Succeeded", None), ("Succeeded", None)),
     ],
 )
@@ -102,6 +103,9 @@ def test_each_cell_is_stored_as_the_reference_prints_it(kind, ending, cause):
     state, reason = scenario.report()
     if verdict is Verdict.FAILED:
         assert scenario.driver.states(scenario.run_id) == ("Pending", "Failed")
+    elif verdict is Verdict.PROVED_STOPPED:
+        assert state == "Unknown"
+        assert Scenario(on_unknown="prove").end(ending, cause, kind).report()[0] == "Quiesced"
     else:
         assert verdict.value == (
             f"{state} (`{reason}`)" if state in {"Cancelled", "Quiesced", "Failed"} and reason else state
@@ -109,7 +113,8 @@ def test_each_cell_is_stored_as_the_reference_prints_it(kind, ending, cause):
     assert bool(scenario.dependant_ran) is (verdict is Verdict.SUCCEEDED)
     attempt = scenario.driver.attempt(scenario.run_id)
     scenario.report()
-    assert (scenario.result.again, scenario.driver.attempt(scenario.run_id)) == (True, attempt)
+    assert scenario.driver.attempt(scenario.run_id) == attempt
+    assert scenario.result.reason == "held" if verdict is Verdict.PROVED_STOPPED else scenario.result.again
 
 
 @CELLS

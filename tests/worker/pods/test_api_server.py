@@ -169,12 +169,12 @@ async def test_a_cancelled_pod_keeps_the_result_that_it_reported(kube, engine, s
     assert (outcome.succeeded, outcome.before_stop, outcome.reason, outcome.result) == (False, False, reason, result)
 
 
-async def test_an_evicted_job_that_exits_cleanly_has_failed(kube, engine):
+async def test_an_evicted_job_that_exits_cleanly_is_interrupted(kube, engine):
     job, observer = await start(engine, f"trap 'exit 0' TERM; touch trapped; {WAIT}")
     await until((kube.kubelet.folder / "trapped").exists)
     kube.kubelet.evict(name_of(job))
     outcome = await observer
-    assert (outcome.succeeded, outcome.exit_code, kube.pods()[0]["status"]["phase"]) == (False, 0, "Succeeded")
+    assert (outcome.reason, outcome.exit_code, kube.pods()[0]["status"]["phase"]) == ("interrupted", 0, "Succeeded")
     assert "evicted (TerminationByKubelet)" in outcome.evidence
 
 

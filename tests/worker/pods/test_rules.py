@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.states.attempt_guards import permit_expiry_ms
 from fencepost.worker.admission.pod_reconciler import may_purge
@@ -14,7 +15,7 @@ from fencepost.worker.engine.base import OutcomeUnknown, Refused, WorkRef
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.engine import PodEngine
-from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Unproven, assess
+from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Stopped, Unproven, assess
 from fencepost.worker.engine.pods.manifest import build_manifest, unsafe_mutation
 from fencepost.worker.engine.pods.model import Pod
 from fencepost.worker.engine.pods.settings import AllowRule, choose_identity
@@ -90,6 +91,26 @@ def test_missing_evidence_is_unknown():
         "sidecar running": bound("Failed", exited(1), init=[RUNNING], init_policy="Always"),
         "only a sidecar failed": bound("Failed", WAITING, init=[exited(1)], init_policy="Always"),
         "init container rerun": bound("Failed", {**WAITING, "lastState": LOST["state"]}, init=[exited(1)]),
+        "init container rerun after an unreported start": bound("Failed", WAITING, init=[exited(1, restartCount=1)]),
+        "init container rerun before a success": bound("Succeeded", exited(0), init=[exited(0, restartCount=1)]),
+        "main container created": bound("Failed", {**WAITING, "containerID": "containerd://2"}, init=[exited(1)]),
+    }
+    assert [name for name, pod in cases.items() if not isinstance(assess(pod), Unproven)] == []
+
+
+def test_only_the_kubelets_final_status_proves_a_stop():
+    gone = {"type": "PodReadyToStartContainers", "status": "False"}
+    collected = {"type": "DisruptionTarget", "status": "True", "reason": "DeletionByPodGC"}
+    assert assess(bound("Failed", LOST, conditions=[gone])) == Stopped()
+    assert assess(bound("Failed", WAITING, init=[exited(0)], conditions=[gone])) == Stopped()
+    assert assess(bound("Running", LOST, conditions=[gone])) is None
+    cases = {
+        "collected before it had a sandbox": bound("Failed", WAITING, conditions=[gone]),
+        "collected between two containers": bound(
+            "Failed", WAITING, init=[exited(0)], conditions=[gone | {"status": "True"}]
+        ),
+        "collected on a deleted node": bound("Failed", LOST, conditions=[gone, collected]),
+        "outlived its sandbox": bound("Failed", LOST, RUNNING, conditions=[gone]),
     }
     assert [name for name, pod in cases.items() if not isinstance(assess(pod), Unproven)] == []
 
@@ -153,6 +174,8 @@ def test_pods_are_kept_until_recorded_or_attested():
         assert not may_purge(running, lost, answer)
     assert may_purge(running, lost, Answer("evidence", "resolved"))
     assert may_purge(bound("Failed", LOST), lost, Answer("no_such_run"))
+    assert may_purge(bound("Failed", LOST), replace(lost, quiet=True), None)
+    assert not may_purge(bound("Failed", LOST), replace(lost, quiet=True, answer=None), None)
     assert may_purge(created(), row(RowState.ENDED, "recorded"), None)
     assert may_purge(created(), None, None)
 
@@ -251,8 +274,17 @@ async def test_a_clean_exit_does_not_hide_a_deletion(engine, timeout_ms, note):
     engine.api.get.return_value = bound("Succeeded", exited(0), metadata=metadata)
     engine.api.open_log.side_effect = ApiError("no such node", 404)
     outcome = await job.observe()
-    assert outcome.succeeded
+    assert (outcome.succeeded, outcome.reason, outcome.result) == (False, "interrupted", "succeeded")
     assert note in outcome.evidence
+
+
+@pytest.mark.parametrize(("observed_generation", "succeeded"), [(2, True), (3, False), (0, False)])
+async def test_a_deletion_after_the_final_status_is_no_interruption(engine, observed_generation, succeeded):
+    job = await submit(engine, TARGET)
+    pod = bound("Succeeded", exited(0), metadata={**DELETED, "generation": 3})
+    engine.api.get.return_value = replace(pod, status=replace(pod.status, observed_generation=observed_generation))
+    engine.api.open_log.side_effect = ApiError("no such node", 404)
+    assert (await job.observe()).succeeded is succeeded
 
 
 @pytest.mark.parametrize(
@@ -270,6 +302,7 @@ async def test_a_clean_exit_does_not_hide_an_eviction_by_the_kubelet(engine, sta
     engine.api.open_log.side_effect = ApiError("no such node", 404)
     outcome = await job.observe()
     assert (outcome.succeeded, outcome.exit_code) == (succeeded, 0)
+    assert outcome.is_interrupted is not succeeded
 
 
 async def test_no_receipt_and_no_pod_means_not_started(engine):

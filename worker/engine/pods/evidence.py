@@ -3,11 +3,9 @@
 from dataclasses import dataclass
 from typing import Final
 
-from fencepost.worker.engine.pods.model import ContainerStatus, Pod
+from fencepost.worker.engine.pods.model import Pod
 
 _TERMINAL_PHASES: Final = frozenset({"Succeeded", "Failed"})
-_PLACEHOLDER_REASONS: Final = frozenset({"ContainerStatusUnknown", "Unknown"})
-"""The kubelet and containerd report these, with an invented exit code, for a container whose exit they missed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,13 +16,18 @@ class Exited:
 
 
 @dataclass(frozen=True, slots=True)
+class Stopped:
+    """The kubelet confirmed that nothing is running or will start. The job may have finished, or never started."""
+
+
+@dataclass(frozen=True, slots=True)
 class NeverStarted:
     """The pod was deleted before it had a node, and the API server never binds a deleted pod."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unproven:
-    """The result may never be reported.
+    """The job may be running, and its result may never be reported.
 
     Attributes:
         grace_s: how long this state is normal; None if the outcome is unknown immediately.
@@ -34,11 +37,11 @@ class Unproven:
     grace_s: float | None = None
 
 
-def assess(pod: Pod) -> Exited | NeverStarted | Unproven | None:
+def assess(pod: Pod) -> Exited | Stopped | NeverStarted | Unproven | None:
     """Return what a pod's state proves; None while it is waiting or running normally.
 
-    `Exited` needs observed container exits, and `NeverStarted` a deletion before the pod had a node. Any other
-    finished or deleted pod, or one on an unreachable node, is `Unproven`.
+    `Exited` needs observed container exits, `Stopped` the kubelet's final status, and `NeverStarted` a deletion before
+    the pod had a node. Any other finished or deleted pod, or one on an unreachable node, is `Unproven`.
     """
     if not pod.spec.node_name:
         return NeverStarted() if pod.is_deleted else None
@@ -65,34 +68,52 @@ def was_stopped_by_kubelet(pod: Pod) -> bool:
     return bool(pod.status.reason) or (disruption.status, disruption.reason) == ("True", "TerminationByKubelet")
 
 
-def _assess_terminal(pod: Pod) -> Exited | Unproven:
-    """Return the result of a Succeeded or Failed pod, if its container statuses account for the whole job."""
-    main = [pod.status_of(each) for each in pod.spec.containers]
-    codes = [_observed_exit_code(each) for each in main]
+def was_deleted_before_finishing(pod: Pod) -> bool:
+    """Return whether a deletion may have cut a finished pod short.
+
+    A deletion increments the generation, so a status for an earlier one precedes it. Kubelets before 1.34 report none.
+    """
+    return pod.is_deleted and not 0 < pod.status.observed_generation < pod.metadata.generation
+
+
+def _assess_terminal(pod: Pod) -> Exited | Stopped | Unproven:
+    """Return the result of a Succeeded or Failed pod, or else whether it has at least stopped."""
     if not any(each.state.running for each in pod.statuses):
-        if codes and None not in codes:
-            if any(each.restart_count or each.last_state.terminated for each in main):
-                return Unproven("the kubelet started a container more than once")
-            return Exited(next(filter(None, codes), 0))
-        init = (pod.status_of(each) for each in pod.spec.init_containers if each.restart_policy != "Always")
-        init_failure = next(filter(None, map(_observed_exit_code, init)), None)
-        if init_failure is not None and all(map(_was_never_created, main)):
-            return Exited(init_failure)
-    return Unproven(f"the pod is marked {pod.status.phase}, but the kubelet did not see every container exit")
+        if (code := _job_exit_code(pod)) is not None:
+            return Exited(code)
+        if _has_final_status(pod):
+            return Stopped()
+    return Unproven(f"the pod is marked {pod.status.phase}, but the kubelet has not confirmed that it stopped")
 
 
-def _observed_exit_code(status: ContainerStatus) -> int | None:
-    """Return a container's exit code, only if the container runtime observed it."""
-    terminated = status.state.terminated
-    if terminated is None or terminated.reason in _PLACEHOLDER_REASONS or not terminated.container_id:
+def _job_exit_code(pod: Pod) -> int | None:
+    """Return the first nonzero exit code or 0, if the container statuses account for the whole job.
+
+    After a rerun or a lost record, no status can be trusted: a container that is reported as waiting may have run.
+    """
+    main = [pod.status_of(each) for each in pod.spec.containers]
+    init = [pod.status_of(each) for each in pod.spec.init_containers if each.restart_policy != "Always"]
+    if any(each.has_earlier_start for each in (*init, *main)):
         return None
-    return terminated.exit_code
+    codes = [each.observed_exit_code for each in main]
+    if codes and None not in codes:
+        return next(filter(None, codes), 0)
+    if all(each.state.waiting and not each.container_id for each in main):
+        return next(filter(None, (each.observed_exit_code for each in init)), None)
+    return None
 
 
-def _was_never_created(status: ContainerStatus) -> bool:
-    """Return whether a container is reported as waiting, with no trace of an earlier start."""
-    has_history = status.container_id or status.restart_count or status.last_state.terminated
-    return status.state.waiting is not None and not has_history
+def _has_final_status(pod: Pod) -> bool:
+    """Return whether the kubelet, and not the garbage collector, finished a pod (docs/design/pods.md, Proof of a stop).
+
+    Only the kubelet reports terminated containers and a stopped sandbox. The sandbox alone proves nothing, because
+    it is also reported as not ready before it exists.
+    """
+    return (
+        pod.condition("DisruptionTarget").reason != "DeletionByPodGC"
+        and pod.condition("PodReadyToStartContainers").status == "False"
+        and any(each.state.terminated or each.last_state.terminated for each in pod.statuses)
+    )
 
 
 def _is_node_unreachable(pod: Pod) -> bool:

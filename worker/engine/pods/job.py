@@ -13,7 +13,15 @@ from fencepost.worker.engine.base import OutcomeUnknown
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.cache import PodCache, retry_delays
-from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Unproven, assess, was_stopped_by_kubelet
+from fencepost.worker.engine.pods.evidence import (
+    Exited,
+    NeverStarted,
+    Stopped,
+    Unproven,
+    assess,
+    was_deleted_before_finishing,
+    was_stopped_by_kubelet,
+)
 from fencepost.worker.engine.pods.logs import PodLog
 from fencepost.worker.engine.pods.model import TIMEOUT_ANNOTATION, AttemptKey, Pod
 from fencepost.worker.engine.pods.status_text import describe
@@ -103,7 +111,7 @@ class PodJob:
                 if pod is None:
                     return self._outcome_without_pod()
                 verdict = assess(pod)
-                if isinstance(verdict, Exited | NeverStarted):
+                if isinstance(verdict, Exited | Stopped | NeverStarted):
                     return await self._collect_outcome(pod, verdict)
                 await self._lift_or_delete(pod)
             except ApiError as error:
@@ -183,10 +191,11 @@ class PodJob:
             "the worker exited before it started the pod", self._context.clock.wall_ms(), job_at_fault=False
         )
 
-    async def _collect_outcome(self, pod: Pod, verdict: Exited | NeverStarted) -> Outcome:
+    async def _collect_outcome(self, pod: Pod, verdict: Exited | Stopped | NeverStarted) -> Outcome:
         """Return the outcome of a finished pod, after saving the logs of any containers."""
         now_ms, evidence = self._context.clock.wall_ms(), describe(pod)
-        timed_out = pod.status.reason == "DeadlineExceeded" or (pod.is_deleted and self._time_left_s(pod) <= 0)
+        is_cut_short = was_deleted_before_finishing(pod)
+        timed_out = pod.status.reason == "DeadlineExceeded" or (is_cut_short and self._time_left_s(pod) <= 0)
         if isinstance(verdict, NeverStarted):
             why = self._lift_rejection or "the pod was deleted before it was assigned to a node"
             outcome = refused_outcome(why, now_ms, job_at_fault=not pod.is_gated or self._lift_rejection is not None)
@@ -196,16 +205,19 @@ class PodJob:
         log_failure = await self._log.update(pod, _FINAL_LOG_S)
         if log_failure is not None:
             self._log.warn_if_empty()
-        if pod.is_deleted and cause is not StopCause.CANCEL:
+        if is_cut_short and cause is not StopCause.CANCEL:
             evidence = f"the pod was deleted{' and its timeout has expired' if timed_out else ''}; {evidence}"
-        if verdict.code != 0 or (was_stopped_by_kubelet(pod) and cause is not StopCause.CANCEL):
+        if isinstance(verdict, Stopped):
+            code, ending = None, Ending.NO_RESULT
+            evidence = f"the kubelet confirmed that the pod has stopped, but its result is unknown; {evidence}"
+        elif code := verdict.code:
             ending = Ending.FAILED
         else:
-            ending = Ending.COMPLETED if cause is None else Ending.SUCCESS_AFTER_STOP
+            ending = Ending.SUCCESS_AFTER_STOP if is_cut_short or was_stopped_by_kubelet(pod) else Ending.COMPLETED
         observed = Outcome(
             succeeded=False,
             reason="exit",
-            exit_code=verdict.code,
+            exit_code=code,
             ended_ms=now_ms,
             tail=self._log.tail if ending is Ending.FAILED else "",
             evidence=evidence if log_failure is None else f"{evidence}; logs are incomplete: {log_failure}",
@@ -220,7 +232,7 @@ class PodJob:
             return StopCause.CANCEL
         if timed_out:
             return StopCause.TIMEOUT
-        return StopCause.SHUTDOWN if pod.is_deleted or was_stopped_by_kubelet(pod) else None
+        return StopCause.SHUTDOWN if was_deleted_before_finishing(pod) or was_stopped_by_kubelet(pod) else None
 
     def _outcome_unknown_error(self, why: str) -> OutcomeUnknown:
         """Return the error for an unknown outcome, with the pod's last known state. Marks an empty log as missing."""

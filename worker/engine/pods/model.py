@@ -11,6 +11,9 @@ RUN_LABEL: Final = "fencepost/run-id"
 ATTEMPT_LABEL: Final = "fencepost/attempt"
 TIMEOUT_ANNOTATION: Final = "fencepost/timeout-ms"
 
+_PLACEHOLDER_REASONS: Final = frozenset({"ContainerStatusUnknown", "Unknown"})
+"""The kubelet and containerd report these, with an invented exit code, for a container whose exit they missed."""
+
 AttemptKey = tuple[str, int]
 
 
@@ -25,6 +28,7 @@ class Metadata(Resource, frozen=True):
     namespace: str = ""
     uid: str = ""
     resource_version: str = ""
+    generation: int = 0
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
     finalizers: tuple[str, ...] = ()
@@ -58,6 +62,7 @@ class StateDetail(Resource, frozen=True):
     reason: str = ""
     message: str = ""
     exit_code: int | None = None
+    started_at: str | None = None
     container_id: str = field(default="", name="containerID")
 
 
@@ -78,6 +83,19 @@ class ContainerStatus(Resource, frozen=True):
     restart_count: int = 0
     container_id: str = field(default="", name="containerID")
 
+    @property
+    def has_earlier_start(self) -> bool:
+        """Whether the container had started before its current state. The node then reran it or lost its record."""
+        return self.restart_count > 0 or self.last_state.terminated is not None
+
+    @property
+    def observed_exit_code(self) -> int | None:
+        """The exit code, only if the container runtime observed it."""
+        terminated = self.state.terminated
+        if terminated is None or terminated.reason in _PLACEHOLDER_REASONS or not terminated.container_id:
+            return None
+        return terminated.exit_code
+
 
 class Condition(Resource, frozen=True):
     """A pod condition; `status` is "True", "False" or "Unknown"."""
@@ -92,6 +110,7 @@ class Status(Resource, frozen=True):
     """A pod's status. Controllers also write the phase and conditions, but only the kubelet reports on containers."""
 
     phase: str = "Pending"
+    observed_generation: int = 0
     reason: str = ""
     message: str = ""
     conditions: tuple[Condition, ...] = ()

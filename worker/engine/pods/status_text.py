@@ -1,6 +1,6 @@
 """Describes a pod's state for `fencepost show`."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from fencepost.worker.engine.pods.model import ContainerStatus, Pod
@@ -13,7 +13,18 @@ def describe(pod: Pod) -> str:
     """Return one line with the pod's name, node, problems and container states."""
     node = f" on node {pod.spec.node_name}" if pod.spec.node_name else ""
     details = "; ".join([*problems(pod), *filter(None, map(_describe_container, pod.statuses))])
-    return f"pod {pod.qualified_name}{node}: {details or 'no container is reported as started'}"
+    return f"pod {pod.qualified_name}{node}: {details or 'no container is reported as running'}"
+
+
+def updated_history(history: Mapping[str, str], pod: Pod, waits: str, now: str) -> dict[str, str]:
+    """Add what a later status may no longer show: when each container was first seen running, and why the pod waits.
+
+    The keys are container names, and "" for the latest `waits`.
+    """
+    running = {
+        each.name: f"container {each.name} was seen running at {now}" for each in pod.statuses if each.state.running
+    }
+    return {**running, **history, **({"": waits} if waits else {})}
 
 
 def problems(pod: Pod) -> Iterator[str]:
@@ -33,13 +44,26 @@ def problems(pod: Pod) -> Iterator[str]:
 
 
 def _describe_container(status: ContainerStatus) -> str:
-    """Describe a running or terminated container; return "" for a waiting one."""
-    terminated = status.state.terminated
+    """Describe a container that has or may have started; return "" for any other."""
+    name, running, terminated = f"container {status.name}", status.state.running, status.state.terminated
+    if running is None and status.observed_exit_code is None:
+        return _describe_missing_exit(status)
+    if status.has_earlier_start:
+        name += " was started more than once, and"
     if terminated is None:
-        return f"container {status.name} was last reported running" if status.state.running else ""
+        return f"{name} was last reported running{f', since {running.started_at}' if running and running.started_at else ''}"
     if terminated.reason == "OOMKilled":
-        return f"container {status.name} ran out of memory (OOMKilled); check resources.limits.memory"
-    return f"container {status.name} has exit code {terminated.exit_code}{_format_cause(terminated.reason, terminated.message)}"
+        return f"{name} ran out of memory (OOMKilled); check resources.limits.memory"
+    return f"{name} has exit code {terminated.exit_code}{_format_cause(terminated.reason, terminated.message)}"
+
+
+def _describe_missing_exit(status: ContainerStatus) -> str:
+    """Describe a container that is neither running nor known to have exited. A placeholder exit code is left out."""
+    terminated = status.state.terminated or status.last_state.terminated
+    cause = _format_cause(terminated.reason if terminated else "", "")
+    if status.has_earlier_start or (terminated and terminated.started_at):
+        return f"container {status.name} ran, but the node lost its exit status{cause}"
+    return f"container {status.name} has no exit status, and may or may not have run{cause}" if terminated else ""
 
 
 def _format_cause(reason: str, message: str) -> str:

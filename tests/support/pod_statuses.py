@@ -1,0 +1,32 @@
+"""Pod statuses that a real kubelet wrote. To record them again, run `real_node/` with RECORD_POD_STATUSES=1."""
+
+import json
+import os
+from pathlib import Path
+
+FOLDER = Path(__file__).parents[1] / "worker/pods/statuses"
+_KEPT = {
+    *("metadata", "generation", "deletionTimestamp", "deletionGracePeriodSeconds"),
+    *("spec", "nodeName", "containers", "initContainers", "name"),
+    *("status", "phase", "reason", "message", "observedGeneration", "conditions", "type"),
+    *("containerStatuses", "initContainerStatuses", "containerID", "restartCount", "state", "lastState"),
+    *("waiting", "running", "terminated", "exitCode", "startedAt"),
+}
+
+
+def recorded(name):
+    """Return the successive versions of a scenario's pod, from its binding to the node."""
+    return [json.loads(line) for line in (FOLDER / f"{name}.jsonl").read_text().splitlines()]
+
+
+def record(name, versions):
+    """Replace a scenario's recording, if requested. Only fields that bear on the result are kept."""
+    if os.environ.get("RECORD_POD_STATUSES"):
+        lines = (json.dumps(_trimmed(each), separators=(",", ":")) for each in versions if "nodeName" in each["spec"])
+        (FOLDER / f"{name}.jsonl").write_text("".join(f"{line}\n" for line in dict.fromkeys(lines)))
+
+
+def _trimmed(value):
+    if isinstance(value, dict):
+        return {key: _trimmed(each) for key, each in value.items() if key in _KEPT}
+    return list(map(_trimmed, value)) if isinstance(value, list) else value
