@@ -114,6 +114,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/credentials/add"): _MANAGE_CREDENTIALS,
         ("POST", "/v1/credentials/rotate"): _MANAGE_CREDENTIALS,
         ("POST", "/v1/credentials/revoke"): _MANAGE_CREDENTIALS,
+        ("POST", "/v1/credentials/pools"): _MANAGE_CREDENTIALS,
         ("POST", JOIN): _INVITED,  # any voter passes it on to the owner
     }
 )

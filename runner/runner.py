@@ -130,6 +130,7 @@ class Runner:
                 takes_nothing=contact.takes_nothing,
                 pools=contact.pools,
                 denied_pools=contact.denied_pools,
+                listed_pools=contact.listed_pools,
                 places=contact.places,
                 taken=contact.taken,
             )

@@ -102,6 +102,7 @@ BODIES: Final[dict[str, dict[str, Any]]] = {
     },
     "/v1/credentials/add": {"name": "worker7", "role": "worker", "invitation": INVITATION, "pools": ["default"]},
     "/v1/credentials/rotate": {"name": "worker7", "invitation": INVITATION},
+    "/v1/credentials/pools": {"name": "worker7", "pools": ["default", "gpu"]},
     "/v1/credentials/revoke": {"name": "worker7", "older": True},
     "/v1/join": {"digest": "a" * 64, "host": "node7.example", "certificate_request": "-----BEGIN"},
 }

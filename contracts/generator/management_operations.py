@@ -279,6 +279,12 @@ OPERATIONS: Final = {
         "Create an invitation to rotate a credential",
         description="The old token stays valid for 24 hours after the invitation is redeemed.",
     ),
+    ("POST", "/v1/credentials/pools"): _change(
+        "set_worker_pools",
+        "Replace the pools of a worker's credential",
+        description="It applies from the worker's next poll. Running attempts continue.",
+        refusals="404 409 422",
+    ),
     ("POST", "/v1/credentials/revoke"): _change("revoke_credential", "Revoke a credential immediately"),
     ("POST", JOIN): _change(
         "join",

@@ -2981,6 +2981,65 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/credentials/pools:
+    post:
+      operationId: set_worker_pools
+      summary: Replace the pools of a worker's credential
+      description: It applies from the worker's next poll. Running attempts continue. Requires a credential for
+        all namespaces; otherwise returns 403.
+      security:
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/WorkerPoolsBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/PoolsChanged'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/credentials/revoke:
     post:
       operationId: revoke_credential
@@ -5744,6 +5803,23 @@ components:
         limit:
           type: integer
           minimum: 0
+    PoolsChanged:
+      description: The worker's credential allows these pools.
+      type: object
+      required:
+      - again
+      - credential
+      - pools
+      properties:
+        again:
+          description: this is the stored response to an earlier request with the same Idempotency-Key.
+          type: boolean
+        credential:
+          type: string
+        pools:
+          type: array
+          items:
+            type: string
     PreviewForm:
       description: The result of `apply?dry_run=true`, as `namespace/name` and pool names. Nothing is written.
       type: object
@@ -7664,6 +7740,7 @@ components:
       - pools
       - places
       - denied_pools
+      - listed_pools
       properties:
         name:
           type: string
@@ -7696,6 +7773,29 @@ components:
           type: array
           items:
             type: string
+        listed_pools:
+          description: pools to which its own configuration restricts it; null if there is no such restriction.
+          type:
+          - array
+          - 'null'
+          items:
+            type: string
+    WorkerPoolsBody:
+      description: Body of POST /v1/credentials/pools; `pools` replaces the pools that the worker `name` may serve.
+      type: object
+      required:
+      - name
+      - pools
+      additionalProperties: false
+      properties:
+        name:
+          type: string
+        pools:
+          type: array
+          items:
+            type: string
+          maxItems: 100
+          minItems: 1
     WorkersForm:
       description: Worker and clock status, known only to the owner.
       type: object

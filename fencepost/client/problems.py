@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from fencepost.client import health
 from fencepost.client.formatting import format_duration, plural
 from fencepost.client.health import WorkerState
-from fencepost.models.cluster import ALLOW_POOL_HINT, StatusForm, StrandedForm
+from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm, StrandedForm
 
 MAX_LISTED: Final = 5
 RESTORE_WARNING: Final = (
@@ -216,7 +216,7 @@ def _pool_problems(status: StatusForm) -> Iterator[HealthProblem]:
         if not workers and pool not in denied:
             if pool in counted and not health.unseen_workers(status):
                 continue  # `_task_problems` gives the same fix, with counts
-            fix = f" Add one with `fencepost worker add NAME --pools {pool}`.{_unseen_hint(status)}"
+            fix = f" To serve the pool, {SERVE_POOL_HINT}.{_unseen_hint(status)}"
         elif drained:
             fix = f" Drained: {abbreviate(drained)}. Resume with `fencepost undrain {drained[0]}`."
         yield HealthProblem("pool_stalled", f"Runs are waiting, but {problem}.{fix}")

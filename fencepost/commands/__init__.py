@@ -75,6 +75,8 @@ EXAMPLES: Final = (
     "init cluster --host node1=10.0.0.1 --host node2=10.0.0.2 --host node3=10.0.0.3",
     "worker --config worker.toml --tasks myapp.jobs",
     "worker add web3 --pools default,reports",
+    "worker pools web3 default,reports,gpu",
+    "worker allow-users www-data,backup",
     "backup --into /var/backups/fencepost --keep 14",
     "credential add dashboard --role viewer --namespaces billing",
 )

@@ -1,16 +1,19 @@
-"""`fencepost worker`, `worker add`, `drain` and `undrain`."""
+"""`fencepost worker` and its actions, `drain` and `undrain`."""
 
 from argparse import Namespace
+from contextlib import suppress
 from pathlib import Path
 
 from fencepost.cli.declared import add_mutation
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
-from fencepost.cli.shell import add_change
+from fencepost.cli.shell import Shell, add_change
 from fencepost.cli.stdio import report_done, require_linux
+from fencepost.client.health import workers_by_credential
 from fencepost.commands.credentials import add_credential, names_argument
 from fencepost.config.files import load_worker
-from fencepost.errors import InputError
-from fencepost.models.cluster import DRAIN, UNDRAIN
+from fencepost.errors import Exit, Failure, InputError, Uncertain
+from fencepost.models.cluster import DRAIN, UNDRAIN, UNLIST_POOLS_HINT
+from fencepost.models.credentials import SET_WORKER_POOLS, WorkerPoolsBody
 
 
 def register(commands: Commands) -> None:
@@ -59,6 +62,10 @@ def _add_actions(worker: Parser) -> None:
         help="restrict the worker to these namespaces (default: all)",
     )
     new.set_defaults(role="worker", targets=None, rate_limit=None)
+    description = "Replace the pools that an invited worker serves. It needs no restart, and running jobs continue."
+    pools = add_change(actions, "pools", description, _set_pools)
+    pools.add_argument("name", metavar="NAME", type=text_argument, help="worker name")
+    pools.add_argument("pools", metavar="POOL,...", type=names_argument, help="all pools that it is to serve")
     description = (
         "Let this host's packaged worker run jobs as other users, and restart it. Its service then runs as root, and"
         " jobs that name no user stay unprivileged."
@@ -71,6 +78,16 @@ def _add_actions(worker: Parser) -> None:
 def add_tasks_option(command: Parser) -> None:
     description = "import this module to register its @task functions; repeatable"
     command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
+
+
+def _set_pools(arguments: Namespace, shell: Shell) -> Exit:
+    """Change a credential's pools, and warn if the worker's own file still lists different ones."""
+    code, _ = shell.submit(arguments, SET_WORKER_POOLS.call(WorkerPoolsBody(arguments.name, arguments.pools)))
+    with suppress(Failure, Uncertain):  # the change is done, and `status` reports the same
+        instances = workers_by_credential(shell.client.full_status().value).get(arguments.name, ())
+        if any(each.listed_pools is not None and {*each.listed_pools} != {*arguments.pools} for each in instances):
+            shell.warn(f"{arguments.name} lists different pools itself: {UNLIST_POOLS_HINT}")
+    return code
 
 
 def _allow_users(arguments: Namespace) -> int:

@@ -26,6 +26,7 @@ _VERBS: Final = MappingProxyType(
         "freeze": "froze the cluster",
         "join": "joined",
         "redeliver": "redelivered",
+        "replace": "changed the pools of",
         "replace_voter": "replaced",
         "rerun": "reran",
         "restore": "restored",

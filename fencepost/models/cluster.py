@@ -8,9 +8,11 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Name
 
 ALLOW_POOL_HINT = (
-    "extend `pools` of the worker's [[principal]] on every voter and reload them, or invite a new worker with"
-    " `fencepost worker add NAME --pools`"
+    "run `fencepost worker pools NAME POOL,...` or, for a file-based credential, extend `pools` of its [[principal]] on"
+    " every voter and reload them"
 )
+SERVE_POOL_HINT = "add it to a worker with `fencepost worker pools NAME POOL,...`"
+UNLIST_POOLS_HINT = "delete `pools` from its worker.toml and restart it, so that it serves the pools of its credential"
 
 
 class Healthy(Struct):
@@ -86,6 +88,7 @@ class WorkerForm(Struct, frozen=True):
         takes_nothing: it is idle but reports no free slots.
         pools: pools that it serves; null for all.
         denied_pools: pools that it lists but its credential does not allow.
+        listed_pools: pools to which its own configuration restricts it; null if there is no such restriction.
         places: its slots, by kind and then by pool.
     """
 
@@ -97,6 +100,7 @@ class WorkerForm(Struct, frozen=True):
     pools: list[str] | None
     places: list[PlacesForm]
     denied_pools: list[str] = []
+    listed_pools: list[str] | None = None
 
 
 class TroubledForm(Struct, frozen=True):

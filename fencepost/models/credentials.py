@@ -7,6 +7,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from fencepost.models.calls import Mutation
 from fencepost.models.common import Decided
 from fencepost.models.scope import MAX_PATTERNS, RateLimit
+from fencepost.worker.protocol.slots import MAX_POOLS
 
 Digest = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 """Hex sha256 of a random 256-bit value, which itself never leaves the host that drew it."""
@@ -112,6 +113,20 @@ class Revoked(Decided):
     let_in: list[str] | UnsetType = UNSET
 
 
+class WorkerPoolsBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/credentials/pools; `pools` replaces the pools that the worker `name` may serve."""
+
+    name: str
+    pools: Annotated[list[str], Meta(min_length=1, max_length=MAX_POOLS)]
+
+
+class PoolsChanged(Decided):
+    """The worker's credential allows these pools."""
+
+    credential: str
+    pools: list[str]
+
+
 class JoinBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Body of POST /v1/join, sent with the invitation secret as the bearer token.
 
@@ -140,4 +155,5 @@ class Joined(Decided):
 ADD_CREDENTIAL: Final = Mutation("/v1/credentials/add", AddCredentialBody, Invited)
 ROTATE_CREDENTIAL: Final = Mutation("/v1/credentials/rotate", RotateCredentialBody, Invited)
 REVOKE_CREDENTIAL: Final = Mutation("/v1/credentials/revoke", RevokeCredentialBody, Revoked)
+SET_WORKER_POOLS: Final = Mutation("/v1/credentials/pools", WorkerPoolsBody, PoolsChanged)
 JOIN_CLUSTER: Final = Mutation("/v1/join", JoinBody, Joined)

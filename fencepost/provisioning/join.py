@@ -133,7 +133,6 @@ def _config_text(invitation: Invitation) -> str:
         return f"management_urls = {json.dumps(invitation.management_urls)}\n{credential}\n{tls}"
     lines = [
         f'name = "{invitation.name}"',
-        f"pools = {json.dumps(invitation.pools)}",
         f"slots = {SLOTS}",
         f'data_dir = "data/{invitation.name}"',
         f"admission_urls = {json.dumps(invitation.admission_urls)}",

@@ -4,7 +4,7 @@ import re
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from typing import Final
 
-from fencepost.models.cluster import ALLOW_POOL_HINT
+from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_POOLS_HINT
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
@@ -63,20 +63,17 @@ class Fleet:
         scope = f"pool {pool} for namespace {namespace}"
         if self._undrained(serving):
             return None
-        denied = [
-            each
-            for each in self._connected
-            if pool in each.denied_pools and (each.namespaces is None or namespace in each.namespaces)
-        ]
+        in_namespace = [each for each in self._connected if each.namespaces is None or namespace in each.namespaces]
         if serving:
             message = f"all workers serving {scope} are drained: {_names(serving)}; run `fencepost undrain`"
-        elif denied:
+        elif denied := [each for each in in_namespace if pool in each.denied_pools]:
             message = (
                 f"pool {pool} is listed by {_names(denied)}, whose credential does not allow it: {ALLOW_POOL_HINT}"
             )
+        elif omitting := [each for each in in_namespace if pool in each.omitted_pools]:
+            message = f"worker {omitting[0].worker} may serve pool {pool} but does not list it: {UNLIST_POOLS_HINT}"
         else:
-            fix = f"start one that does, or invite one with `fencepost worker add NAME --pools {pool}`"
-            message = f"no connected worker serves {scope}: {fix}"
+            message = f"no connected worker serves {scope}: start one that does, or {SERVE_POOL_HINT}"
         return TargetProblem("pool", pool, message)
 
     def _diagnose_target(self, target: Target, serving: Sequence[Contact]) -> TargetProblem | None:
@@ -91,7 +88,7 @@ class Fleet:
             return TargetProblem("kind", kind, f"no connected worker of its pool has {kind} in `serves`")
         allowed = [each for each in capable if each.may_allow(user)]
         if user is not None and not allowed:
-            fix = "add it to `users` in worker.toml, on a worker that runs as root"
+            fix = "run `fencepost worker allow-users USER` on a worker's host, or add it to `users` in worker.toml"
             name = re.sub(r"[^\w.$-]", "?", user, flags=re.ASCII)  # it reaches chat messages and mail headers
             return TargetProblem("user", name, f"no connected worker allows the user {name}: {fix}")
         undrained, used = self._undrained(allowed), extensions_of(target)

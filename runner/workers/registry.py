@@ -45,6 +45,7 @@ class WorkerContact:
         last_contact_s: time since its last poll.
         pools: the pools that it serves; None for all.
         denied_pools: pools that it lists but its credential does not allow.
+        listed_pools: the pools to which its configuration restricts it, if any.
         places: its slot limits, if reported.
         taken: its occupied slots.
     """
@@ -57,6 +58,7 @@ class WorkerContact:
     places: Places | None = None
     taken: Sequence[Taken] = ()
     denied_pools: frozenset[str] = frozenset()
+    listed_pools: frozenset[str] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +84,8 @@ class Contact:
         reserve: its free slots that only notifications may use.
         leaves: it is shutting down gracefully.
         extensions: the target extensions that it supports (`worker.protocol.targets`).
+        listed_pools: the pools to which its configuration restricts it, if any.
+        omitted_pools: pools that its credential names but that restriction excludes.
         users: the users that it allows; None if it does not list them.
         code_version: as in its poll, or else its incarnation.
     """
@@ -110,6 +114,8 @@ class Contact:
     leaves: bool = False
     extensions: frozenset[str] = frozenset()
     denied_pools: frozenset[str] = frozenset()
+    listed_pools: frozenset[str] | None = None
+    omitted_pools: frozenset[str] = frozenset()
     users: frozenset[str] | None = None
     code_version: str = ""
 
@@ -234,9 +240,7 @@ class WorkerRegistry:
             return None
         if previous is not None and same is None and not previous.revoked and served_s - previous.served_s < contact_s:
             _refuse_unless_later(previous, poll)
-        held, is_known = _merge_held(same, poll)
-        if len(held) > HELD_CHECK_THRESHOLD and (same is None or len(held) > len(same.held)):
-            self._enforce_held_limit(worker, len(held))
+        held, is_known = self._checked_held(worker, same, poll)
         tasks = self._intern_tasks(worker, poll.tasks)
         if same is None:
             self._forget_process(worker)
@@ -244,6 +248,8 @@ class WorkerRegistry:
             worker=worker,
             pools=_served_pools(pools, poll),
             denied_pools=frozenset() if pools is None else frozenset(poll.pools or ()) - pools,
+            listed_pools=None if poll.pools is None else frozenset(poll.pools),
+            omitted_pools=frozenset() if pools is None or poll.pools is None else pools.difference(poll.pools),
             namespaces=namespaces,
             incarnation=poll.incarnation,
             ledger=poll.ledger,
@@ -268,6 +274,13 @@ class WorkerRegistry:
             code_version=poll.code_version or poll.incarnation,
         )
         return contact
+
+    def _checked_held(self, worker: str, same: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, Held], bool]:
+        """Return `_merge_held`'s result; raise NotApplied if it grows beyond the credential's quota."""
+        held, is_known = _merge_held(same, poll)
+        if len(held) > HELD_CHECK_THRESHOLD and (same is None or len(held) > len(same.held)):
+            self._enforce_held_limit(worker, len(held))
+        return held, is_known
 
     def _forget_process(self, worker: str) -> None:
         """Drop the last response to a worker's previous process, and release its held poll."""

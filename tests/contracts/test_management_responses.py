@@ -380,12 +380,14 @@ async def invitations(at: Rig) -> None:
         await at.ask(200, "GET /v1/credentials")
     await at.ask(409, f"POST {JOIN}", join | {"digest": "b" * 64})
     await at.ask(200, "POST /v1/credentials/rotate", name | {"invitation": INVITATION})
+    await at.ask(200, "POST /v1/credentials/pools", name | {"pools": ["gpu"]})
+    await at.ask(422, "POST /v1/credentials/pools", name | {"pools": ["not a name"]})
     for older in (True, False):
         await at.ask(200, "POST /v1/credentials/revoke", name | {"older": older})
-    for path, more in (("rotate", {"invitation": INVITATION}), ("revoke", {})):
+    for path, more in (("rotate", {"invitation": INVITATION}), ("revoke", {}), ("pools", {"pools": ["gpu"]})):
         await at.ask(404, f"POST /v1/credentials/{path}", name | more)
     await at.ask(200, "POST /v1/credentials/add", add | {"role": "recovery", "pools": None}, role="recovery")
-    for path, more in (("rotate", {"invitation": INVITATION}), ("revoke", {})):
+    for path, more in (("rotate", {"invitation": INVITATION}), ("revoke", {}), ("pools", {"pools": ["gpu"]})):
         await at.ask(409, f"POST /v1/credentials/{path}", name | more)
 
 

@@ -1,4 +1,4 @@
-"""Adds, rotates, revokes and redeems replicated credentials."""
+"""Adds, rotates, revokes and redeems replicated credentials, and changes their pools."""
 
 import sqlite3
 from typing import Final
@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     JoinCredential,
     RevokeCredential,
     RotateCredential,
+    SetWorkerPools,
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Credential, InvitationState
@@ -104,6 +105,21 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
     )
 
 
+def set_pools(commit: Commit, op: SetWorkerPools) -> OpResult:
+    """Replace and audit a worker's pools. Pools are checked only up to the permit, so running attempts continue."""
+    stored = _find_manageable(commit, op)
+    if isinstance(stored, OpResult):
+        return stored
+    if stored.role != "worker":
+        return OpResult("refused", "not_a_worker")
+    if not all(map(NAME.fullmatch, op.pools)):
+        return OpResult("refused", "bad_name")
+    changed = replace(stored, pools=op.pools)
+    _store_credential(commit, changed)
+    _audit(commit, op.operation.principal, "replace", changed, to_state="pools_changed")
+    return OpResult("done", detail={"credential": op.name, "pools": op.pools})
+
+
 def join(commit: Commit, op: JoinCredential) -> OpResult:
     """Redeem an invitation for the first host that presents it. That host may retry.
 
@@ -164,7 +180,7 @@ def _join_with_used_invitation(commit: Commit, op: JoinCredential, stored: Crede
     return OpResult("refused", "invitation_used")
 
 
-def _find_manageable(commit: Commit, op: RotateCredential | RevokeCredential) -> Credential | OpResult:
+def _find_manageable(commit: Commit, op: RotateCredential | RevokeCredential | SetWorkerPools) -> Credential | OpResult:
     """Return the named credential, or a refusal if it is missing or the caller may not manage its role."""
     stored = credentials.by_name(commit.tables, op.name)
     if stored is None:
@@ -211,4 +227,5 @@ CHANGES: Final[Handlers] = {
     RotateCredential: rotate,
     RevokeCredential: revoke,
     JoinCredential: join,
+    SetWorkerPools: set_pools,
 }

@@ -53,6 +53,19 @@ class RevokeCredential(Struct, frozen=True, tag="revoke_credential"):
     hands_out: tuple[str, ...]
 
 
+class SetWorkerPools(Struct, frozen=True, tag="set_worker_pools"):
+    """Replace the pools that a worker's credential may serve.
+
+    Attributes:
+        hands_out: the roles that the caller may manage.
+    """
+
+    operation: Operation
+    name: str
+    pools: tuple[str, ...]
+    hands_out: tuple[str, ...]
+
+
 class JoinCredential(Struct, frozen=True, tag="join_credential"):
     """Redeem an invitation by registering a new token.
 
@@ -68,4 +81,4 @@ class JoinCredential(Struct, frozen=True, tag="join_credential"):
     host: str
 
 
-CredentialChange = AddCredential | RotateCredential | RevokeCredential | JoinCredential
+CredentialChange = AddCredential | RotateCredential | RevokeCredential | JoinCredential | SetWorkerPools

@@ -109,3 +109,5 @@ class Feature(Enum):
     """A one-off task that was claimed in time gets no permit once its deadline has passed."""
     RESCHEDULED_JOBS = 3
     """A one-off job can be postponed until it is due."""
+    WORKER_POOLS = 3
+    """The pools of a worker's credential can be changed."""

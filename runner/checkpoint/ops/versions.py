@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RenderedNotification, ReportOp
-from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
+from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, SetWorkerPools
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Line, Note, Operation, Rerun
@@ -35,6 +35,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     StartJobs: Feature.JOBS,
     PruneJobs: Feature.JOBS,
     RescheduleJob: Feature.RESCHEDULED_JOBS,
+    SetWorkerPools: Feature.WORKER_POOLS,
     PodTarget: Feature.PODS,
     PinZone: Feature.PINNED_OFFSETS,
     EndPause: Feature.TIMED_PAUSES,

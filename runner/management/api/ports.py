@@ -74,6 +74,11 @@ class Contact(Protocol):
         ...
 
     @property
+    def listed_pools(self) -> frozenset[str] | None:
+        """The pools to which its configuration restricts it, if any."""
+        ...
+
+    @property
     def denied_pools(self) -> frozenset[str]:
         """Pools that it lists but its credential does not allow."""
         ...

@@ -111,6 +111,7 @@ def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
             last_contact_s=round(each.last_contact_s, 3),
             drained=drained.get(each.name) or drained.get(_credential(each.name)),
             denied_pools=sorted(each.denied_pools),
+            listed_pools=None if each.listed_pools is None else sorted(each.listed_pools),
             takes_nothing=each.takes_nothing,
             pools=None if each.pools is None else sorted(each.pools),
             places=[] if each.places is None else _slot_usage(each.places, each.taken),

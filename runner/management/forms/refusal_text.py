@@ -129,6 +129,7 @@ _ADVICE: Final = {
     "permit_unused": Advice(
         "the worker may still use its permit to launch the job", "attest once the permit has expired"
     ),
+    "not_a_worker": Advice("only a worker's credential has pools", "see {}", "fencepost credentials"),
     "role_not_yours": Advice(
         "your role cannot manage this credential",
         "recovery staff manage recovery credentials, and operators manage all others",

@@ -62,7 +62,7 @@ def test_a_joined_worker_folder_is_ready_to_use(tmp_path: Path) -> None:
     record = Record()
     file = record.join(tmp_path / "f")
     config = load_worker(file)
-    assert (config.name, config.pools, config.admission_urls) == ("web3", {"default", "gpu"}, ("http://10.0.0.1:7201",))
+    assert (config.name, config.pools, config.admission_urls) == ("web3", None, ("http://10.0.0.1:7201",))
     assert config.data_dir.is_dir()
     assert [presented(file)] == record.kept
     assert {stat.S_IMODE(path.stat().st_mode) for path in (tmp_path / "f" / "credentials").iterdir()} == {0o600}

@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     JoinCredential,
     RevokeCredential,
     RotateCredential,
+    SetWorkerPools,
 )
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, RescheduleJob
 from fencepost.runner.checkpoint.ops.management_ops import (
@@ -140,6 +141,7 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
         lambda by: AddCredential(by, "joincredential", "worker", None, None, "1" * 64),
         lambda by: JoinCredential(by, "1" * 64, "a" * 64, "host3"),
         lambda by: RotateCredential(by, "joincredential", "2" * 64, ("worker",)),
+        lambda by: SetWorkerPools(by, "joincredential", ("gpu",), ("worker",)),
         lambda by: RevokeCredential(by, "joincredential", older=False, hands_out=("worker",)),
     )
     for make in changes:

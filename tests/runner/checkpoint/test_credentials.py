@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     JoinCredential,
     RevokeCredential,
     RotateCredential,
+    SetWorkerPools,
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Credential
@@ -176,3 +177,22 @@ def test_revoke_reports_the_workers_open_attempts(driver: CheckpointDriver) -> N
     add(driver, "w1")
     driver.admitted()
     assert revoke(driver, "w1").detail["open_attempts"] == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "pools", "refusal", "stored"),
+    [
+        ("web3", ("a", "b"), None, ("a", "b")),
+        ("web3", ("a", "not a name"), "bad_name", ("gpu",)),
+        ("anna", ("a",), "not_a_worker", ("gpu",)),
+        ("web4", ("a",), "no_such_credential", ("gpu",)),
+    ],
+)
+def test_changing_pools_changes_nothing_else_of_a_worker(driver, name, pools, refusal, stored):
+    add(driver)
+    join(driver)
+    add(driver, "anna", "2" * 64, role="operator", pools=None)
+    result = driver.do(SetWorkerPools(driver.operation(), name, pools, OPERATORS))
+    assert (result.kind, result.reason or None) == ("refused" if refusal else "done", refusal)
+    worker = credentials.by_name(driver.db, "web3")
+    assert (worker.pools, worker.digest, credentials.by_name(driver.db, "anna").pools) == (stored, FIRST, None)

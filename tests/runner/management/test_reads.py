@@ -317,6 +317,7 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
             "drained": None,
             "takes_nothing": False,
             "denied_pools": [],
+            "listed_pools": None,
             "pools": None,
             "places": [
                 {"kind": "remote", "pool": None, "taken": 7, "most": 2_000},

@@ -202,4 +202,4 @@ async def test_apply_warns_about_a_user_and_once_about_a_pool_without_workers():
     done = await change(owner, "/v1/apply", {"pools": [{"name": "gpu", "limit": 1}], "schedules": schedules}, 1)
     pool, user = decoded(done)["warnings"]
     assert pool.startswith("demo/train0 and 7 more: no connected worker serves pool gpu for namespace demo")
-    assert user.startswith("demo/dump: no connected worker allows the user ??all??: add it to `users`")
+    assert user.startswith("demo/dump: no connected worker allows the user ??all??: run `fencepost worker allow-users")

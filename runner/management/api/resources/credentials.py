@@ -1,4 +1,4 @@
-"""Credentials: list, add, rotate, revoke and join."""
+"""Credentials: list, add, rotate, revoke, join and change pools."""
 
 import sqlite3
 from functools import partial
@@ -14,10 +14,12 @@ from fencepost.models.credentials import (
     JOIN_CLUSTER,
     REVOKE_CREDENTIAL,
     ROTATE_CREDENTIAL,
+    SET_WORKER_POOLS,
     AddCredentialBody,
     JoinBody,
     RevokeCredentialBody,
     RotateCredentialBody,
+    WorkerPoolsBody,
 )
 from fencepost.models.queries import LIST_CREDENTIALS, NoQuery
 from fencepost.models.scope import pattern_error
@@ -28,6 +30,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     JoinCredential,
     RevokeCredential,
     RotateCredential,
+    SetWorkerPools,
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
@@ -113,6 +116,13 @@ def post_revoke_credential(request: Request) -> ParsedRequest:
     return Change(
         lambda operation, _: RevokeCredential(operation, body.name, body.older, GRANTABLE_ROLES[principal.role])
     )
+
+
+@router.post(SET_WORKER_POOLS)
+def post_worker_pools(request: Request) -> ParsedRequest:
+    body, principal = body_without_query(request, WorkerPoolsBody), request.principal
+    pools = tuple(sorted(set(body.pools)))
+    return Change(lambda operation, _: SetWorkerPools(operation, body.name, pools, GRANTABLE_ROLES[principal.role]))
 
 
 @router.post(JOIN_CLUSTER, known_refusal=_known_join_refusal)
