@@ -172,8 +172,8 @@ class PeerStatus:
     """The local view of one voter. `disk_id`, `suffrage`, `version` and `tzdata` are empty while it is disconnected.
 
     Attributes:
-        suffrage: "voter" (counts), "catching_up" (assigned, does not count yet), "not_accepted" (unassigned disk) or
-            "retired" (replaced disk).
+        suffrage: "voter" (counts), "catching_up" (assigned, does not count yet), "not_accepted" (unassigned disk),
+            "retired" (replaced disk) or "unknown" (the local disk is not accepted yet and lacks the assignments).
         full: its disk is full. For a peer, its last response was `Full`.
         low: its disk is full or nearly full.
         version: the highest cluster version that it supports.

@@ -103,13 +103,18 @@ class VotingRights:
         )
 
     def voting_status(self, name: str, disk_id: str) -> str:
-        """Classify our own or a connected peer's disk: `voter`, `catching_up`, `not_accepted` or `retired`."""
+        """Classify our own or a connected peer's disk: `voter`, `catching_up`, `not_accepted` or `retired`.
+
+        A replacement lacks the assignments until it has its own, so meanwhile its peers' disks may be `unknown`.
+        """
         configuration, applied_index = self.configuration, self._checkpoint.applied_index
         if configuration.is_retired(name, disk_id):
             return "retired"
         disk = configuration.disk(name)
         if disk is None or disk.disk_id != disk_id:
-            return "not_accepted"
+            own = configuration.disk(self._identity.name)
+            is_informed = own is not None and own.disk_id == self._identity.disk_id
+            return "not_accepted" if is_informed or name == self._identity.name else "unknown"
         applied = applied_index if name == self._identity.name else self._peer_disks[name].applied_index
         return "voter" if disk.since <= applied else "catching_up"
 

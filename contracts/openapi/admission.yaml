@@ -1655,6 +1655,12 @@ components:
           description: the owner has no state from earlier polls; the next poll must list all held attempts.
           type: boolean
           default: false
+        urls:
+          description: the current admission URLs of all voters.
+          type: array
+          items:
+            type: string
+          default: []
     Quiet:
       description: The host proves that the work is not running and cannot start; its result is unknown.
       type: object

@@ -25,6 +25,10 @@ ETC = (Path("/etc/fencepost"), Path("/etc/fencepost-worker"))
 """The Debian package's directories for a voter and a worker."""
 RESTART_ADVICE = "if `fencepost dev` or `fencepost up` has stopped, start it again with the same arguments"
 VOTER_HOST_ADVICE = "run this on a host with a running voter, or see docs/how-to/remote-access.md"
+LOCAL_VOTER_ADVICE = (
+    "start this host's voter (`fencepost doctor` shows how), or run this on another voter's host."
+    " If all voters have lost their disks, see docs/how-to/disaster-recovery.md"
+)
 GC_THRESHOLD = 100_000
 """Allocations between cycle collections. At Python's default, a long list's rows are scanned many times."""
 SWITCH_INTERVAL_S = 0.0001
@@ -114,5 +118,6 @@ def _unreachable_advice(folder: Path, urls: Iterable[str]) -> str:
     """Return what to do if no voter accepts a connection. Only a folder with the cluster token is a voter's."""
     if folder.name == FOLDER or os.access(folder / NAMES_FILE, os.F_OK):
         return RESTART_ADVICE
-    is_voter_folder = os.access(folder / "credentials" / "cluster.token", os.F_OK)
-    return VOTER_HOST_ADVICE if is_loopback_only(urls) and not is_voter_folder else UNREACHABLE_ADVICE
+    if not is_loopback_only(urls):
+        return UNREACHABLE_ADVICE
+    return LOCAL_VOTER_ADVICE if os.access(folder / "credentials" / "cluster.token", os.F_OK) else VOTER_HOST_ADVICE

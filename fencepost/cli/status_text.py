@@ -55,7 +55,12 @@ def _voting_cell(voter: VoterForm) -> str | None:
 
 
 def _version_warnings(view: StatusForm) -> Iterator[Warn]:
-    if upgraded := [voter.name for voter in view.voters if (voter.version or 0) > view.cluster_version]:
+    # A voter starts at cluster version 1 and learns the real one from a leader.
+    is_new = view.term == 0 or any(
+        voter.name == view.node and voter.suffrage in {"not_accepted", "catching_up"} for voter in view.voters
+    )
+    upgraded = [voter.name for voter in view.voters if (voter.version or 0) > view.cluster_version]
+    if upgraded and not is_new:
         yield Warn(
             f"Upgrade in progress; upgraded: {', '.join(upgraded)}. New features become available once all voters are"
             " upgraded, and downgrading is then impossible. See docs/how-to/upgrade.md."

@@ -36,7 +36,7 @@ RETRY_TIMEOUT_S: Final = 10.0
 """How long a change that was definitely not done is retried, for example during an election."""
 RETRY_DELAY_S: Final = 0.3
 """Delay between two rounds over the voters."""
-UNREACHABLE_ADVICE: Final = "check that one is running and reachable from this host. If all disks are lost, see docs/how-to/disaster-recovery.md"
+UNREACHABLE_ADVICE: Final = "check that one is running and reachable from this host"
 _MAY_FOLLOW_FORWARDING: Final = frozenset({HTTPStatus.FOUND, HTTPStatus.SEE_OTHER, HTTPStatus.REQUEST_TIMEOUT})
 """Statuses below 500 that an intermediary may send after it has forwarded a request."""
 _ERRORS: Final[dict[int, type[Failure]]] = {

@@ -60,7 +60,8 @@ def can_vote(*, connected: bool, suffrage: str | None, disk_full: bool) -> bool:
 def quorum(status: StatusForm) -> Quorum:
     """Count the voters as the responding voter sees them.
 
-    Only the leader learns that a peer's disk is full. A follower sees it as low, so such a peer is unconfirmed.
+    Only the leader learns that a peer's disk is full. A follower sees it as low, so such a peer is unconfirmed. So is
+    one whose voting rights a replacement does not know yet.
     """
     voting = [
         voter
@@ -69,7 +70,8 @@ def quorum(status: StatusForm) -> Quorum:
     ]
     low = sum(voter.disk_low for voter in voting if voter.name not in {status.node, status.owner})
     unconfirmed = 0 if status.node == status.owner else low
-    return Quorum(len(status.voters), len(voting) - unconfirmed, unconfirmed)
+    unknown = sum(voter.suffrage == "unknown" for voter in status.voters)
+    return Quorum(len(status.voters), len(voting) - unconfirmed, unconfirmed + unknown)
 
 
 def disks_block_work(status: StatusForm) -> bool:

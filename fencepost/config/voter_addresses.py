@@ -1,11 +1,37 @@
-"""Combines a voter's configured addresses with those that the other voters have announced to it."""
+"""Combines the configured addresses of the voters with those that a voter or worker has learned.
 
+Learned addresses are kept in the data directory, because the configuration may be read-only. The file is a cache: if
+it is lost, damaged or unwritable, they are learned again.
+"""
+
+import os
+import tempfile
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
 
-from fencepost.cluster.membership.addresses import AddressBook
-from fencepost.cluster.storage.address_file import read_announcements, write_announcements
-from fencepost.config.files import NodeConfig
+import msgspec
+
+from fencepost.cluster.membership.addresses import AddressBook, Announcement
+from fencepost.cluster.storage.fsync import sync_folder
+from fencepost.config.files import NodeConfig, WorkerConfig
+from fencepost.log import get_logger
+from fencepost.worker.admission.addresses import UrlOrder, may_learn
+
+FILE_NAME: Final = "addresses.json"
+
+T = TypeVar("T")
+
+_log = get_logger("addresses")
+
+
+class _LearnedUrls(msgspec.Struct):
+    """A worker's file. `learned` holds only as long as its `admission_urls` equal `configured`."""
+
+    configured: tuple[str, ...]
+    learned: tuple[str, ...]
 
 
 def open_address_book(config: NodeConfig) -> AddressBook:
@@ -14,8 +40,8 @@ def open_address_book(config: NodeConfig) -> AddressBook:
         config.voters,
         config.admission_urls,
         announce_as=config.name if config.announce else None,
-        stored=read_announcements(config.data_dir),
-        store=partial(write_announcements, config.data_dir),
+        stored=_read(config.data_dir, dict[str, Announcement]),
+        store=partial(_write, config.data_dir),
     )
 
 
@@ -23,3 +49,46 @@ def with_learned_addresses(config: NodeConfig) -> NodeConfig:
     """Return the configuration with the URLs that the voter currently uses. Nothing is written."""
     addresses = open_address_book(config)
     return replace(config, voters=addresses.cluster_urls, admission_urls=tuple(addresses.admission_urls))
+
+
+def open_url_order(config: WorkerConfig) -> UrlOrder:
+    """Return the worker's admission URLs, which store changes in its data directory."""
+
+    def store(urls: Sequence[str]) -> None:
+        _write(config.data_dir, _LearnedUrls(config.admission_urls, tuple(urls)))
+
+    return UrlOrder(config.admission_urls, current_admission_urls(config), store)
+
+
+def current_admission_urls(config: WorkerConfig) -> tuple[str, ...]:
+    """Return the URLs that the worker last learned; the configured ones if those were edited since."""
+    stored = _read(config.data_dir, _LearnedUrls)
+    if stored is None or stored.configured != config.admission_urls or not stored.learned:
+        return config.admission_urls
+    first = stored.learned[0]
+    is_usable = may_learn(first, stored.learned) and (config.tls is None or first.startswith("https:"))
+    return stored.learned if is_usable else config.admission_urls
+
+
+def _read(data_dir: Path, form: type[T]) -> T | None:
+    try:
+        return msgspec.json.decode((data_dir / FILE_NAME).read_bytes(), type=form)
+    except (OSError, ValueError, RecursionError):
+        return None
+
+
+def _write(data_dir: Path, content: object) -> None:
+    """Replace the file atomically and durably, or log why not. Workers may share the directory."""
+    try:
+        descriptor, draft = tempfile.mkstemp(prefix=f".{FILE_NAME}.", dir=data_dir)
+        try:
+            with os.fdopen(descriptor, "wb") as file:
+                file.write(msgspec.json.format(msgspec.json.encode(content)) + b"\n")
+                file.flush()
+                os.fsync(descriptor)
+            Path(draft).replace(data_dir / FILE_NAME)
+        finally:
+            Path(draft).unlink(missing_ok=True)
+        sync_folder(data_dir)
+    except OSError as error:
+        _log.warning("learned addresses not saved", file=str(data_dir / FILE_NAME), why=error.strerror)

@@ -10,6 +10,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.ports import Clock
 from fencepost.config.files import NodeConfig, WorkerConfig
 from fencepost.config.tls import WorkerTls, read_pem
+from fencepost.config.voter_addresses import open_url_order
 from fencepost.worker.admission.client import RequestFailed
 from fencepost.worker.admission.http_client import HttpAdmission
 
@@ -47,7 +48,7 @@ def open_admission(config: WorkerConfig, instance: str, clock: Clock) -> Abstrac
         instance: the instance name among workers that share a credential; "" for a single worker.
     """
     if config.tls is None:
-        return HttpAdmission(config.admission_urls, config.token, instance, config.current_token)
+        return HttpAdmission(open_url_order(config), config.token, instance, config.current_token)
     return _open_tls_admission(config, config.tls, instance, clock)
 
 
@@ -71,7 +72,7 @@ async def _open_tls_admission(
     try:
         contexts = TlsContexts(tls.ca)
         admission = HttpAdmission(
-            config.admission_urls, config.token, instance, config.current_token, tls=contexts.client
+            open_url_order(config), config.token, instance, config.current_token, tls=contexts.client
         )
         renewal = None
         if tls.certificate is not None:

@@ -58,7 +58,13 @@ class Listing:
         return frozenset((*claimed, *(("stop", stop.run_id, stop.attempt) for stop in self.stops)))
 
     def reply(
-        self, owner: str, epoch: int, output_requests: Iterable[OutputWanted] = (), *, relist: bool = False
+        self,
+        owner: str,
+        epoch: int,
+        output_requests: Iterable[OutputWanted] = (),
+        *,
+        relist: bool = False,
+        urls: Iterable[str] = (),
     ) -> PollReply:
         """Build the `PollReply`, including any requests for job output.
 
@@ -75,6 +81,7 @@ class Listing:
             retired=self.retired,
             wanted=list(output_requests),
             relist=relist,
+            urls=list(urls),
         )
 
 

@@ -69,7 +69,7 @@ class Admission:
     def __init__(
         self, *, runner: Runner, node: Node, memory: CheckpointCache, clock: Clock, urls: Sequence[str], timing: Timing
     ) -> None:
-        """`urls` are all voters' current admission URLs, returned to workers that contact a non-owner.
+        """`urls` are all voters' current admission URLs, which workers receive with polls and redirects.
 
         Polls are held for at most `timing.poll_s`, or less if that could make a live worker look lost.
         """
@@ -261,7 +261,7 @@ class Admission:
         """Return the poll response, or `NotOwner` if the epoch is over and the listing may be another owner's."""
         if owned.ended:
             return self._not_owner()
-        return listing.reply(self._runner.name, owned.epoch, output_requests, relist=relist)
+        return listing.reply(self._runner.name, owned.epoch, output_requests, relist=relist, urls=self._urls)
 
     def _not_owner(self) -> NotOwner:
         """Build the reply that redirects a worker: the known owner and the voters' URLs."""

@@ -1,6 +1,6 @@
 """The interface through which a worker calls the owner, and its errors."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Protocol
 
 from fencepost.worker.protocol import Answer, Fences, Outputs, Permits, Poll, PollReply, Reports
@@ -57,28 +57,3 @@ class Admission(Protocol):
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
         """Send the job output that the owner requested."""
         ...
-
-
-class UrlOrder:
-    """The order in which to try the configured admission URLs. Hints can reorder them but never add one."""
-
-    def __init__(self, urls: Iterable[str]) -> None:
-        """Keep the distinct URLs in order; raise ValueError if there are none."""
-        self._urls = list(dict.fromkeys(urls))
-        if not self._urls:
-            raise ValueError("at least one admission URL is needed")
-
-    def order(self) -> list[str]:
-        """Return the URLs, the most likely owner first."""
-        return list(self._urls)
-
-    def demote(self, url: str) -> None:
-        """Move a URL that did not reach the owner to the back."""
-        self._urls.remove(url)
-        self._urls.append(url)
-
-    def apply_owner_hint(self, url: str, urls: Sequence[str]) -> None:
-        """Apply the not-owner response from `url`: move it to the back, and any configured `urls` to the front."""
-        self.demote(url)
-        hinted = [each for each in self._urls if each in urls and each != url]
-        self._urls = hinted + [each for each in self._urls if each not in hinted]

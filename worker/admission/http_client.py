@@ -10,7 +10,8 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.tls.faults import describe_tls_error
-from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable, UrlOrder
+from fencepost.worker.admission.addresses import MAX_URLS, UrlOrder
+from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable
 from fencepost.worker.admission.poll_replies import read_poll_reply
 from fencepost.worker.engine.address_filter import unfiltered_resolver
 from fencepost.worker.protocol import (
@@ -43,15 +44,15 @@ T = TypeVar("T")
 
 
 class HttpAdmission:
-    """Finds the owner among the configured URLs and sends messages to it. Implements `client.Admission`.
+    """Finds the owner among the admission URLs and sends messages to it. Implements `client.Admission`.
 
     An async context manager. It ignores redirects and proxy environment variables, so the bearer token goes only to the
-    configured URLs. The token appears in no error or repr.
+    URLs of its `UrlOrder`. The token appears in no error or repr.
     """
 
     def __init__(
         self,
-        urls: Sequence[str],
+        urls: Sequence[str] | UrlOrder,
         token: bytes,
         copy: str = "",
         reload_token: Callable[[], bytes] | None = None,
@@ -67,7 +68,7 @@ class HttpAdmission:
         """
         self._instance_id, self._reload_token = copy, reload_token or (lambda: token)
         self._tls = tls
-        self._route = UrlOrder(url.rstrip("/") for url in urls)
+        self._route = urls if isinstance(urls, UrlOrder) else UrlOrder(url.rstrip("/") for url in urls)
         self._token = token
         self._session: aiohttp.ClientSession | None = None
 
@@ -146,22 +147,22 @@ class HttpAdmission:
         Returns the response decoded with `decode`. Raises RequestFailed, and moves a failing URL down the order.
         """
         tried: dict[str, str] = {}
-        for _ in self._route.order():
+        found_voter = False
+        for _ in range(MAX_URLS):
             url = next((each for each in self._route.order() if each not in tried), None)
-            if url is None:
+            # A dead host takes seconds to time out, during which an election ends.
+            if url is None or (found_voter and self._route.is_obsolete(url)):
                 break
             try:
-                return await self._send_to(url, path, body, decode, timeout_s)
+                response = await self._post(url, path, body, timeout_s)
+                found_voter = True
+                return self._decode_response(url, *response, decode)
             except Unreachable as fault:
                 tried[url] = str(fault)
             except RequestFailed:
                 self._route.demote(url)
                 raise
         raise Unreachable(f"no owner found; {'; '.join(tried.values())}")
-
-    async def _send_to(self, url: str, path: str, body: bytes, decode: Callable[[bytes], T], timeout_s: float) -> T:
-        """POST once to one voter and decode the response with `decode`; raise RequestFailed on failure."""
-        return self._decode_response(url, *await self._post(url, path, body, timeout_s), decode)
 
     async def _post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, Mapping[str, str], bytes]:
         """POST to one voter and return status, headers and body. Retry a 401 if the token has been rotated.
@@ -195,10 +196,13 @@ class HttpAdmission:
     def _decode_response(
         self, url: str, status: int, headers: Mapping[str, str], raw: bytes, decode: Callable[[bytes], T]
     ) -> T:
-        """Decode a 200 response with `decode`, or raise RequestFailed. A 421 also puts the owner's URLs first."""
+        """Decode a 200 response with `decode`, or raise RequestFailed. Pass on any list of admission URLs."""
         try:
             if status == _OK:
-                return decode(raw)
+                reply = decode(raw)
+                if isinstance(reply, PollReply):
+                    self._route.apply_owner_list(url, reply.urls)
+                return reply
             if status == _MISDIRECTED:
                 self._route.apply_owner_hint(url, msgspec.json.decode(raw, type=NotOwner).urls)
                 raise Unreachable(f"{url}: not the owner")

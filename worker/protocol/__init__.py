@@ -209,6 +209,7 @@ class PollReply(Struct, frozen=True):
     Attributes:
         retired: a human attested this incarnation quiescent; it must launch nothing more.
         relist: the owner has no state from earlier polls; the next poll must list all held attempts.
+        urls: the current admission URLs of all voters.
     """
 
     version: int
@@ -221,6 +222,7 @@ class PollReply(Struct, frozen=True):
     retired: bool = False
     wanted: list[OutputWanted] = []
     relist: bool = False
+    urls: list[str] = []
 
 
 class PermitRequest(Struct, frozen=True, gc=False):

@@ -1,10 +1,12 @@
 """Which URLs a voter uses, given its configuration and the announcements of its peers."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from fencepost.cluster import messages
 from fencepost.cluster.membership.addresses import AddressBook, Addresses
-from fencepost.cluster.storage.address_file import FILE_NAME, read_announcements, write_announcements
+from fencepost.config.voter_addresses import FILE_NAME, open_address_book
 
 VOTERS = {"node1": "https://a:7101", "node2": "https://b:7102", "node3": "https://c:7103"}
 ADMISSION = ["https://a:7201", "https://b:7202", "https://c:7203"]
@@ -13,9 +15,7 @@ MOVED = Addresses("https://d:7103", "https://d:7203")
 
 def opened(folder, voters=VOTERS, admission=ADMISSION):
     """Return the book of a voter that starts from this data directory."""
-    return AddressBook(
-        voters, admission, stored=read_announcements(folder), store=lambda found: write_announcements(folder, found)
-    )
+    return open_address_book(SimpleNamespace(voters=voters, admission_urls=admission, announce=False, data_dir=folder))
 
 
 def test_an_announcement_replaces_both_urls_in_place_and_survives_a_restart(tmp_path):

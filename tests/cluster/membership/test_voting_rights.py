@@ -174,6 +174,14 @@ def test_voting_status_of_a_connected_disk(disk_id: str, told: int, word: str) -
     assert mine.voting_status("node2", disk_id) == word
 
 
+def test_a_replacement_does_not_judge_disks_whose_assignments_it_lacks() -> None:
+    own = replacement_identity(cluster_id=CLUSTER, name="node3", disk_id=NEW, members=BEFORE)
+    holding = Holding(genesis_configuration(own), 1)
+    mine = VotingRights(own, holding, holding)
+    mine.record_peer_disk("node2", TWO)
+    assert (mine.voting_status("node2", TWO), mine.voting_status("node3", NEW)) == ("unknown", "not_accepted")
+
+
 # ---- on disk
 
 

@@ -173,6 +173,9 @@ def test_status_lists_voting_rights_and_unseen_workers():
 def test_status_says_that_an_upgrade_is_under_way_until_all_voters_run_the_new_program() -> None:
     voters = [{"name": f"node{n}", "connected": True, "applied_index": 11, "version": 2} for n in (1, 2, 3)]
     answer = STATUS | {"owner": "node1", "cluster_version": 1, "voters": [*voters[:2], voters[2] | {"version": None}]}
+    answer |= {"node": "node1", "term": 4}
+    for new in ({"term": 0}, {"voters": [voters[0] | {"suffrage": "not_accepted"}]}):
+        assert "Upgrade in" not in plain(status_text.status(build(StatusForm, answer | new)))
     assert "Upgrade in progress; upgraded: node1, node2." in plain(status_text.status(build(StatusForm, answer)))
     for finished in ({"cluster_version": 2}, {"voters": [each | {"version": 1} for each in voters]}):
         assert "Upgrade in" not in plain(status_text.status(build(StatusForm, answer | finished)))

@@ -74,7 +74,7 @@ def test_a_refused_connection_fails_over_to_the_next_address() -> None:
 
 
 def test_a_change_is_not_done_when_no_address_is_reachable() -> None:
-    with pytest.raises(Failure, match=r"cannot connect to any voter .* docs/how-to/disaster-recovery\.md"):
+    with pytest.raises(Failure, match=r"cannot connect to any voter .* reachable from this host$"):
         client(closed_url(), closed_url()).change(CANCEL, KEY)
 
 

@@ -10,7 +10,8 @@ import pytest
 from aiohttp import web
 from structlog.testing import capture_logs
 
-from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable, UrlOrder
+from fencepost.worker.admission.addresses import UrlOrder
+from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable
 from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.protocol import (
     MAX_BODY_BYTES,
@@ -122,7 +123,7 @@ async def test_the_client_finds_the_owner_and_stays_with_it() -> None:
     assert asked == ["other", "owner", "owner"]
 
 
-async def test_hints_lead_only_to_configured_urls() -> None:
+async def test_a_hint_that_arrives_through_a_proxy_adds_no_url() -> None:
     async with (
         voter(answering(GRANTED)) as stranger,
         voter(answering(NotOwner("x", [stranger]), 421)) as other,
@@ -130,6 +131,31 @@ async def test_hints_lead_only_to_configured_urls() -> None:
     ):
         with pytest.raises(Unreachable, match="no owner found; http"):
             await admission.permits(PERMITS)
+
+
+async def test_a_moved_owner_is_found_through_a_hint_and_its_old_address_is_left_alone() -> None:
+    listed, asked_old, is_owner = [], [], [True]
+
+    async def follower(request):
+        return await answering(NotOwner("node3", listed), 421)(request)
+
+    async def moved(request):
+        reply = PollReply(1, "node3", 1, "c", 1, [], [], urls=listed)
+        return await (answering(reply) if is_owner[0] else follower)(request)
+
+    async def retired(request):
+        asked_old.append(request.path)
+        return await follower(request)
+
+    poll = Poll(1, "i", "l", 1, 1, 0, 1, [])
+    async with voter(follower) as one, voter(moved) as new, voter(retired) as old:
+        listed += [one, new]
+        async with HttpAdmission([one, old], TOKEN) as admission:
+            assert (await admission.poll(poll)).owner == "node3"
+            is_owner[0] = False
+            with pytest.raises(Unreachable):
+                await admission.poll(poll)
+    assert asked_old == []
 
 
 async def test_redirects_are_not_followed() -> None:

@@ -1,0 +1,89 @@
+"""Replace a voter at a new address under a one-second schedule, without touching the other voters or the worker."""
+
+import shutil
+import signal
+
+import pytest
+
+from tests.support.processes import Cluster, events, running_cluster, wait_for
+
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
+
+SCHEDULE = """
+[[schedule]]
+namespace = "test"
+name = "tick"
+every = "1s"
+command = {{ argv = ["sh", "-c", "echo $FENCEPOST_RUN_ID >> {log}"] }}
+"""
+
+
+def move(cluster, name, host):
+    """Edit only this voter's own file."""
+    file, number = cluster.dir / f"{name}.toml", int(name[-1])
+    text = file.read_text()
+    for port in (cluster.base + number, cluster.base + number + 100):
+        text = text.replace(f"127.0.0.1:{port}", f"{host}:{port}")
+    file.write_text(f"announce = true\n{text}")
+
+
+def stop(cluster, name):
+    cluster.processes[name].send_signal(signal.SIGTERM)
+    cluster.processes.pop(name).wait(60)
+
+
+def all_vote(cluster):
+    status = cluster.json("status")
+    return status and [each["suffrage"] for each in status["voters"]] == ["voter"] * 3
+
+
+def make_owner(cluster, name):
+    """Restart each other owner until the named voter takes over."""
+    while (owner := cluster.wait_for_owner()) != name:
+        stop(cluster, owner)
+        cluster.start(owner)
+        wait_for(f"{owner} to return", lambda: cluster.is_ready(owner) and cluster.has_linked(owner))
+
+
+def test_a_replacement_at_a_new_address_is_found_and_becomes_the_owner(tmp_path):
+    log = tmp_path / "launches"
+    log.touch()
+
+    def wait_for_launch():
+        before = log.read_text().count("\n")
+        wait_for("two more launches", lambda: log.read_text().count("\n") > before + 1)
+
+    with running_cluster(tmp_path, made=Cluster(tmp_path, tls=True)) as cluster:
+        cluster.wait_for_owner()
+        cluster.apply(SCHEDULE.format(log=log))
+        wait_for_launch()
+        cluster.kill("node1")  # the others dial this one, so it must call them
+        shutil.rmtree(cluster.dir / "data" / "node1")
+        move(cluster, "node1", "127.0.0.4")
+        assert cluster.cli("voter", "prepare", "--config", str(cluster.dir / "node1.toml")).returncode == 0
+        cluster.start("node1")
+        wait_for("its links", lambda: cluster.has_linked("node1"))
+        status = cluster.cli("status").stdout  # answered by node1
+        assert "Replacement disk not yet accepted: node1. " in status
+        assert "Upgrade in progress" not in status
+        wait_for("its acceptance", lambda: cluster.cli("voter", "replace", "node1").returncode == 0)
+        wait_for("all three to vote", lambda: all_vote(cluster))
+        wait_for_launch()
+        assert [len(events(cluster, name, "listening")) for name in ("node2", "node3")] == [1, 1]
+
+        make_owner(cluster, "node1")
+        wait_for_launch()
+        relayed = cluster.dir / "relayed.toml"
+        relayed.write_text((cluster.dir / "operator.toml").read_text().replace(f":{cluster.base + 201}", ":1"))
+        assert cluster.cli("trigger", "test/tick", config=relayed.name).returncode == 0
+
+        # Everything restarts from its old file, and the moved voter is needed for a majority.
+        cluster.kill(*cluster.processes)
+        cluster.start("node1", "node2", "worker")
+        wait_for_launch()
+        new_url = f"https://127.0.0.4:{cluster.base + 101}"
+        assert [each["urls"] for each in events(cluster, "worker", "admission URLs learned")] == [[new_url]]
+        assert len(events(cluster, "node2", "voter address changed")) == 1
+
+    runs = log.read_text().split()
+    assert len(runs) == len(set(runs))
