@@ -10,7 +10,7 @@ from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import (
     Engine,
-    InProcessWork,
+    InterruptibleWork,
     Refused,
     SubmissionUnknown,
     TemporarilyRefused,
@@ -123,9 +123,9 @@ class Invocation:
             self._context.changed()
 
     def interrupt(self) -> None:
-        """At shutdown, stop work that would die with this process."""
-        if self._work is not None and not self.outlives_worker:
-            cast("InProcessWork", self._work).interrupt()
+        """Stop the work, if launched, because a shutdown would kill it."""
+        if self._work is not None:
+            cast("InterruptibleWork", self._work).interrupt()
 
     async def stop(self) -> None:
         """Record a committed cancellation, withdraw any permit request and stop the work, if launched.

@@ -2,10 +2,10 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Protocol
+from typing import Protocol, cast
 
 from fencepost.log import get_logger
-from fencepost.worker.engine.base import OutcomeUnknown, Work
+from fencepost.worker.engine.base import InterruptibleWork, OutcomeUnknown, Work
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import LedgerRow, MarkLost, RecordStop, StoreOutcome, StoreReceipt, outcome_command
 from fencepost.worker.outcome import Receipt
@@ -40,7 +40,7 @@ class ActiveAttempt(Protocol):
         ...
 
     def interrupt(self) -> None:
-        """At shutdown, stop work that would otherwise die with this process and leave an unknown outcome."""
+        """Stop work that would otherwise die with this process or its host, and leave an unknown outcome."""
         ...
 
     async def stop(self) -> None:
@@ -108,7 +108,8 @@ class ResumedAttempt:
             self._changed()
 
     def interrupt(self) -> None:
-        """Do nothing: the work outlives this process."""
+        """Stop the work because its host is shutting down."""
+        cast("InterruptibleWork", self._work).interrupt()
 
     async def stop(self) -> None:
         """Record a committed cancellation, then stop the work. Idempotent."""
@@ -121,5 +122,5 @@ class ResumedAttempt:
             self._work.stop()
 
     async def fence_if_unlaunched(self, why: str) -> None:
-        """Only log: the work is already launched, and a later incarnation can reattach to it."""
+        """Only log: the work is already launched."""
         _log.info("left_running", run_id=self.key[0], attempt=self.key[1], why=why)

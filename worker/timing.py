@@ -6,6 +6,8 @@ from typing import Final
 from fencepost.worker.protocol import GRANT_EXPIRY_S
 
 DAY_S: Final = 86_400.0
+TERMINATE_S: Final = 15.0
+"""How long a host shutdown waits for the commands that it stops. It outlasts their grace period before SIGKILL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +22,7 @@ class Timing:
         denied_repeat_s: the delay before repeating a denied report.
         grant_expiry_s: how long after the first request a permit may be used.
         drain_s: how long shutdown waits for running work.
+        host_shutdown_s: the same when the host shuts down.
         flush_s: how long shutdown then waits for reports to be acknowledged.
         engine_missing_s: how long a remote engine may answer "not found" before the outcome is unknown. The submission
             may still be in flight, or a proxy may be answering while the engine starts.
@@ -41,3 +44,9 @@ class Timing:
     engine_silent_s: float = 300.0
     retention_s: float = DAY_S
     prune_every_s: float = 60.0
+    host_shutdown_s: float = 300.0
+
+    @property
+    def host_shutdown_total_s(self) -> float:
+        """The worker's waits during a host shutdown: to fence, drain, stop the remaining work and report."""
+        return self.flush_s + self.host_shutdown_s + max(self.flush_s, TERMINATE_S) + self.flush_s

@@ -29,14 +29,15 @@ from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Stop
-from fencepost.worker.protocol.kinds import Kind
+from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 from fencepost.worker.protocol.slots import MAX_SLOTS, NOTIFICATION_RESERVE, Occupancy, Places
 from fencepost.worker.protocol.task_form import TaskForm
-from fencepost.worker.timing import Timing
+from fencepost.worker.timing import TERMINATE_S, Timing
 
 _log = get_logger("worker.service")
 _STOPPING: Final = "the worker is stopping"
 _MAX_LISTED: Final = 20
+_RUNS_ON_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_on_host)
 _CLOSE_TIMEOUT_S: Final = 1.0  # a lost shutdown notification only delays an attempt by one claim deadline
 
 
@@ -81,7 +82,7 @@ class Worker:
         self._live, self._occupied, self._in_reserve = dict[Key, ActiveAttempt](), Occupancy(places), set[Key]()
         self._attempt_finished, self._drain_requested = asyncio.Event(), asyncio.Event()
         self._drain_s: float | None = timing.drain_s
-        self._hands_over, self._host, self._output_log = hands_over, host, output_log
+        self._hands_over, self._is_host_shutdown, self._host, self._output_log = hands_over, False, host, output_log
         self._group: asyncio.TaskGroup | None = None
         self._tasks: set[asyncio.Task[object]] = set()
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
@@ -154,8 +155,14 @@ class Worker:
             if self._output_log is not None:
                 await self._output_log.close()
 
-    def drain(self) -> None:
-        """Request graceful shutdown without blocking; `run` then fences unlaunched attempts and drains the rest."""
+    def drain(self, *, host_shutdown: bool = False) -> None:
+        """Request graceful shutdown without blocking; `run` then fences unlaunched attempts and drains the rest.
+
+        With `host_shutdown`, work on this host is never handed over: it gets `host_shutdown_s`, and is then stopped.
+        """
+        if host_shutdown and not self._drain_requested.is_set():
+            _log.info("host_shutdown", within_s=self._timing.host_shutdown_s)
+            self._is_host_shutdown, self._drain_s = True, self._timing.host_shutdown_s
         self._poller.stop_accepting_claims()
         self._drain_requested.set()
 
@@ -270,17 +277,22 @@ class Worker:
             names = [f"{run_id}.{attempt}" for run_id, attempt in awaited]
             _log.info("waiting_for_work", within_s=self._drain_s, running=len(names), attempts=names[:_MAX_LISTED])
         await self._wait_until_empty(self._attempts_to_await, self._drain_s)
-        for active in list(self._live.values()):
-            active.interrupt()
-        await self._wait_until_empty(self._in_process_attempts, self._timing.flush_s)
+        for key in self._doomed_attempts():
+            self._live[key].interrupt()
+        stop_s = max(self._timing.flush_s, TERMINATE_S) if self._is_host_shutdown else self._timing.flush_s
+        await self._wait_until_empty(self._doomed_attempts, stop_s)
+
+    def _survives(self, active: ActiveAttempt) -> bool:
+        """Return whether the attempt's work can keep running after this shutdown."""
+        return active.outlives_worker and not (self._is_host_shutdown and active.kind in _RUNS_ON_HOST)
 
     def _attempts_to_await(self) -> list[Key]:
         """Return the attempts that shutdown waits for: all except those that are handed over."""
-        return [key for key, active in self._live.items() if not (self._hands_over and active.outlives_worker)]
+        return [key for key, active in self._live.items() if not (self._hands_over and self._survives(active))]
 
-    def _in_process_attempts(self) -> list[Key]:
-        """Return the keys of the active attempts that would not survive this process's exit."""
-        return [key for key, active in self._live.items() if not active.outlives_worker]
+    def _doomed_attempts(self) -> list[Key]:
+        """Return the attempts that would not survive this shutdown."""
+        return [key for key, active in self._live.items() if not self._survives(active)]
 
     async def _wait_until_empty(self, remaining: Callable[[], Collection[Key]], within_s: float | None) -> None:
         """Wait until `remaining()` is empty, rechecking as attempts finish; return silently on timeout."""
@@ -299,7 +311,7 @@ class Worker:
             await asyncio.wait(fencing, timeout=self._timing.flush_s)
         await self._drain_work()
         if self._hands_over:
-            self._reporter.hand_over(key for key, active in self._live.items() if active.outlives_worker)
+            self._reporter.hand_over(key for key, active in self._live.items() if self._survives(active))
         with suppress(TimeoutError):
             async with asyncio.timeout(_CLOSE_TIMEOUT_S):
                 await self._poller.wait_close_acknowledged()

@@ -6,6 +6,7 @@ After `fencepost grow`, they run every voter whose configuration is still in the
 import concurrent.futures
 import http.client
 import math
+import os
 import secrets
 import signal
 import socket
@@ -13,7 +14,7 @@ import sys
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from threading import Event
@@ -21,10 +22,11 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from fencepost.client.sync import RetryPolicy, http_client
+from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.disk_identity import require_disk
 from fencepost.config.client_file import ClientConfig, load_client
 from fencepost.config.console_file import load_console
-from fencepost.config.files import load_node
+from fencepost.config.files import load_node, load_worker
 from fencepost.config.layout import (
     ADMISSION_OFFSET,
     CONSOLE_OFFSET,
@@ -35,12 +37,14 @@ from fencepost.config.layout import (
     Layout,
     display_name,
 )
-from fencepost.errors import Exit, Failure
+from fencepost.errors import Exit, Failure, InputError
 from fencepost.process.daemon_thread import DaemonThread
+from fencepost.process.host_shutdown import extend_stop_timeout, is_host_shutting_down
 from fencepost.process.schedule_follower import ScheduleFollower, load_watched_file
 from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.provisioning import init
 from fencepost.provisioning.requirements import require_sqlite
+from fencepost.worker.timing import Timing
 
 BASE_PORTS: Final = range(20_000, 30_000, 10)
 """Below the ephemeral port range. Chosen at random, because several clusters may start at once."""
@@ -234,8 +238,19 @@ def _supervise_processes(
             each.kill()  # on SIGTERM, a voter would wait for reports from a worker that may be gone
         raise
     finally:
+        timeout_s = _host_shutdown_timeout_s(folder)
         for each in reversed(started):  # the worker first: the voter must receive its final reports
-            each.stop()
+            each.stop(timeout_s)
+
+
+def _host_shutdown_timeout_s(folder: Path) -> float | None:
+    """If the host is shutting down, obtain from systemd the time that the worker may need, and return it."""
+    if not is_host_shutting_down(os.environ):
+        return None
+    timing = Timing()
+    with suppress(InputError, Unfit):  # the file may have been edited since the worker read it
+        timing = load_worker(folder / "worker.toml").timing
+    return extend_stop_timeout(os.environ, timing)
 
 
 def _fetch_sign_in_link(console: str, config: ClientConfig, sleep: Callable[[float], None]) -> str | None:

@@ -62,6 +62,7 @@ class SupervisedProcess:
             # A new session, so that Ctrl-C reaches only the supervisor.
             self._process = subprocess.Popen(  # noqa: S603 -- our own program
                 [sys.executable, "-I", "-S", "-c", _DIE_WITH_PARENT, str(os.getpid()), *self._argv],
+                env={name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"},  # the supervisor's
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -86,11 +87,11 @@ class SupervisedProcess:
         self._start()
         self._write(f"{self._name} {exit_text}, and was restarted; its log is {self._log}")
 
-    def stop(self) -> None:
-        """Send SIGTERM and wait; send SIGKILL after `STOP_TIMEOUT_S` or on Ctrl-C."""
+    def stop(self, timeout_s: float | None = None) -> None:
+        """Send SIGTERM and wait; send SIGKILL after the timeout, by default `STOP_TIMEOUT_S`, or on Ctrl-C."""
         self._process.terminate()
         try:
-            self._process.wait(STOP_TIMEOUT_S)
+            self._process.wait(timeout_s or STOP_TIMEOUT_S)
         except (subprocess.TimeoutExpired, KeyboardInterrupt):
             self.kill()
 

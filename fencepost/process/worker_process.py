@@ -15,6 +15,7 @@ from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
 from fencepost.process.certificates import open_admission
 from fencepost.process.host_limits import ensure_limits
+from fencepost.process.host_shutdown import drain_for_signal
 from fencepost.process.ledger_upgrade import await_migrated_voters
 from fencepost.process.pod_engine import check_kubernetes_client, open_pod_engine
 from fencepost.process.shutdown import exit_now, exit_on, log_failures, on_signal
@@ -185,7 +186,7 @@ async def _run_worker(
                 pods=pods,
                 output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
             )
-            on_signal(worker.drain)
+            on_signal(lambda: drain_for_signal(worker, os.environ, config.timing))
             _log.info("working", incarnation=worker.incarnation, slots=config.slots.total)
             await exit_on(worker.run(), LedgerBroken)
     if task_engine.calls:  # the loop would wait for their threads, possibly forever

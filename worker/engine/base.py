@@ -100,11 +100,11 @@ class Work(Protocol):
         ...
 
 
-class InProcessWork(Work, Protocol):
-    """Work that would die with the worker process."""
+class InterruptibleWork(Work, Protocol):
+    """Work that would die with the worker process or with its host."""
 
     def interrupt(self) -> None:
-        """Like `Work.stop`, because the worker is shutting down and not because the run was cancelled."""
+        """Like `Work.stop`, because the worker or its host is shutting down and not because the run was cancelled."""
         ...
 
 

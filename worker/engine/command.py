@@ -5,6 +5,7 @@ import os
 import pwd
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 from types import MappingProxyType
@@ -41,8 +42,11 @@ _IDENTITY: Final = ("HOME", "USER", "LOGNAME")
 _SCAN_INTERVAL_S: Final = 0.25
 _START_TIMEOUT_S: Final = 10.0  # how long to retry a start while the host is out of resources
 _RETRY_S: Final = 0.25
-STOP_CAUSES: Final[Mapping[str | None, StopCause]] = {"stopped": StopCause.CANCEL, "timed_out": StopCause.TIMEOUT}
-"""The meaning of a keeper's `Record.cause`."""
+_STOP_CAUSES: Final[Mapping[str | None, StopCause]] = {"stopped": StopCause.CANCEL, "timed_out": StopCause.TIMEOUT}
+_SHUTDOWN_EVIDENCE: Final[Mapping[str | None, str]] = {
+    "stopped": "stopped by a shutdown of its host: it was still running when the worker's host_shutdown_s had passed",
+    "exited": "stopped by the init system with SIGTERM, as at a shutdown of its host",
+}
 
 _log = get_logger("worker.engine")
 
@@ -195,7 +199,7 @@ class CommandEngine:
         record = self._keepers.detached_record(ref.run_id, ref.attempt)
         if record is None or (record.boot != self._boot and not record.is_final):
             return None
-        return CommandWork(self._keepers.adopt(record), record, self._limits)
+        return CommandWork(self._keepers.adopt(record), record, self._limits, is_cancelled=ref.stop_requested)
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the outcome of an attempt that was reported as unknown, if its supervisor has since recorded one."""
@@ -205,7 +209,9 @@ class CommandEngine:
     def late_record(self, ref: WorkRef) -> Record | None:
         """Return the final record behind `late_outcome`, if there is one."""
         record = self._keepers.detached_record(ref.run_id, ref.attempt)
-        return record if record is not None and record.is_final else None
+        if record is None or not record.is_final:
+            return None
+        return _attribute_stop(record, is_cancelled=ref.stop_requested)
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
         """Return whether an earlier incarnation's cgroup provably has no processes."""
@@ -239,7 +245,8 @@ class CommandEngine:
 class CommandWork:
     """A handle to stop or await a command through its keeper, whichever incarnation started it (`base.Work`)."""
 
-    def __init__(self, keeper: Keeper, record: Record, limits: Limits) -> None:
+    def __init__(self, keeper: Keeper, record: Record, limits: Limits, *, is_cancelled: bool = False) -> None:
+        self._is_cancelled, self._is_interrupted = is_cancelled, False
         self._keeper = keeper
         self._record = record
         self._limits = limits
@@ -255,12 +262,22 @@ class CommandWork:
         return Receipt(f"{self._record.boot}/{pid}/{ticks}", self._record.started_ms)
 
     def stop(self) -> None:
+        """Stop the command because its run was cancelled."""
+        self._is_cancelled |= not self._is_interrupted  # the first request decides the outcome
+        self._signal_keeper()
+
+    def interrupt(self) -> None:
+        """Stop the command because its host is shutting down (see `base.InterruptibleWork`)."""
+        self._is_interrupted = True
+        self._signal_keeper()
+
+    def _signal_keeper(self) -> None:
         """Ask the keeper to terminate the process tree. Ignored after `release`, when it may run another command.
 
         If the signal cannot be sent, it is retried in the background.
         """
         if not self._is_released and not self._keeper.stop():
-            asyncio.get_running_loop().call_later(_RETRY_S, self.stop)
+            asyncio.get_running_loop().call_later(_RETRY_S, self._signal_keeper)
 
     async def observe(self) -> Outcome:
         """Wait for the outcome; raises as `final_record`."""
@@ -285,7 +302,7 @@ class CommandWork:
             )
         if record.trouble:
             raise OutcomeUnknown(record.trouble, alive=record.alive)
-        return record
+        return _attribute_stop(record, is_cancelled=self._is_cancelled)
 
     def release(self) -> None:
         """Release the supervisor process for reuse or cleanup; later `stop` calls do nothing."""
@@ -310,20 +327,36 @@ async def _kill_orphans(run_id: str, attempt: int, limits: Limits) -> None:
             host.send_signal(each.key, SIGKILL)
 
 
+def _attribute_stop(record: Record, *, is_cancelled: bool) -> Record:
+    """Mark a stop request that was not a cancellation as a shutdown.
+
+    A keeper cannot tell them apart. A later incarnation can, because a cancellation is in the ledger before it is sent.
+    """
+    return replace(record, shutdown=True) if record.cause == "stopped" and not is_cancelled else record
+
+
+def stop_cause(record: Record) -> StopCause | None:
+    """Return what first asked the command to stop, if anything did."""
+    return StopCause.SHUTDOWN if record.shutdown else _STOP_CAUSES.get(record.cause)
+
+
 def command_outcome(record: Record) -> Outcome:
     """Convert a keeper's final record, possibly a refusal."""
     if record.state == "refused":
         return refused_outcome(record.why, record.started_ms, job_at_fault=not record.not_now)
-    cause = STOP_CAUSES.get(record.cause)
+    cause = stop_cause(record)
     success = Ending.COMPLETED if cause is None else Ending.SUCCESS_AFTER_STOP
     output_loss = not_stored_warning(record.output_error)
+    shutdown = _SHUTDOWN_EVIDENCE[record.cause] if record.shutdown else ""
     observed = Outcome(
         succeeded=False,
         reason="exit",
         exit_code=record.exit_code,
         ended_ms=record.ended_ms,
         tail=record.tail,
-        evidence="; ".join(filter(None, (leftover_warning(record.ended) if record.ended else "", output_loss))),
+        evidence="; ".join(
+            filter(None, (shutdown, leftover_warning(record.ended) if record.ended else "", output_loss))
+        ),
         output_sizes=record.output_sizes,
         output_loss=output_loss,
     )

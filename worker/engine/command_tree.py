@@ -22,6 +22,15 @@ def leftover_warning(count: int) -> str:
     return f"killed {count} background process(es) still running when the command exited; make it wait for them"
 
 
+def _was_terminated_by_init() -> bool:
+    """Return whether PID 1 has sent this keeper SIGTERM, as it does to all remaining processes at shutdown.
+
+    The keeper blocks the signal while it supervises a command, so that it stays pending with its sender.
+    """
+    pending = signal.sigtimedwait([signal.SIGTERM], 0)
+    return pending is not None and pending.si_pid == 1
+
+
 class CommandTree:
     """Reaps the keeper's descendants and terminates them when needed.
 
@@ -113,7 +122,7 @@ class CommandTree:
     def _record_cause(self, now_s: float, *, stop_requested: bool) -> None:
         """Record why the tree must terminate, if it must: exit, stop request or timeout, in that order."""
         if self._record.exit_code is not None:
-            self._record.cause = "exited"
+            self._record.cause, self._record.shutdown = "exited", _was_terminated_by_init()
         elif stop_requested:
             self._record.cause = "stopped"
         elif now_s >= self._timeout_mono_s:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import host, task_log
 from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, WorkRef
-from fencepost.worker.engine.command import STOP_CAUSES, CommandEngine, CommandWork, command_outcome
+from fencepost.worker.engine.command import CommandEngine, CommandWork, command_outcome, stop_cause
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import Record
@@ -183,6 +183,10 @@ class IsolatedWork:
         """Ask the supervisor process to terminate the task's process tree, without waiting."""
         self._command.stop()
 
+    def interrupt(self) -> None:
+        """Do the same because the host is shutting down (see `base.InterruptibleWork`)."""
+        self._command.interrupt()
+
     async def observe(self) -> Outcome:
         """Wait until the whole process tree has exited, and return the outcome with the task's stored result."""
         return _conclude(await self._command.final_record(), self._folder, self._key)
@@ -208,7 +212,7 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
 
     The result takes precedence: nothing that happens to the process after the task has finished changes the outcome.
     """
-    process, cause = command_outcome(record), STOP_CAUSES.get(record.cause)
+    process, cause = command_outcome(record), stop_cause(record)
     if record.state == "refused":
         return refused_outcome(record.why, record.started_ms, job_at_fault=False)
     notes = [process.evidence]

@@ -127,6 +127,7 @@ class Keeper:
                 stream.close()
             self._publish(record)
             return
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # for `CommandTree`; commands must not inherit this
         record.state, record.command = "running", host.key_of(pid)
         self._publish(record)
         for stream in streams:
@@ -136,6 +137,7 @@ class Keeper:
         tree = CommandTree(record, streams, limits=self._limits, job=job, publish=publish)
         while (timeout_s := tree.supervise(stop_requested=self._stop_requested)) is not None:
             self._wait_and_drain_output(tree, timeout_s)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
         self._publish(record)
 
     def _check_may_start(self, job: Job) -> None:

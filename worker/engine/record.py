@@ -97,6 +97,8 @@ class Record:
         stopped_mono_s: when a stop request or the timeout took effect, on `CLOCK_MONOTONIC`.
         output_sizes: the bytes written to stdout and stderr; set when the state becomes `over`.
         output_error: why output could not be stored. It is published as soon as it happens.
+        shutdown: a shutdown stopped the command. The keeper sets it if the init system's SIGTERM preceded the exit, and
+            the worker if its own stop request was not a cancellation.
     """
 
     run_id: str
@@ -118,6 +120,7 @@ class Record:
     stopped_mono_s: float | None = None
     output_sizes: tuple[int, int] = (0, 0)
     output_error: str = ""
+    shutdown: bool = False
 
     @property
     def is_final(self) -> bool:

@@ -182,7 +182,7 @@ class Call:
         self._request_stop(StopCause.CANCEL)
 
     def interrupt(self) -> None:
-        """Ask the function to stop because the worker is shutting down (see `base.InProcessWork`)."""
+        """Ask the function to stop because the worker is shutting down (see `base.InterruptibleWork`)."""
         self._request_stop(StopCause.SHUTDOWN)
 
     def release(self) -> None:

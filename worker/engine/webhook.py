@@ -103,7 +103,7 @@ class Delivery:
         self._abort(StopCause.CANCEL)
 
     def interrupt(self) -> None:
-        """Do the same because the worker is shutting down (see `base.InProcessWork`)."""
+        """Do the same because the worker is shutting down (see `base.InterruptibleWork`)."""
         self._abort(StopCause.SHUTDOWN)
 
     def _abort(self, cause: StopCause) -> None:

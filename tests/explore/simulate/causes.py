@@ -22,6 +22,11 @@ class CauseChecker:
         self._world = world
         self.reruns: set[str] = set()
 
+    def interrupted(self, key: Key, host: str) -> None:
+        """Check that only a shutdown of its host interrupts a command."""
+        is_shutting_down = self._world.live_workers[host].is_host_shutdown
+        self._world.checker.report_all(f"work {key}", promises.check_stop_cause([is_shutting_down]))
+
     def stopped(self, key: Key) -> None:
         """Check that a job that an engine is told to stop was cancelled or displaced."""
         self._check_cancelled(f"work {key}", key[0])

@@ -107,10 +107,12 @@ class Faults:
             self.stop_voter(owner, down_s)
 
     def drain_worker(self, host: str, down_s: float) -> None:
-        """Drain a worker and restart it later."""
+        """Stop a worker gracefully, or sometimes shut down its host if the plan allows reboots, and restart it later."""
         process = self._world.live_workers.get(host)
         if process is not None:
-            self._world.loop.after(0.0, process.life, process.stop)
+            plan = self._world.plan
+            host_shutdown = plan.power and Random(f"{plan.seed} {host} shuts down {process.ledger.life}").random() < 0.5
+            self._world.loop.after(0.0, process.life, process.stop, host_shutdown)
             self.restart_after_exit(host, down_s)
 
     def kill_all(self, power: bool, down_s: float) -> None:

@@ -66,6 +66,7 @@ TIMINGS: Final = Timings(
         denied_repeat_s=0.4,
         grant_expiry_s=GRANT_EXPIRY_S,
         drain_s=1.0,
+        host_shutdown_s=0.2,
         flush_s=0.5,
         retention_s=3.0,
         prune_every_s=1.0,

@@ -103,7 +103,7 @@ class WorkerProcess:
     def __init__(self, world: "World", host_name: str, name: str, folder: Path) -> None:
         self.world, self.host_name, self.name, self.folder = world, host_name, name, folder
         self.life = Incarnation(host_name)
-        self.stop_requested = False
+        self.stop_requested = self.is_host_shutdown = False
         self.life.died = lambda: world.kill_worker(host_name, power=world.draw_power_loss())
         self.fuse = CrashInjector(self.life.died, lambda: self.life.alive)
         self.random = Random(f"{world.plan.seed} {host_name} {world.next_incarnation(host_name)}")
@@ -132,10 +132,11 @@ class WorkerProcess:
         own = self.machine.create_cgroup(self.life)
         return own if Random(f"{self.world.plan.seed} {own}").random() < OWN_CGROUP else None
 
-    def stop(self) -> None:
-        """Begin draining, as on SIGTERM."""
+    def stop(self, host_shutdown: bool = False) -> None:
+        """Begin draining, as on SIGTERM. After a `host_shutdown`, the host reboots."""
+        self.is_host_shutdown |= host_shutdown and not self.stop_requested
         self.stop_requested = True
-        self.worker.drain()
+        self.worker.drain(host_shutdown=host_shutdown)
 
     async def _run(self) -> None:
         """Run the worker until it exits, check that the exit had a cause, and kill the process."""
@@ -152,7 +153,7 @@ class WorkerProcess:
         given_up = (self.name, self.worker.incarnation) in self.world.checker.statements.retired
         causes = (self.stop_requested, given_up, self.fuse.disk_error_countdown is not None)
         self.world.checker.report_all(self.host_name, promises.check_stop_cause(causes))
-        self.world.kill_worker(self.host_name, power=False)
+        self.world.kill_worker(self.host_name, power=self.is_host_shutdown)
 
     def open_ledger_rows(self) -> dict[tuple[str, int], str]:
         """After a crash, roll back any transaction and return the state of each unacknowledged ledger row."""

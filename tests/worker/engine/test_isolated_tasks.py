@@ -111,6 +111,15 @@ async def test_cancellation_stops_the_process(folder, name, grace_s, evidence):
 
 
 @pytest.mark.extended  # waits for the grace period
+async def test_a_host_shutdown_stops_the_process_and_is_no_cancellation(folder):
+    work = await submit(engine(folder), "polite", folder.name, folder=str(folder))
+    process = await started(folder)
+    work.interrupt()
+    outcome = await work.observe()
+    assert (outcome.succeeded, outcome.before_stop, host.is_alive(process)) == (False, True, False)
+    assert "shutdown of its host" in outcome.evidence
+
+
 async def test_a_thread_that_is_not_tracked_delays_neither_the_result_nor_the_exit(folder):
     outcome = await run(folder, "leave", place=str(folder), what="detached thread")
     assert (outcome.succeeded, outcome.evidence) == (True, "returned 'charged'; left running: thread Thread-1")
