@@ -15,14 +15,16 @@ _KEPT = {
 
 
 def recorded(name):
-    """Return the successive versions of a scenario's pod, from its binding to the node."""
+    """Return the successive versions of a scenario's first pod, from its binding to the node."""
     return [json.loads(line) for line in (FOLDER / f"{name}.jsonl").read_text().splitlines()]
 
 
 def record(name, versions):
     """Replace a scenario's recording, if requested. Only fields that bear on the result are kept."""
     if os.environ.get("RECORD_POD_STATUSES"):
-        lines = (json.dumps(_trimmed(each), separators=(",", ":")) for each in versions if "nodeName" in each["spec"])
+        uid = versions[0]["metadata"]["uid"]
+        bound = (each for each in versions if each["metadata"]["uid"] == uid and "nodeName" in each["spec"])
+        lines = (json.dumps(_trimmed(each), separators=(",", ":")) for each in bound)
         (FOLDER / f"{name}.jsonl").write_text("".join(f"{line}\n" for line in dict.fromkeys(lines)))
 
 

@@ -31,6 +31,18 @@ def first_violation(target: PodTarget) -> Violation | None:
     return next(_violations(target), None)
 
 
+def probe_warning(target: PodTarget) -> str | None:
+    """Return a warning if a probe can stop a container of a well-formed target, which leaves no trace in the pod's status."""
+    for container in (target.spec or {}).get("containers", ()):
+        for probe in ("livenessProbe", "startupProbe"):
+            if container.get(probe):
+                return (
+                    f"container {container['name']} has a {probe}, so a job that it stops is recorded as Succeeded if it"
+                    " exits with 0; exit nonzero on SIGTERM, or replace the probe with pod.timeout"
+                )
+    return None
+
+
 def named_accounts(target: PodTarget) -> list[Any]:
     """Return every service account that a target names, including through the deprecated `spec.serviceAccount`."""
     spec = target.spec or {}

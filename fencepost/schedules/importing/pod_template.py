@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from fencepost.schedules.importing.encoding import guess_legacy_bytes
 from fencepost.schedules.importing.job import Review, Untranslatable
+from fencepost.worker.protocol.pod_rules import probe_warning
 from fencepost.worker.protocol.targets import PodTarget
 
 HEADER: Final = """\
@@ -64,9 +65,7 @@ def pod_target(template: dict[str, Any], namespace: str | None, timeout_ms: int 
     for key, value in metadata.items():
         if value and key not in _REPLACED_METADATA:
             review.block(f"template.metadata.{key} is not translated; check whether the job needs it")
-    for container in (*(parsed.spec.init_containers or ()), *parsed.spec.containers):
-        if not _IMAGE.fullmatch(container.image):
-            review.block(f"container {container.name} has the invalid image {container.image!r}; fill it in")
+    _check_images(parsed.spec, review)
     for label in _JOB_LABEL.findall(json.dumps(spec)):
         if label not in labels:
             review.block(
@@ -79,7 +78,7 @@ def pod_target(template: dict[str, Any], namespace: str | None, timeout_ms: int 
         )
     if not namespace:
         review.note("the manifest has no namespace; set pod.namespace, or the worker uses the first that it allows")
-    return PodTarget(
+    target = PodTarget(
         spec=spec,
         namespace=namespace or None,
         # The worker's default account could have more privileges than the one that Kubernetes chose.
@@ -88,6 +87,15 @@ def pod_target(template: dict[str, Any], namespace: str | None, timeout_ms: int 
         annotations=annotations,
         timeout_ms=timeout_ms,
     )
+    if warning := probe_warning(target):
+        review.note(warning)
+    return target
+
+
+def _check_images(spec: _Spec, review: Review) -> None:
+    for container in (*(spec.init_containers or ()), *spec.containers):
+        if not _IMAGE.fullmatch(container.image):
+            review.block(f"container {container.name} has the invalid image {container.image!r}; fill it in")
 
 
 def _toml_copy(value: object, path: str, review: Review) -> Any:  # noqa: ANN401 - it has the shape of `value`

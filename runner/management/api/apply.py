@@ -35,7 +35,7 @@ from fencepost.runner.management.api.request_kinds import Change, DiagnoseTarget
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
-from fencepost.runner.management.definitions.schedule import command_warning, spec_of
+from fencepost.runner.management.definitions.schedule import spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.fact_text import describe_keys
@@ -244,7 +244,7 @@ def _past_warning(spec: ScheduleSpec, row: Schedule | None, head: Head) -> str |
 
 
 def _check_targets(pairs: Sequence[tuple[ScheduleSpec, Schedule | None]], diagnose: DiagnoseTarget) -> list[str]:
-    """Return warnings about targets that workers cannot run now, and about shell syntax in `command.argv`.
+    """Return warnings about targets that workers cannot run now, and about likely mistakes in them.
 
     Raises:
         Problem: 422 if every worker with the task rejects the arguments of a new or changed schedule.
@@ -263,7 +263,7 @@ def _check_targets(pairs: Sequence[tuple[ScheduleSpec, Schedule | None]], diagno
         for message, names in affected.items()
         for name in (names if len(names) <= _MAX_REPEATED else [f"{names[0]} and {len(names) - 1} more"])
     ]
-    return [*warnings, *filter(None, (command_warning(spec) for spec, _ in pairs))]
+    return [*warnings, *filter(None, (target_warning(spec) for spec, _ in pairs))]
 
 
 def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) -> None:

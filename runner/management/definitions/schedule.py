@@ -32,7 +32,7 @@ from fencepost.runner.management.definitions.triggers import (
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
 from fencepost.worker.protocol.kinds import TARGET_KEYS, TARGET_KINDS, kind_of
-from fencepost.worker.protocol.pod_rules import first_violation
+from fencepost.worker.protocol.pod_rules import first_violation, probe_warning
 from fencepost.worker.protocol.targets import PodTarget
 
 MAX_ARGUMENT_DEPTH: Final = 32
@@ -192,8 +192,10 @@ def _check_argument(
         raise InvalidDefinition(keys, f"JSON cannot represent {value}; pass it as a string")
 
 
-def command_warning(spec: ScheduleSpec) -> str | None:
-    """Return a warning if `argv` looks like a shell command line, else None. Such an `argv` is still valid."""
+def target_warning(spec: ScheduleSpec) -> str | None:
+    """Return a warning if a pod has a risky probe or `argv` looks like a shell command line. Both are valid."""
+    if isinstance(spec.target, PodTarget) and (warning := probe_warning(spec.target)):
+        return f"{spec.namespace}/{spec.name}: {warning}"
     if isinstance(spec.target, CommandTarget) and len(spec.target.argv) == 1 and " " in spec.target.argv[0]:
         fix = "list each argument separately, or use command.shell"
         return f"{spec.namespace}/{spec.name}: command.argv is a single program name that contains a space; {fix}"

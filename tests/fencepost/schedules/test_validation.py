@@ -19,6 +19,11 @@ def schedule(name, *lines, command='shell = "true"'):
     return "\n".join(["[[schedule]]", 'namespace = "ops"', f'name = "{name}"', f"command.{command}", *lines, ""])
 
 
+def probed_pod(probe):
+    containers = f'pod.spec.containers = [{{ name = "job", image = "a", {probe}.grpc.port = 1 }}]'
+    return schedule("a", 'every = "1h"').replace('command.shell = "true"', containers)
+
+
 @pytest.fixture
 def validate(monkeypatch, capsys):
     def run(text, *arguments):
@@ -49,6 +54,8 @@ def test_valid_files_need_no_configuration(validate, tmp_path):
         (schedule("a", 'every = "1h"', 'pool = "gpu"'), "pool gpu is not defined"),
         (schedule("a", 'every = "1h"', command='argv = ["/bin/backup --full"]'), "single program name"),
         (schedule("a", 'every = "1h"', command='argv = ["pg_dump", ">", "db.sql"]'), "use command.shell"),
+        (probed_pod("livenessProbe"), "ops/a: container job has a livenessProbe"),
+        (probed_pod("startupProbe"), "ops/a: container job has a startupProbe"),
     ],
 )
 def test_warnings_do_not_fail(validate, text, warning):

@@ -78,6 +78,12 @@ def test_the_whole_template_survives_the_schedule_file(tmp_path):
         ("Never", "OnFailure", "each retry is now a new pod", lambda pod: pod.spec["restartPolicy"] == "Never"),
         (", namespace: db", "", "set pod.namespace", lambda pod: pod.namespace is None),
         ("backoffLimit", "activeDeadlineSeconds", "timeout limits each one", lambda pod: pod.timeout_ms == 2000),
+        (
+            "env:",
+            "livenessProbe: {grpc: {port: 1}}",
+            "container dump has a livenessProbe",
+            lambda pod: pod.spec["containers"][0]["livenessProbe"],
+        ),
     ],
 )
 def test_differences_are_noted(tmp_path, old, new, note, holds):

@@ -120,6 +120,7 @@ def test_a_liveness_probe_leaves_no_trace(pods):
     probe = {"exec": {"command": ["false"]}, "initialDelaySeconds": 3, "periodSeconds": 1, "failureThreshold": 1}
     run_id = pods.trigger("probed", pods.container(exits_on_sigterm(0), livenessProbe=probe))
     pods.expect(run_id, "Succeeded", starts=ONCE, record="liveness-probe")
+    assert "has a livenessProbe" in pods.cluster.cli("apply", "-f", str(pods.folder / "schedules.toml")).stderr
 
 
 def test_an_unschedulable_pod_waits_until_it_is_stopped(pods):
