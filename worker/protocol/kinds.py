@@ -1,7 +1,7 @@
 """The table of target kinds. Code that treats kinds differently reads a column here instead of naming them."""
 
 from collections.abc import Mapping
-from typing import Final, Literal, cast
+from typing import Final, Literal, get_args
 
 from msgspec import Struct
 
@@ -46,10 +46,11 @@ TARGET_KINDS: Final[Mapping[Kind, TargetKind]] = {
 DEFAULT_KINDS: Final = tuple(kind for kind, row in TARGET_KINDS.items() if row.by_default)
 TARGET_KEYS: Final = tuple(row.file_key for row in TARGET_KINDS.values())
 _BY_CAPABILITY: Final = {row.capability: kind for kind, row in TARGET_KINDS.items() if row.capability}
+_BY_TYPE: Final[Mapping[type, Kind]] = {each: each.__struct_config__.tag for each in get_args(Target)}
 
 
 def kind_of(target: Target) -> Kind:
-    return cast("Kind", target.__struct_config__.tag)
+    return _BY_TYPE[type(target)]
 
 
 def endpoint_of(target: Target) -> str | None:

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
-from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
+from fencepost.runner.checkpoint.apply.write_run import history_of, put_attempt, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, FenceOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -109,21 +109,31 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
 
     A new permit takes the next fencing token and is audited.
     """
-    found = run_with_history(commit, op.binding.run_id)
-    attempt = None if found is None else find_attempt(found[1].attempts, op.binding.attempt)
-    if found is None or attempt is None:
+    admitted = decide_permit(commit, op)
+    if isinstance(admitted, OpResult):
+        return admitted
+    claimed = find_attempt(commit.cache.attempts(admitted.run_id), admitted.n)
+    commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
+    fact = None if commit.has(Feature.STORED_FACTS) else Fact("permitted", token=admitted.token)  # see `SELECT_EVENTS`
+    put_attempt(commit, claimed, admitted, Cause(op.worker, "admit", fact=fact))  # the run stays Active
+    return OpResult("granted", token=admitted.token)
+
+
+def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:
+    """Return the attempt with the next fencing token, or the result of a denied or repeated request. Writes nothing."""
+    run = commit.cache.run(op.binding.run_id)
+    attempt = None if run is None else find_attempt(commit.cache.attempts(run.run_id), op.binding.attempt)
+    if run is None or attempt is None:
         return OpResult("denied", NO_SUCH_RUN)
-    run, history = found
     if op.worker != attempt.worker:
         return OpResult("denied", commands.Reason.WORKER_DIFFERS.value)
-    if _missed_job_deadline(commit, run, history):
+    if _missed_job_deadline(commit, run):
         return OpResult("denied", commands.Reason.WINDOW_PASSED.value)
-    counter = commit.head.token_counter + 1
     command = commands.Admit(
         requested=op.binding,
         stored=binding_of(commit.head, run, attempt),
         reservation=op.reservation,
-        token=fencing_token(commit.head.generation, counter),
+        token=fencing_token(commit.head.generation, commit.head.token_counter + 1),
         pools=_optional_set(op.pools),
         namespaces=_optional_set(op.namespaces),
     )
@@ -142,21 +152,17 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
     if decision.again:
         return OpResult("granted", token=decision.token, again=True)
     assert admitted is not None
-    commit.head = replace(commit.head, token_counter=counter)
-    fact = None if commit.has(Feature.STORED_FACTS) else Fact("permitted", token=decision.token)  # see `SELECT_EVENTS`
-    put_attempt(commit, attempt, admitted, Cause(op.worker, "admit", fact=fact))  # the run stays Active
-    return OpResult("granted", token=decision.token)
+    return admitted
 
 
-def _missed_job_deadline(commit: Commit, run: Run, history: run_states.RunHistory) -> bool:
+def _missed_job_deadline(commit: Commit, run: Run) -> bool:
     """Return whether a one-off task is too late to start. A freeze or an outage can outlast a claim's deadline.
 
     Its worker then fences the attempt, which expires the run.
     """
-    if not run.is_job or run.is_delivery or not commit.has(Feature.DEADLINE_AT_PERMIT):
+    if commit.now_ms < run.closes_ms or not run.is_job or run.is_delivery or not commit.has(Feature.DEADLINE_AT_PERMIT):
         return False
-    closing_ms = run_states.expiry_ms(history)
-    return closing_ms is not None and commit.now_ms >= closing_ms
+    return run_states.expiry_ms(history_of(run, commit.cache.attempts(run.run_id), commit.version)) is not None
 
 
 def fence(commit: Commit, op: FenceOp) -> OpResult:
@@ -208,8 +214,7 @@ def _is_exempt(commit: Commit, run: Run) -> bool:
 
 
 def _is_held(commit: Commit, run: Run) -> bool:
-    schedule = commit.cache.schedule(run.schedule_id)
-    return schedule is not None and schedule.is_held
+    return commit.cache.schedule_of(run).is_held
 
 
 def _due_ms(run: Run, history: run_states.RunHistory, endpoint: Endpoint | None) -> int:
@@ -221,8 +226,7 @@ def _due_ms(run: Run, history: run_states.RunHistory, endpoint: Endpoint | None)
 
 def _may_take_slot(commit: Commit, run: Run) -> bool:
     """Return whether the overlap slot is free or held by this run, and the concurrency limit allows a start."""
-    schedule = commit.cache.schedule(run.schedule_id)
-    assert schedule is not None, "a schedule's row outlives its runs"
+    schedule = commit.cache.schedule_of(run)
     has_slot = schedule.slot_run_id in {None, run.run_id}
     return has_slot and commit.cache.queue_counts(run.schedule_id).beside < concurrency_limit(schedule.spec)
 

@@ -28,6 +28,7 @@ from fencepost.runner.checkpoint.apply import (
     reopen,
     reports,
     schedules,
+    short_path,
 )
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, materialise, redeliver
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
@@ -78,8 +79,13 @@ class Checkpoint:
     version = ops.VERSION
     on_credentials: Callable[[], None] = staticmethod(lambda: None)
 
-    def __init__(self, cluster_id: str, generation: int = 1) -> None:
-        """Start with empty caches. `create` writes `cluster_id` and `generation` into a new database."""
+    def __init__(self, cluster_id: str, generation: int = 1, *, use_short_path: bool = True) -> None:
+        """Start with empty caches. `create` writes `cluster_id` and `generation` into a new database.
+
+        Args:
+            use_short_path: False applies every operation with its general handler, as a reference for tests.
+        """
+        self._short_handlers = short_path.HANDLERS if use_short_path else {}
         self._cluster_id = cluster_id
         self._generation = generation
         self._cache: Cache | None = None
@@ -109,7 +115,7 @@ class Checkpoint:
             FailStop: the command has a version, op or field that this program does not know.
         """
         cache = self._cache_on(db)
-        result = _apply_command(cache, ops.decode(command))
+        result = _apply_command(cache, ops.decode(command), self._short_handlers)
         if cache.credentials_changed:
             cache.credentials_changed = False
             self.on_credentials()
@@ -165,7 +171,7 @@ class Checkpoint:
         return self._cache
 
 
-def _apply_command(cache: Cache, command: ops.Command) -> CommandResult:
+def _apply_command(cache: Cache, command: ops.Command, short_handlers: short_path.ShortHandlers) -> CommandResult:
     """Apply the ops as one new revision and advance checkpoint time, unless the epoch or revision mismatches."""
     head = cache.head()
     if command.expect_epoch != head.epoch:
@@ -175,9 +181,13 @@ def _apply_command(cache: Cache, command: ops.Command) -> CommandResult:
     # Checkpoint time is monotonic and stays within the range of timestamps.
     now_ms = max(head.now_ms, min(command.now_ms, MAX_TIMESTAMP_MS - _HEADROOM_MS))
     commit = Commit(cache, replace(head, revision=head.revision + 1, now_ms=now_ms), command.actor, command.version)
-    results = tuple(_apply_op(commit, op) for op in command.ops)
+    handlers, results = short_handlers if short_path.applies_to(commit) else {}, []
+    for op in command.ops:
+        short_handler = handlers.get(type(op))
+        result = None if short_handler is None else short_handler(commit, op)
+        results.append(_apply_op(commit, op) if result is None else result)
     cache.put_head(commit.head)
-    return CommandResult("applied", commit.head.epoch, commit.head.revision, now_ms, results)
+    return CommandResult("applied", commit.head.epoch, commit.head.revision, now_ms, tuple(results))
 
 
 def _apply_op(commit: Commit, op: Op) -> OpResult:

@@ -73,25 +73,28 @@ class ExpectColumns(TypedDict):
 def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
     """Update a schedule's health after a run changes state, and notify matching rules.
 
-    A success also restarts the `expect` deadline.
     A failure is notified once until the next success. Unknown and missed runs are notified every time.
     """
     kind = _event_kind(run)
-    if kind is None:
-        return
-    schedule = commit.cache.schedule(run.schedule_id)
-    assert schedule is not None, "a schedule's row outlives its runs"
-    if kind != "succeeded":
-        _mark_unhealthy(commit, schedule, _run_event(commit, run, attempts, kind))
-        return
+    if kind == "succeeded":
+        on_success(commit, run)
+    elif kind is not None:
+        _mark_unhealthy(commit, commit.cache.schedule_of(run), _run_event(commit, run, attempts, kind))
+
+
+def on_success(commit: Commit, run: Run) -> None:
+    """Restart the `expect` deadline of a run's schedule, mark it healthy, and notify matching rules."""
+    schedule = commit.cache.schedule_of(run)
     if schedule.overdue_ms is not None or schedule.spec.expect_s is not None:
         updates = expect_deadline(schedule.spec, commit.now_ms, enabled=schedule.enabled)
         _update_schedule(commit, schedule, **updates)
     if schedule.troubled_by is not None or schedule.job_troubled_by is not None:
         _update_schedule(commit, schedule, troubled_by=None, job_troubled_by=None)
-        _emit_and_notify(commit, schedule, _run_event(commit, run, attempts, "recovered"))
-    if commit.cache.rules(run.namespace):
-        _notify(commit, schedule, _run_event(commit, run, attempts, kind))
+        _emit_and_notify(commit, schedule, _run_event(commit, run, (), "recovered"))
+    for rule in commit.cache.rules(run.namespace):
+        if isinstance(rule.spec.trigger, OnNews) and "succeeded" in rule.spec.trigger.kinds:  # few rules do
+            _notify(commit, schedule, _run_event(commit, run, (), "succeeded"))
+            break
 
 
 def expect_deadline(spec: ScheduleSpec, healthy_ms: int, *, enabled: bool) -> ExpectColumns:

@@ -180,6 +180,10 @@ class Cache:
                 self._cached.schedules[schedule_id] = found
         return found
 
+    def schedule_of(self, run: Run) -> Schedule:
+        """Return a run's schedule, whose row outlives it."""
+        return self._cached.schedules.get(run.schedule_id) or self._existing_schedule(run.schedule_id)
+
     def rules(self, namespace: str | None) -> tuple[Schedule, ...]:
         """Return the enabled notification rules of a namespace, or the cluster's for None.
 
@@ -206,7 +210,7 @@ class Cache:
             if found is None:
                 return None
             self._cache_run(found, tuple(queries.attempts(self.db, run_id)))
-        holds_slot = self._existing_schedule(found.schedule_id).slot_run_id == run_id
+        holds_slot = self.schedule_of(found).slot_run_id == run_id
         if found.holds_slot is not holds_slot:
             found = self._cached.runs[run_id] = replace(found, holds_slot=holds_slot)
         return found
@@ -279,7 +283,7 @@ class Cache:
         queue.add(run, 1)
         if run.scheduled_for_ms is not None:
             queue.newest_ms = max(queue.newest_ms, run.scheduled_for_ms)
-            kept_runs = self._existing_schedule(run.schedule_id).kept_runs + 1
+            kept_runs = self.schedule_of(run).kept_runs + 1
             self.update_schedule(run.schedule_id, kept_runs=kept_runs, revision=run.revision)
         self._changes.new_runs[run.run_id] = None
         self._changes.occurrences.add((run.schedule_id, run.scheduled_for_ms))
@@ -289,9 +293,11 @@ class Cache:
 
     def put_run(self, run: Run) -> None:
         """Replace an existing run in the cache and update the counters that depend on it; the next flush writes it."""
-        before, queue = self._existing_run(run.run_id), self.queue_counts(run.schedule_id)
-        queue.add(before, -1)
-        queue.add(run, 1)
+        before = self._cached.runs.get(run.run_id) or self._existing_run(run.run_id)
+        if not (before.apart and run.apart):
+            queue = self.queue_counts(run.schedule_id)
+            queue.add(before, -1)
+            queue.add(run, 1)
         if run.state is not before.state:
             self._changes.tallies[before.state] -= 1
             self._changes.tallies[run.state] += 1
@@ -375,6 +381,10 @@ class Cache:
             self._changes.events.append(event)
         else:
             self._changes.routine_rows.append(row)
+
+    def add_routine_row(self, row: routine_events.RoutineRow) -> None:
+        """Buffer an encoded audit event for the next flush."""
+        self._changes.routine_rows.append(row)
 
     def _update_in_flight(self, before: Run, run: Run) -> None:
         """Adjust the endpoint's in-flight count, if it is cached, when a webhook run starts or stops being sent."""

@@ -11,15 +11,25 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import Event
 
-KINDS: Final[dict[tuple[str, str | None, str | None, str | None], int]] = {
-    ("materialise", None, "Pending", None): 0,
-    ("claim", None, "Claimed", "Active"): 1,
-    ("admit", "Claimed", "Admitted", None): 2,
-    ("accept", "Admitted", "Accepted", None): 3,
-    ("finish", "Admitted", "Succeeded", "Succeeded"): 4,
-    ("finish", "Accepted", "Succeeded", "Succeeded"): 5,
+Kind = tuple[str, str | None, str | None, str | None]
+"""An event's `op`, `from_state`, `to_state` and `run_state`."""
+
+MATERIALISED: Final = ("materialise", None, "Pending", None)
+CLAIMED: Final = ("claim", None, "Claimed", "Active")
+ADMITTED: Final = ("admit", "Claimed", "Admitted", None)
+ACCEPTED: Final = ("accept", "Admitted", "Accepted", None)
+SUCCEEDED_AT_ONCE: Final = ("finish", "Admitted", "Succeeded", "Succeeded")
+SUCCEEDED: Final = ("finish", "Accepted", "Succeeded", "Succeeded")
+
+KINDS: Final[dict[Kind, int]] = {
+    MATERIALISED: 0,
+    CLAIMED: 1,
+    ADMITTED: 2,
+    ACCEPTED: 3,
+    SUCCEEDED_AT_ONCE: 4,
+    SUCCEEDED: 5,
 }
-"""The stored number for each `(op, from_state, to_state, run_state)`.
+"""The stored number of each kind.
 
 Never renumber these. A new kind needs a new cluster version, and an `op` that no query looks for in `events` alone.
 """

@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run, Schedule
-from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.checkpoint.tables import routine_events, schedule_lists
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.events import encode_fact
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
@@ -155,6 +155,18 @@ class Commit:
         self.cache.add_event(event, self.version)
         self._ordinal += 1
         return self._ordinal - 1
+
+    def audit_routine(self, kind: routine_events.Kind, actor: str, run_id: str, attempt: int | None = None) -> None:
+        """Append the same event as `audit`, without building it first. Requires `Feature.COMPACT_EVENTS`."""
+        if (key := routine_events.run_key(run_id)) is None:
+            op, from_state, to_state, run_state = kind
+            states = {"from_state": from_state, "to_state": to_state, "run_state": run_state}
+            self.audit(Cause(actor, op), run_id=run_id, attempt=attempt, **states)
+            return
+        (high, low), number = key, routine_events.KINDS[kind]
+        after_ms = self.now_ms - (high >> 16)
+        self.cache.add_routine_row((self.revision, self._ordinal, after_ms, actor, high, low, attempt or 0, number))
+        self._ordinal += 1
 
     def put_attempt(self, attempt: Attempt) -> None:
         """Store an attempt and mark it as changed."""

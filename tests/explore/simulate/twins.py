@@ -1,4 +1,4 @@
-"""Checks that results and rows do not depend on when a checkpoint caches, flushes or rolls back."""
+"""Checks that results and rows depend neither on the short path nor on when a checkpoint caches, flushes or rolls back."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -19,8 +19,10 @@ Rows = list[list[tuple[object, ...]]]
 class Twin:
     """A checkpoint that keeps its cache and flushes after each command, as an owner does."""
 
+    use_short_path = True
+
     def __init__(self, cluster_id: str, tables: bytes | None = None) -> None:
-        self.machine = Checkpoint(cluster_id)
+        self.machine = Checkpoint(cluster_id, use_short_path=self.use_short_path)
         self.db = sqlite3.connect(":memory:", isolation_level=None)
         if tables is None:
             self.machine.create(self.db)
@@ -47,7 +49,9 @@ class Twin:
 
 
 class Uncached(Twin):
-    """A checkpoint that clears its cache before each command."""
+    """The reference: a checkpoint that uses only the general handlers, and clears its cache before each command."""
+
+    use_short_path = False
 
     def apply(self, command: bytes) -> object:
         self.machine.clear_caches()

@@ -77,9 +77,9 @@ def pages(db, **query):
     return found
 
 
-def answers_after_upgrade(log, db):
+def answers_after_upgrade(log, db, *, use_short_path=True):
     """Replay a log, upgrading after a third, and roll back; return all answers and the compact kinds stored."""
-    machine, answers = Checkpoint(log.cluster_id), []
+    machine, answers = Checkpoint(log.cluster_id, use_short_path=use_short_path), []
     db.execute("BEGIN")
     db.execute("UPDATE head SET cluster_id = ?", (log.cluster_id,))
     for n, (kind, step) in enumerate(log.steps):
@@ -106,5 +106,5 @@ def test_answers_equal_those_from_a_single_table(monkeypatch):
         kinds |= stored
         with monkeypatch.context() as patch:
             patch.setattr(routine_events, "encode", lambda _event: None)
-            assert answers_after_upgrade(log, db) == (compact, set()), name
+            assert answers_after_upgrade(log, db, use_short_path=False) == (compact, set()), name
     assert kinds == set(routine_events.KINDS.values())

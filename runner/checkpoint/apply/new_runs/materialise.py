@@ -74,7 +74,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     if schedule is None:
         return OpResult("refused", "no_such_schedule")
     in_order = _ordered_plan_items(schedule, op)
-    reason = _refusal_reason(commit, schedule, op) or ("malformed_plan" if in_order is None else None)
+    reason = refusal_reason(commit, schedule, op) or ("malformed_plan" if in_order is None else None)
     if reason is not None or in_order is None:
         return OpResult("refused", reason, detail={"watermark_ms": schedule.watermark_ms})
     slot = slot_state_of(commit, schedule, op.due[0] if op.due else op.until_ms)
@@ -154,7 +154,7 @@ def _cancel_previous(commit: Commit, planning: _BatchState, op: Materialise) -> 
     return displaced
 
 
-def _refusal_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
+def refusal_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
     """Return the reason code for refusing the plan, or None if it may be applied.
 
     Causes are a disabled schedule, a stale, future or malformed plan, pruning, a freeze and a restore.
@@ -183,8 +183,8 @@ def _forbidden_reason(commit: Commit, schedule: Schedule, op: Materialise) -> st
         return "pruned"
     if commit.head.frozen and (op.due or any(missed.reason == MISSED_WINDOW for missed in op.missed)):
         return FROZEN  # edits may still record other kinds of skip
-    is_webhook = schedule.spec.is_delivery
-    if op.due and not is_webhook and commit.head.restored_ms is not None and op.due[0] <= commit.head.restored_ms:
+    restored_ms = commit.head.restored_ms
+    if restored_ms is not None and op.due and op.due[0] <= restored_ms and not schedule.spec.is_delivery:
         return "restored"
     return None
 
@@ -309,6 +309,13 @@ def insert_skip(
         blocked_by: the blocking run.
     """
     commit.cache.insert_skip(_audit_new_range(commit, _build_skip_range(commit, schedule, skipped, reason, blocked_by)))
+
+
+def buffer_skip(
+    commit: Commit, schedule: Schedule, skipped: tuple[int, int, int], reason: str, blocked_by: str
+) -> None:
+    """Like `insert_skip`, but leave the insertion to the next flush."""
+    commit.cache.buffer_skip(_audit_new_range(commit, _build_skip_range(commit, schedule, skipped, reason, blocked_by)))
 
 
 def _audit_new_range(commit: Commit, skip: SkipRange) -> SkipRange:

@@ -1,0 +1,54 @@
+"""The short path of a plan that creates one run, which can start at once."""
+
+from operator import lt
+
+from fencepost.runner.checkpoint.apply.new_runs.materialise import buffer_skip, refusal_reason
+from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.overlap import ALLOW, concurrency_limit
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import routine_events
+from fencepost.runner.checkpoint.tables.transaction import Commit
+
+
+def materialise(commit: Commit, op: Materialise) -> OpResult | None:
+    """Create the run of the first occurrence. Any others were deferred by load, and are skipped for overlapping it."""
+    cache, schedule_id = commit.cache, op.schedule_id
+    schedule = cache.schedule(schedule_id)
+    if schedule is None or not _is_ordinary(schedule, op) or refusal_reason(commit, schedule, op) is not None:
+        return None
+    at_ms, overlapping, beside = op.due[0], op.due[1:], schedule.spec.overlap == ALLOW
+    queue = cache.queue_counts(schedule_id)
+    if queue.queued or queue.beside >= concurrency_limit(schedule.spec) or at_ms <= queue.newest_ms:
+        return None
+    start_ms = op.starts_ms[0] if op.starts_ms else None
+    placement = NewRunPlacement(skipped=None, holds_slot=not beside, beside=beside, start_ms=start_ms)
+    run = planned_run(commit, schedule, at_ms, placement)
+    cache.insert_run(run)
+    commit.audit_routine(routine_events.MATERIALISED, commit.voter, run.run_id)
+    cache.update_schedule(
+        schedule_id,
+        slot_run_id=None if beside else run.run_id,
+        watermark_ms=op.until_ms,
+        tail_skip_ms=overlapping[0] if overlapping else None,
+        planned_runs=schedule.planned_runs + 1,
+        revision=commit.revision,
+    )
+    changed: tuple[str, ...] = (f"run:{run.run_id}", f"schedule:{schedule_id}")
+    if overlapping:
+        buffer_skip(commit, schedule, (overlapping[0], overlapping[-1], len(overlapping)), "overlap", run.run_id)
+        changed += commit.take_changed()
+    return OpResult("done", detail={"runs": [run.run_id], "overlap": len(overlapping), "missed": 0}, changed=changed)
+
+
+def _is_ordinary(schedule: Schedule, op: Materialise) -> bool:
+    """Return whether a well-formed plan has one punctual occurrence, followed only by deferred ones to skip."""
+    spec, due = schedule.spec, op.due
+    if op.missed or op.caught_up or spec.is_delivery or spec.max_runs is not None:
+        return False
+    if len(due) != 1 + (op.deferred or 0) or (op.deferred and spec.overlap != "skip"):
+        return False
+    if op.starts_ms and not (len(op.starts_ms) == len(due) == 1 and 0 <= op.starts_ms[0] - due[0] <= spec.jitter_ms):
+        return False
+    return all(map(lt, (op.after_ms, *due), (*due, op.until_ms + 1)))
