@@ -18,6 +18,7 @@ from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.output_requests import OutputUnavailable
+from fencepost.runner.workers.redirects import Redirects
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol import OutputPiece, StreamName
 
@@ -36,6 +37,7 @@ class Runner:
         self._clock = clock
         self._name = name
         self._timing = timing
+        self._redirects = Redirects()
         self._ticker = Ticker(clock=clock, pulse_s=timing.pulse_s)
         self._loop = Loop(
             node=node, memory=memory, clock=clock, name=name, voters=voters, timing=timing, wake_in=self._ticker.wake_in
@@ -136,6 +138,14 @@ class Runner:
             )
             for contact in (owned.workers if owned is not None else ())
         ]
+
+    def record_redirect(self, credential: str) -> None:
+        """Record that a worker polled this voter, which is not the owner."""
+        self._redirects.record(credential, self.owner(), self._clock.mono_s())
+
+    def redirected_workers(self) -> Sequence[str]:
+        """Return the credentials of workers that keep polling this voter instead of the owner."""
+        return self._redirects.persistent(self.owner(), self._clock.mono_s())
 
     def lineage_errors(self) -> Mapping[str, str]:
         """Return, by credential, why workers of another cluster or generation are refused; empty on a non-owner."""

@@ -7111,6 +7111,7 @@ components:
       - uncalled
       - overloaded
       - stranded
+      - redirected
       - runs
       - waiting_pools
       - blocked_pools
@@ -7201,6 +7202,11 @@ components:
           - 'null'
           items:
             $ref: '#/components/schemas/StrandedForm'
+        redirected:
+          description: workers that keep polling this voter although another one is the owner.
+          type: array
+          items:
+            type: string
         runs:
           description: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000
             each.
@@ -7604,7 +7610,8 @@ components:
           - 'null'
         suffrage:
           description: '`voter` counts toward the quorum, `catching_up` is accepted but does not count yet, `not_accepted`
-            awaits `fencepost voter replace`, `retired` was replaced; null while disconnected.'
+            awaits `fencepost voter replace`, `retired` was replaced, `unknown` if the responding voter is itself
+            not accepted yet; null while disconnected.'
           type:
           - string
           - 'null'

@@ -93,5 +93,5 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
     headings = ("WORKER", "LAST CONTACT", "DRAINED SINCE", "INCARNATION", "SLOTS USED")
     yield Table(headings, rows, empty="No workers.", droppable=("INCARNATION",))
     if unseen := health.unseen_workers(view):
-        fix = "Start the worker, or use `fencepost credential revoke` if it is retired"
+        fix = "Start it, or run `fencepost doctor` on its host. If it is retired, use `fencepost credential revoke`"
         yield f"{abbreviate(unseen)}: not seen since {view.owner} took over. {fix}."

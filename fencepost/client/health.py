@@ -19,12 +19,14 @@ class Quorum:
 
     Attributes:
         available: voters that are known to be able to vote and replicate.
-        unconfirmed: other voters that may be able to.
+        unconfirmed: other voters that can, unless their low disks are full.
+        unknown: other voters whose voting rights a replacement has not learned yet.
     """
 
     total: int
     available: int
     unconfirmed: int = 0
+    unknown: int = 0
 
     @property
     def required(self) -> int:
@@ -34,7 +36,7 @@ class Quorum:
     @property
     def is_lost(self) -> bool:
         """Whether a majority is definitely unavailable."""
-        return self.available + self.unconfirmed < self.required
+        return self.available + self.unconfirmed + self.unknown < self.required
 
     @property
     def failures_tolerated(self) -> int:
@@ -60,8 +62,7 @@ def can_vote(*, connected: bool, suffrage: str | None, disk_full: bool) -> bool:
 def quorum(status: StatusForm) -> Quorum:
     """Count the voters as the responding voter sees them.
 
-    Only the leader learns that a peer's disk is full. A follower sees it as low, so such a peer is unconfirmed. So is
-    one whose voting rights a replacement does not know yet.
+    Only the leader learns that a peer's disk is full. A follower sees it as low, so such a peer is unconfirmed.
     """
     voting = [
         voter
@@ -71,7 +72,7 @@ def quorum(status: StatusForm) -> Quorum:
     low = sum(voter.disk_low for voter in voting if voter.name not in {status.node, status.owner})
     unconfirmed = 0 if status.node == status.owner else low
     unknown = sum(voter.suffrage == "unknown" for voter in status.voters)
-    return Quorum(len(status.voters), len(voting) - unconfirmed, unconfirmed + unknown)
+    return Quorum(len(status.voters), len(voting) - unconfirmed, unconfirmed, unknown)
 
 
 def disks_block_work(status: StatusForm) -> bool:
@@ -110,8 +111,19 @@ def workers_by_credential(status: StatusForm) -> dict[str, list[WorkerForm]]:
 
 
 def unseen_workers(status: StatusForm) -> list[str]:
-    """Return the workers that have a valid credential and have not contacted the current owner."""
-    return [name for name in status.unheard or () if name not in (status.refused or ())]
+    """Return the workers that have a valid credential and have not contacted the current owner, for no known reason."""
+    explained = {*(status.refused or ()), *status.redirected}
+    return [name for name in status.unheard or () if name not in explained]
+
+
+def cut_off_workers(status: StatusForm) -> list[str]:
+    """Return the workers that reach the responding voter but not the owner."""
+    in_contact = {
+        name
+        for name, instances in workers_by_credential(status).items()
+        if not all(is_out_of_contact(worker, status) for worker in instances)
+    }
+    return [] if status.workers is None else [name for name in status.redirected if name not in in_contact]
 
 
 def pool_workers(pool: str, status: StatusForm) -> Sequence[WorkerForm]:

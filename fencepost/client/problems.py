@@ -95,14 +95,17 @@ def abbreviate(names: Sequence[str]) -> str:
 
 def describe_tolerance(quorum: health.Quorum) -> str:
     """State how many more voters may fail, without a final period."""
+    if quorum.unknown:
+        return "Voter failures tolerated: unknown until this voter is accepted"
     caveat = ", assuming that low disks are full" if quorum.unconfirmed else ""
     return f"Voter failures tolerated: {quorum.failures_tolerated}{caveat}"
 
 
 def _rejected_disks(status: StatusForm) -> Iterator[HealthProblem]:
     """Yield one problem if any disks are not accepted: either mixed restores or a pending replacement."""
-    names = ", ".join(voter.name for voter in status.voters if voter.suffrage == "not_accepted")
-    if names and status.owner is None and status.generation > 1:
+    rejected = [voter.name for voter in status.voters if voter.suffrage == "not_accepted"]
+    names = ", ".join(rejected)
+    if names and status.node not in rejected and status.owner is None and status.generation > 1:
         yield HealthProblem(
             "mixed_restores",
             f"{names}: from a different restore than {status.node}. Keep the data directories of one restore and copy"
@@ -170,12 +173,19 @@ def _disk_space_problems(status: StatusForm) -> Iterator[HealthProblem]:
 
 def _worker_problems(status: StatusForm) -> Iterator[HealthProblem]:
     """Yield problems if there are no workers, or some are out of contact, refused or without capacity."""
+    if cut_off := health.cut_off_workers(status):
+        yield HealthProblem(
+            "worker_cut_off",
+            f"Running, but cannot reach the owner, {status.owner}: {abbreviate(cut_off)}. Run `fencepost doctor` on"
+            f" the worker's host, and check the firewall and that `admission_urls` leads to {status.owner}.",
+        )
     if status.workers == []:
         yield HealthProblem("no_workers", f"No workers are connected, so no job can run.{_unseen_hint(status)}")
     lost = [
         f"{name} ({format_duration(min(worker.last_contact_s for worker in instances))})"
         for name, instances in health.workers_by_credential(status).items()
         if all(health.worker_state(worker, status) is WorkerState.OUT_OF_CONTACT for worker in instances)
+        and name not in cut_off
     ]
     if lost:
         fix = "Restart the worker" + ("; its report may resolve Unknown runs" if status.unresolved else "")

@@ -46,7 +46,8 @@ class VoterForm(Struct, frozen=True):
     Attributes:
         disk_id: its current disk identity; null while disconnected.
         suffrage: `voter` counts toward the quorum, `catching_up` is accepted but does not count yet, `not_accepted`
-            awaits `fencepost voter replace`, `retired` was replaced; null while disconnected.
+            awaits `fencepost voter replace`, `retired` was replaced, `unknown` if the responding voter
+            is itself not accepted yet; null while disconnected.
         disk_low: its disk is nearly full; no new work starts while this is true of a majority.
         disk_full: it reported a full disk to the leader; it cannot lead, vote or replicate until space is freed.
         version: the highest cluster version that it supports; null while disconnected.
@@ -214,6 +215,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         uncalled: see `WorkersForm`; null unless this voter is the owner.
         overloaded: see `WorkersForm`; null unless this voter is the owner.
         stranded: see `WorkersForm`; null unless this voter is the owner.
+        redirected: workers that keep polling this voter although another one is the owner.
         runs: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000 each.
         waiting_pools: pools in which a run of the caller's namespaces waits for a worker or for capacity.
         blocked_pools: full pools in which attempts await attestation; for a namespace-restricted caller, only those
@@ -251,6 +253,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     uncalled: list[UncalledForm] | None
     overloaded: dict[str, str] | None = None
     stranded: list[StrandedForm] | None = None
+    redirected: list[str] = []
     runs: dict[str, int]
     waiting_pools: list[str]
     blocked_pools: list[BlockedPoolForm] = []

@@ -98,9 +98,10 @@ class Admission:
             NotApplied: its credential exceeds a quota.
         """
         owned = self._runner.owned
-        if owned is None:
-            return self._not_owner()
         credential = credential_of(principal.name)
+        if owned is None:
+            self._runner.record_redirect(credential)
+            return self._not_owner()
         try:
             await self._check_lineage(message)
         except LineageRefused as error:

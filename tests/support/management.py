@@ -244,6 +244,9 @@ class FakeOwner:
         piece = text[begins : offset if back else begins + CHUNK_BYTES]
         return OutputPiece("q", begins, b64encode(piece).decode(), of[0] in self.writing, is_known=True)
 
+    def redirected_workers(self) -> list[str]:
+        return []
+
     def lineage_errors(self) -> dict[str, str]:
         return {}
 

@@ -139,6 +139,10 @@ class Owner(Protocol):
         """Return the workers that polled since the takeover."""
         ...
 
+    def redirected_workers(self) -> Sequence[str]:
+        """Return the credentials of workers that keep polling this voter instead of the owner."""
+        ...
+
     def lineage_errors(self) -> Mapping[str, str]:
         """Return why workers of another cluster or a later generation are refused, by the names of their credentials."""
         ...

@@ -203,6 +203,7 @@ def status_form(
         uncalled=None if owner_view is None else owner_view.uncalled,
         overloaded=None if owner_view is None else owner_view.overloaded,
         stranded=None if owner_view is None else owner_view.stranded,
+        redirected=list(owner.redirected_workers()),
         runs=totals.by_state,
         waiting_pools=totals.waiting_pools,
         blocked_pools=[each for each in _blocked_pools(db) if namespaces is None or each.name in totals.waiting_pools],

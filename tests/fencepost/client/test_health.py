@@ -59,6 +59,8 @@ def test_a_follower_assumes_that_a_low_disk_of_a_peer_may_be_full():
     [
         {},
         {"certificates": {"authority": 60}},
+        {"workers": [{"name": "w1"}], "redirected": ["w1"]},
+        {"faults": [{"suffrage": "unknown"}] * 2},
         {"workers": [SILENT | {"last_contact_s": 29.9}], "waiting_pools": ["gpu"]},
         {"workers": [SILENT | DRAINED | {"takes_nothing": True}], "unheard": ["temp"]},
         {"workers": [SILENT | {"name": "web/1"}, {"name": "web/2"}]},
@@ -86,6 +88,8 @@ def test_healthy_states(fields):
         ({"clock": "clock_stepped"}, "clock_stepped", "`fencepost clock accept`"),
         ({"clock": "clock_behind", "now": "2036-12-23T10:00:00Z"}, "clock_behind", "until 2036-12-23T10:00:00Z"),
         ({"workers": [], "unheard": ["w2"]}, "no_workers", "w2"),
+        ({"workers": [SILENT], "redirected": ["w1"]}, "worker_cut_off", "cannot reach the owner"),
+        ({"redirected": ["w2"], "unheard": ["w2"]}, "worker_cut_off", "w2. Run `fencepost doctor`"),
         ({"refused": {"w2": "wrong generation"}}, "worker_refused", "wrong generation"),
         ({"workers": [SILENT | {"name": "web/1"}], "unresolved": 1}, "worker_out_of_contact unresolved", "web (30 s)"),
         ({"workers": [SILENT], "waiting_pools": ["gpu"]}, "worker_out_of_contact pool_stalled", "pool gpu"),
