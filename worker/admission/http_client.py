@@ -154,15 +154,18 @@ class HttpAdmission:
             if url is None or (found_voter and self._route.is_obsolete(url)):
                 break
             try:
-                response = await self._post(url, path, body, timeout_s)
-                found_voter = True
-                return self._decode_response(url, *response, decode)
+                return await self._send_to(url, path, body, decode, timeout_s)
             except Unreachable as fault:
                 tried[url] = str(fault)
+                found_voter = found_voter or fault.status == _MISDIRECTED
             except RequestFailed:
                 self._route.demote(url)
                 raise
         raise Unreachable(f"no owner found; {'; '.join(tried.values())}")
+
+    async def _send_to(self, url: str, path: str, body: bytes, decode: Callable[[bytes], T], timeout_s: float) -> T:
+        """POST once to one voter and decode the response with `decode`; raise RequestFailed on failure."""
+        return self._decode_response(url, *await self._post(url, path, body, timeout_s), decode)
 
     async def _post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, Mapping[str, str], bytes]:
         """POST to one voter and return status, headers and body. Retry a 401 if the token has been rotated.
@@ -205,7 +208,7 @@ class HttpAdmission:
                 return reply
             if status == _MISDIRECTED:
                 self._route.apply_owner_hint(url, msgspec.json.decode(raw, type=NotOwner).urls)
-                raise Unreachable(f"{url}: not the owner")
+                raise Unreachable(f"{url}: not the owner", status=status)
         except msgspec.MsgspecError as fault:
             raise ReplyLost(f"{url}: the reply cannot be read: {fault}") from fault
         raise _error_for_response(url, status, headers, raw)

@@ -89,7 +89,7 @@ def test_healthy_states(fields):
         ({"clock": "clock_behind", "now": "2036-12-23T10:00:00Z"}, "clock_behind", "until 2036-12-23T10:00:00Z"),
         ({"workers": [], "unheard": ["w2"]}, "no_workers", "w2"),
         ({"workers": [SILENT], "redirected": ["w1"]}, "worker_cut_off", "cannot reach the owner"),
-        ({"redirected": ["w2"], "unheard": ["w2"]}, "worker_cut_off", "w2. Run `fencepost doctor`"),
+        ({"workers": [{"name": "w1"}], "redirected": ["w2"], "unheard": ["w2"]}, "worker_cut_off", "w2. Run `fencepost doctor`"),
         ({"refused": {"w2": "wrong generation"}}, "worker_refused", "wrong generation"),
         ({"workers": [SILENT | {"name": "web/1"}], "unresolved": 1}, "worker_out_of_contact unresolved", "web (30 s)"),
         ({"workers": [SILENT], "waiting_pools": ["gpu"]}, "worker_out_of_contact pool_stalled", "pool gpu"),

@@ -342,7 +342,7 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
     assert set(other) == {
         "caller", "cluster_id", "generation", "cluster_version", "node", "role", "owner", "epoch", "revision", "term", "applied_index",
         "voters", "workers", "unheard", "refused", "uncalled", "runs", "waiting_pools", "clock", "now", "tzdata", "frozen", "timing", "trouble", "held_up", "uncovered_namespaces", "untold",
-        "backup", "overloaded", "stranded", "blocked_pools",
+        "backup", "overloaded", "stranded", "redirected", "blocked_pools",
         "unresolved", "troubled", "certificates",
     }  # fmt: skip
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}
