@@ -61,6 +61,14 @@ CERTIFICATES: Final[RoutePermissions] = MappingProxyType(
 SCOPE: Final[RoutePermissions] = MappingProxyType(
     {("GET", "/v1/scope"): Access(frozenset({"worker"}), NamespaceScope.UNRESTRICTED)}
 )
+VOTER_JOIN: Final[RoutePermissions] = MappingProxyType(
+    {("POST", "/v1/voters/join"): _INVITED, ("POST", "/v1/voters/join/disk"): _INVITED}
+)
+"""On the admission listener of the voter that issued the invitation."""
+VOTER_INVITE: Final[RoutePermissions] = MappingProxyType(
+    {("POST", "/v1/voters/invite"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE)}
+)
+"""On the management listener. It is never relayed, and also needs a credential from the voter's files."""
 MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
     {
         ("GET", "/healthz"): _HEALTH_CHECK,
@@ -131,8 +139,8 @@ PROBES: Final[RoutePermissions] = MappingProxyType(
 LISTENERS: Final[Mapping[str, RoutePermissions]] = MappingProxyType(
     {
         "cluster": CLUSTER,
-        "admission": {**ADMISSION, **CERTIFICATES, **SCOPE},
-        "management": MANAGEMENT,
+        "admission": {**ADMISSION, **CERTIFICATES, **SCOPE, **VOTER_JOIN},
+        "management": {**MANAGEMENT, **VOTER_INVITE},
         "probes": PROBES,
     }
 )

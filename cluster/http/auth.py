@@ -56,6 +56,7 @@ class Authenticator:
         """Load the local credentials; raises like `set_local`."""
         self._local: dict[bytes, Principal] = {}
         self._replicated: dict[bytes, Principal] = {}
+        self._invitations: dict[bytes, Principal] = {}
         self.refresh_replicated: Callable[[], Awaitable[None]] | None = None
         self.set_local(entries)
 
@@ -87,7 +88,12 @@ class Authenticator:
         local_names = {principal.name for principal in self._local.values()}
         self._replicated = dict(principals)
         others = {digest: principal for digest, principal in principals.items() if principal.name not in local_names}
-        self._principals = others | self._local
+        self._principals = self._invitations | others | self._local
+
+    def set_invitations(self, principals: Mapping[bytes, Principal]) -> None:
+        """Replace the invitations that only this voter knows, keyed by the SHA-256 of their secrets."""
+        self._invitations = dict(principals)
+        self.set_replicated(self._replicated)
 
     @property
     def local_principals(self) -> tuple[Principal, ...]:

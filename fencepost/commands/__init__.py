@@ -73,6 +73,7 @@ EXAMPLES: Final = (
     "redeliver --endpoint shop/orders --since 2026-12-01T00:00Z",
     "notify test ops/on-call --wait",
     "init cluster --host node1=10.0.0.1 --host node2=10.0.0.2 --host node3=10.0.0.3",
+    "voter invite node3 --host 10.0.0.9",
     "worker --config worker.toml --tasks myapp.jobs",
     "worker add web3 --pools default,reports",
     "worker pools web3 default,reports,gpu",

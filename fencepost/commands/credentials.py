@@ -65,7 +65,7 @@ def register(commands: Commands) -> None:
     )
     _add_limits(new, require_targets=False)
     app = add_change(actions, "issue", "Create a token for an application or CI, with a ready app.toml.", issue)
-    app.add_argument("name", metavar="NAME", type=_name_argument, help="credential name")
+    app.add_argument("name", metavar="NAME", type=name_argument, help="credential name")
     app.add_argument(
         "--namespaces", metavar="NS,...", type=names_argument, required=True, help="namespaces that it may access"
     )
@@ -108,14 +108,14 @@ def _rate_limit_argument(text: str) -> int:
     return int(text)
 
 
-def _name_argument(text: str) -> str:
+def name_argument(text: str) -> str:
     if NAME.fullmatch(text) is None:
         raise ArgumentTypeError(f"{quoted(text)} is not a name: {NAME_FORM}")
     return text
 
 
 def names_argument(text: str) -> list[str]:
-    return [_name_argument(each) for each in text.split(",")]
+    return [name_argument(each) for each in text.split(",")]
 
 
 def _list_credentials(arguments: Namespace, shell: Shell) -> Exit:
@@ -149,16 +149,18 @@ def _rotate(arguments: Namespace, shell: Shell) -> Exit:
     )
 
 
-def _invite(arguments: Namespace, shell: Shell, build_request: Callable[[str], Change[Invited]]) -> Exit:
-    """Send the request built from a secret's digest, and print only the invitation on standard output, for piping.
-
-    Its secret is derived from the caller's token and the idempotency key, so a retry prints the same invitation.
-    """
-    client = shell.client
-    if client.derive_secret is None:
+def invitation_secret(arguments: Namespace, shell: Shell) -> tuple[str, str]:
+    """Return an idempotency key and a secret derived from it and the caller's token, so that a retry has the same."""
+    if shell.client.derive_secret is None:
         raise InputError("an invitation is a secret, and this output may be logged: run the command in a shell")
     key = shell.key(arguments)
-    secret = client.derive_secret(f"invitation {key}")
+    return key, shell.client.derive_secret(f"invitation {key}")
+
+
+def _invite(arguments: Namespace, shell: Shell, build_request: Callable[[str], Change[Invited]]) -> Exit:
+    """Send the request built from a secret's digest, and print the invitation."""
+    client = shell.client
+    key, secret = invitation_secret(arguments, shell)
     result = client.change(build_request(hashlib.sha256(secret.encode()).hexdigest()), key, arguments.because)
     invited = result.value
     invitation = Invitation(
@@ -172,8 +174,13 @@ def _invite(arguments: Namespace, shell: Shell, build_request: Callable[[str], C
     )
     host = "the new host" if invited.role == "worker" else "a voter's host"
     shell.warn(f"run `fencepost join DIR` on {host} and enter the line below; it works once, until {invited.until}")
+    return print_invitation(shell, invitation, key, result.json)
+
+
+def print_invitation(shell: Shell, invitation: Invitation, key: str, response: object) -> Exit:
+    """Print only the invitation on standard output, or how to print it again if that fails."""
     try:
-        shell.write(invitation.encode(), result.json)
+        shell.write(invitation.encode(), response)
     except (OutputError, KeyboardInterrupt) as error:
         shell.warn(f"done, but the invitation is lost; repeat with --key {key}: {str(error) or 'interrupted'}")
         return Exit.REFUSED

@@ -10,10 +10,14 @@ from pathlib import Path
 
 from fencepost.cli.parser import Commands, add_command, between
 from fencepost.cli.stdio import report_done, warn
+from fencepost.commands.join import add_host_options
 from fencepost.config.address import HIGHEST_PORT, is_host
 from fencepost.config.layout import CONSOLE_OFFSET, LOOPBACK, MAX_WORKERS, VOTERS, Layout, display_name
+from fencepost.config.packaged import service_of
 from fencepost.errors import Exit, InputError
+from fencepost.process.host_setup import HostSetup
 from fencepost.provisioning import init
+from fencepost.provisioning.local_worker import worker_config
 from fencepost.provisioning.requirements import kernel_warning
 
 
@@ -22,7 +26,10 @@ def register(commands: Commands) -> None:
     command.add_argument("folder", metavar="DIR", type=Path, help="cluster directory; must be new or empty")
     command.add_argument("--voters", type=int, choices=VOTERS, default=3, help="number of voters (default: 3)")
     command.add_argument(
-        "--workers", type=between(0, MAX_WORKERS), default=1, metavar="N", help="number of workers (default: 1)"
+        "--workers",
+        type=between(0, MAX_WORKERS),
+        metavar="N",
+        help="number of workers with credentials in the voters' files (default: 1, or 0 with --local-worker)",
     )
     command.add_argument(
         "--cluster-id",
@@ -44,10 +51,11 @@ def register(commands: Commands) -> None:
         default=[],
         metavar="NODE=ADDR",
         help=(
-            f"address of a voter's cluster and admission listeners (default: {LOOPBACK}); enables TLS; repeatable. "
-            "The management listener stays on loopback"
+            f"IP address or host name at which a voter is reached (default: {LOOPBACK}); enables TLS; repeatable. "
+            "node1 is this host. The management listener stays on loopback"
         ),
     )
+    add_host_options(command)
     command.set_defaults(main=init_cluster)
 
 
@@ -56,17 +64,25 @@ def init_cluster(arguments: Namespace) -> Exit:
     layout = Layout(
         cluster_id=arguments.cluster_id or str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)),
         voters=arguments.voters,
-        workers=arguments.workers,
+        workers=int(arguments.worker is None) if arguments.workers is None else arguments.workers,
         base_port=arguments.base_port,
         hosts=_parse_hosts(arguments),
         tls_from_ms=time.time_ns() // 1_000_000 if arguments.host else None,
         name=display_name(arguments.folder.absolute().name),
+        listen=arguments.listen,
     )
+    local = [name for name in layout.voter_names() if layout.hosts.get(name) == layout.hosts.get("node1")]
+    worker = worker_config(arguments.folder) if arguments.worker else None
+    host = HostSetup([arguments.folder / f"{name}.toml" for name in local], worker, arguments.start)
+    _check_host_options(arguments, layout)
+    host.require_startable()
+    host.require_no_worker("init")
     init.create(arguments.folder, layout, secrets.token_hex)
+    host.create_worker(arguments.worker, host.voters[0])
     if (warning := kernel_warning()) is not None:
         warn(warning)
     return report_done(
-        f"created {arguments.folder}: {', '.join(layout.files())}\n{_next_step_hint(arguments)}",
+        f"created {arguments.folder}: {', '.join(layout.files())}\n{_next_steps(arguments, layout, host)}",
         f"created {arguments.folder}",
     )
 
@@ -82,13 +98,37 @@ def _parse_hosts(arguments: Namespace) -> dict[str, str]:
     return hosts
 
 
-def _next_step_hint(arguments: Namespace) -> str:
-    """Return the advice printed after `init`: restore if a cluster ID was given, otherwise start the processes."""
+def _check_host_options(arguments: Namespace, layout: Layout) -> None:
+    """Raise InputError if `--listen`, `--local-worker` or `--start` cannot work, before anything is written."""
+    if arguments.listen is not None and not arguments.host:
+        raise InputError("--listen needs --host, which enables TLS and gives the address that other hosts use")
+    if arguments.cluster_id and (arguments.start or arguments.worker):
+        raise InputError("with --cluster-id, the next step is `fencepost restore`; omit --start and --local-worker")
+    if arguments.worker in {*layout.voter_names(), *layout.credentials()}:
+        raise InputError(
+            f"--local-worker {arguments.worker}: a voter or another credential has this name; choose another"
+        )
+
+
+def _next_steps(arguments: Namespace, layout: Layout, host: HostSetup) -> str:
+    """Start this host's services if asked to, and return the advice to print after `init`."""
     folder = arguments.folder
     if arguments.cluster_id:  # its voters are lost
         return f"next: fencepost restore BACKUP {folder} (docs/how-to/disaster-recovery.md)"
-    voter = f"`fencepost runner --config {folder / 'node1.toml'}`"
-    return f"next: start each voter (for example, {voter}), then each worker with `fencepost worker`"
+    is_packaged = service_of("runner", host.voters[0]) is not None
+    if not (arguments.host or arguments.worker or is_packaged):
+        voter = f"`fencepost runner --config {folder / 'node1.toml'}`"
+        return f"next: start each voter (for example, {voter}), then each worker with `fencepost worker`"
+    lines = [host.start_or_hint()]
+    if others := [name for name in layout.hosts if folder / f"{name}.toml" not in host.voters]:
+        config = "" if is_packaged else f" --config {folder / 'operator.toml'}"
+        lines.append("then invite the other voters; the first election needs all of them:")
+        lines += [
+            f"  fencepost voter invite {name}{config} | ssh {layout.hosts[name]} fencepost join {folder}"
+            + (" --start" if is_packaged else "")
+            for name in others
+        ]
+    return "\n".join(lines)
 
 
 def _cluster_id_argument(text: str) -> str:

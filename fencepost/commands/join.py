@@ -1,28 +1,38 @@
-"""`fencepost join`: redeems an invitation and registers this host's token."""
+"""`fencepost join`: redeems an invitation of a worker, user or voter on this host."""
 
 import secrets
 import socket
 import ssl
 import sys
 import time
-from argparse import Namespace
-from collections.abc import Callable
-from dataclasses import replace
+from argparse import ArgumentTypeError, Namespace
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
 from getpass import getpass
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
-from fencepost.cli.parser import Commands, add_command
-from fencepost.cli.stdio import is_terminal, report_done
-from fencepost.client.sync import RetryPolicy, http_client
+from fencepost.cli.parser import Commands, Parser, add_command
+from fencepost.cli.stdio import is_terminal, report_done, warn
+from fencepost.client.sync import FileSink, RetryPolicy, http_client
+from fencepost.commands.credentials import name_argument
+from fencepost.config.address import is_host
 from fencepost.config.client_file import ClientConfig
-from fencepost.config.invitation import MAX_CHARS, Invitation
+from fencepost.config.invitation import MAX_CHARS, VOTER, Invitation
+from fencepost.config.packaged import start_command
 from fencepost.errors import Exit, Failure, InputError, Unauthenticated, Uncertain
+from fencepost.models.calls import Change
 from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
+from fencepost.models.voter_invitations import DOWNLOAD_DISK_FILE, JOIN_VOTER, DiskFileBody, JoinVoterBody, VoterFiles
+from fencepost.process.host_setup import HostSetup
 from fencepost.provisioning import join
+from fencepost.provisioning.join_voter import VoterJoin
+from fencepost.provisioning.local_worker import worker_config
 from fencepost.runner.ids import uuid7
 
 TRIES: Final = 3
+
+T = TypeVar("T")
 
 
 def register(commands: Commands) -> None:
@@ -32,7 +42,35 @@ def register(commands: Commands) -> None:
     command.add_argument(
         "folder", metavar="DIR", type=Path, help="directory to write; must be new, empty or from an earlier join"
     )
+    add_host_options(command)
     command.set_defaults(main=join_cluster)
+
+
+def add_host_options(command: Parser) -> None:
+    """Add the options that `join` shares with `init`."""
+    command.add_argument(
+        "--listen",
+        type=address_argument,
+        metavar="ADDR",
+        help=(
+            "address that this host's voter binds, such as 0.0.0.0 behind NAT or :: for IPv6 (default: its advertised"
+            " IP address, or 0.0.0.0 for a host name)"
+        ),
+    )
+    command.add_argument(
+        "--local-worker",
+        dest="worker",
+        type=name_argument,
+        metavar="NAME",
+        help="also set up a worker of the default pool beside this host's voter, in DIR-worker",
+    )
+    command.add_argument("--start", action="store_true", help="enable and start the Debian package's services")
+
+
+def address_argument(text: str) -> str:
+    if not is_host(text):
+        raise ArgumentTypeError("expected an IP address or host name without a port, such as 10.0.0.5")
+    return text
 
 
 def join_cluster(arguments: Namespace) -> Exit:
@@ -43,34 +81,98 @@ def join_cluster(arguments: Namespace) -> Exit:
         text = "" if sys.stdin is None else sys.stdin.read(MAX_CHARS)
     randomness = secrets.SystemRandom()
     retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)
-    next_step = redeem_invitation(
-        arguments.folder,
-        Invitation.decode(text),
-        retry,
-        lambda: uuid7(time.time_ns() // 1_000_000, randomness),
-        secrets.token_hex,
-    )
-    return report_done(next_step, next_step)
+    invitation = Invitation.decode(text)
+
+    def new_key() -> str:
+        return uuid7(time.time_ns() // 1_000_000, randomness)
+
+    if invitation.role == VOTER:
+        outcome = _join_as_voter(arguments, invitation, InvitingVoter(invitation, arguments.worker, retry, new_key))
+        return report_done(outcome, outcome)
+    if arguments.listen or arguments.worker or (arguments.start and invitation.role != "worker"):
+        raise InputError(
+            f"--listen and --local-worker need a voter's invitation, and --start a voter's or worker's; this one is for the"
+            f" {invitation.role} {invitation.name}"
+        )
+    host = HostSetup((), arguments.folder / "worker.toml", arguments.start)
+    host.require_startable()
+    outcome = redeem_invitation(arguments.folder, invitation, retry, new_key, secrets.token_hex)
+    if arguments.start:
+        outcome = f"joined as {invitation.name}; {host.start_or_hint()}"
+    return report_done(outcome, outcome)
+
+
+def _join_as_voter(arguments: Namespace, invitation: Invitation, issuer: "InvitingVoter") -> str:
+    """Set up this host's voter and any worker, start them if asked to, and return the text to print."""
+    voter = VoterJoin(arguments.folder, invitation, issuer, secrets.token_hex, arguments.listen, warn)
+    host = HostSetup([voter.config], worker_config(arguments.folder) if arguments.worker else None, arguments.start)
+    host.require_startable()
+    if not voter.is_redeemed():
+        host.require_no_worker("join")
+    voter.run(lambda staged: host.create_worker(arguments.worker, staged))
+    if host.worker is not None and not host.worker.exists():
+        raise Failure("this host has joined without a worker; omit --local-worker and use `fencepost worker add`")
+    return f"joined as {invitation.name}; {host.start_or_hint()}"
+
+
+@dataclass(frozen=True, slots=True)
+class InvitingVoter:
+    """Redeems a voter's invitation at its issuer, over TLS that trusts only the cluster's CA."""
+
+    invitation: Invitation
+    worker: str | None
+    retry: RetryPolicy
+    new_key: Callable[[], str]
+
+    def redeem(self, seed: str) -> VoterFiles:
+        return self._send(JOIN_VOTER.call(JoinVoterBody(seed, self.worker)))
+
+    def download(self, seed: str, file: str, write: Callable[[Iterator[bytes]], None]) -> None:
+        self._send(DOWNLOAD_DISK_FILE.call(DiskFileBody(seed, file)), lambda _, chunks: write(chunks))
+
+    def _send(self, call: Change[T], sink: FileSink | None = None) -> T:
+        invitation = self.invitation
+        if invitation.ca is None or not all(url.startswith("https://") for url in invitation.admission_urls):
+            raise InputError("a voter's invitation can only be redeemed over TLS; create a new one")
+        config = ClientConfig(management_urls=tuple(invitation.admission_urls), token=invitation.secret.encode())
+        advice = "only the voter that issued the invitation can redeem it; check that it runs and the port is open"
+        client = http_client(
+            config, self.retry, _trust(invitation.ca), sink, cluster_ca=True, unreachable_advice=advice
+        )
+        try:
+            return client.change(call, self.new_key()).value
+        except Unauthenticated as error:
+            raise Failure(
+                f"the invitation was replaced; use the latest, or run `fencepost voter invite {invitation.name}` again"
+            ) from error
+        except Uncertain as error:
+            raise JoinUncertain(error.key, str(error)) from error
 
 
 class JoinUncertain(Uncertain):
-    """No voter confirmed whether the token was registered."""
+    """No voter confirmed whether the invitation was redeemed."""
 
     def retry_flags(self) -> str:
         return "the same invitation"
 
 
-def _prepare_tls(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
-    """Return a new private key, its signing request and a context that trusts only `ca`; raises InputError."""
-    from fencepost.tls.authority import CertificateError, new_key_and_csr
+def _trust(ca: str) -> ssl.SSLContext:
+    """Return a context that trusts only `ca`; raises InputError."""
+    from fencepost.tls.authority import CertificateError
     from fencepost.tls.contexts import TlsContexts
 
     try:
-        context = TlsContexts(ca.encode()).client
+        return TlsContexts(ca.encode()).client
     except CertificateError as error:
         raise InputError(f"the invitation cannot be used: {error}") from None
+
+
+def _prepare_tls(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
+    """Return a new private key, its signing request and a context that trusts only `ca`; raises InputError."""
+    from fencepost.tls.authority import new_key_and_csr
+
     key, request = new_key_and_csr()
-    return key, request.decode("ascii"), context
+    return key, request.decode("ascii"), _trust(ca)
 
 
 def redeem_invitation(
@@ -111,6 +213,6 @@ def redeem_invitation(
 
     file = join.join(folder, invitation, register, token_hex)
     if invitation.role == "worker":
-        return f"joined as {invitation.name}; next: fencepost worker --config {file}"
+        return f"joined as {invitation.name}; next: {start_command('worker', file)}"
     token = file.parent / "credentials" / f"{invitation.name}.token"
     return f"joined as {invitation.name}; next: fencepost status --config {file}; sign in to the console with the token in {token}"

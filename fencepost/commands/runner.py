@@ -25,4 +25,4 @@ def _serve(arguments: Namespace) -> int:
     from fencepost.process import runner_process
     from fencepost.stdin.standard_input import StandardInput
 
-    return runner_process.run(config, partial(load_node, arguments.config), partial(StandardInput, parser()))
+    return runner_process.run(config, arguments.config, partial(StandardInput, parser()))

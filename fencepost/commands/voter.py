@@ -1,5 +1,6 @@
-"""`fencepost voter prepare` and `fencepost voter replace`."""
+"""`fencepost voter invite`, `fencepost voter prepare` and `fencepost voter replace`."""
 
+import hashlib
 import secrets
 import time
 from argparse import Namespace
@@ -7,17 +8,30 @@ from pathlib import Path
 
 from fencepost.cli.declared import Option, add_mutation
 from fencepost.cli.parser import Commands, add_command, between
+from fencepost.cli.shell import Shell, add_change
 from fencepost.cli.stdio import report_done, warn
+from fencepost.commands.credentials import invitation_secret, name_argument, print_invitation
+from fencepost.commands.join import address_argument
 from fencepost.config.files import load_node
+from fencepost.config.invitation import VOTER, Invitation
 from fencepost.errors import Exit
 from fencepost.models.cluster import REPLACE_VOTER
+from fencepost.models.voter_invitations import INVITE_VOTER, InviteVoterBody
 from fencepost.provisioning import prepare
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 
 
 def register(commands: Commands) -> None:
-    voter = add_command(commands, "voter", "Replace a voter's lost disk.")
+    voter = add_command(commands, "voter", "Set up a voter's host, or replace its lost disk.")
     actions = voter.add_subparsers(dest="action", required=True, metavar="ACTION")
+    description = (
+        "Invite a host to be a voter: a further one of a new or restored cluster, or the replacement of a lost one. "
+        "Run this on a running voter's host, and redeem the invitation with `fencepost join`."
+    )
+    invite = add_change(actions, "invite", description, invite_voter)
+    invite.add_argument("voter", metavar="NAME", type=name_argument, help="voter name")
+    description = "IP address or host name at which the new host is reached (default: the voter's current one)"
+    invite.add_argument("--host", metavar="ADDR", type=address_argument, help=description)
     command = add_command(
         actions, "prepare", "Create an empty data directory for the voter. Run this on the voter's host."
     )
@@ -29,6 +43,27 @@ def register(commands: Commands) -> None:
     add_mutation(
         actions, "replace", REPLACE_VOTER, "Admit a voter's new disk. The lost disk is rejected permanently.", disk
     )
+
+
+def invite_voter(arguments: Namespace, shell: Shell) -> Exit:
+    key, secret = invitation_secret(arguments, shell)
+    body = InviteVoterBody(arguments.voter, hashlib.sha256(secret.encode()).hexdigest(), arguments.host)
+    result = shell.client.change(INVITE_VOTER.call(body), key, arguments.because)
+    invited = result.value
+    invitation = Invitation(
+        name=invited.voter,
+        role=VOTER,
+        secret=secret,
+        admission_urls=[invited.admission_url],
+        ca=invited.ca,
+        cluster_id=invited.cluster_id,
+    )
+    disk = "a new disk, which replaces the old one permanently" if invited.replaces else "its first disk"
+    shell.warn(
+        f"pass the line below to `fencepost join DIR` on the host of {invited.url}, which becomes {invited.voter} with"
+        f" {disk}; it works once, until {invited.until}"
+    )
+    return print_invitation(shell, invitation, key, result.json)
 
 
 def prepare_voter(arguments: Namespace) -> Exit:

@@ -7,6 +7,8 @@ from typing import Final
 from urllib.parse import urlsplit
 
 HIGHEST_PORT: Final = 65_535
+ANY_IPV4: Final = "0.0.0.0"  # noqa: S104 -- bound only by listeners that use TLS
+WILDCARDS: Final = frozenset({ANY_IPV4, "::"})
 
 _HOST_NAME: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?")
 
@@ -74,6 +76,18 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
+
+
+def listen_host(advertised: str) -> str:
+    """Return the host to bind for an advertised one: the same IP address, or all IPv4 interfaces for a name.
+
+    A host may resolve its own name differently from its peers. Debian maps it to 127.0.1.1.
+    """
+    try:
+        ipaddress.ip_address(advertised)
+    except ValueError:
+        return advertised if is_loopback(advertised) else ANY_IPV4
+    return advertised
 
 
 def bracketed(host: str) -> str:

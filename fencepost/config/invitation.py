@@ -12,6 +12,8 @@ from fencepost.models.common import Name
 PREFIX: Final = "fencepost-invitation-"
 MAX_CHARS: Final = 1 << 16
 """Maximum length of an encoded invitation."""
+VOTER: Final = "voter"
+"""The role in the invitation of a voter's host."""
 
 
 class Invitation(msgspec.Struct, frozen=True, kw_only=True):
@@ -23,6 +25,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
         management_urls: the URLs for a user's commands on a voter host.
         pools: the pools that a worker may serve; None for all.
         ca: the cluster's CA certificates in PEM; None if the cluster does not terminate TLS itself.
+        cluster_id: set for a voter, whose host may still have its old files.
     """
 
     name: Name
@@ -32,6 +35,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
     management_urls: list[str] = []
     pools: list[str] | None = None
     ca: str | None = None
+    cluster_id: str | None = None
 
     def __repr__(self) -> str:
         """Show only the name and role, so that the secret stays out of logs."""
@@ -49,6 +53,8 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
             InputError: the text is invalid. The message never includes it.
         """
         word = "".join(text.split())
+        if not word:
+            raise InputError("no invitation on standard input; if another command was to print it, see its error")
         if not word.startswith(PREFIX):
             raise InputError(f"invalid invitation; it must begin with {PREFIX}, as `fencepost worker add` printed it")
         packed = word.removeprefix(PREFIX)

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from fencepost.config.address import bracketed
+from fencepost.config.address import WILDCARDS, bracketed, listen_host
 
 FOLDER: Final = ".fencepost"
 """The default cluster folder of `dev` and `up`, next to the schedule file."""
@@ -16,8 +16,9 @@ VOTERS: Final = (1, 3, 5)
 MAX_WORKERS: Final = 100
 ADMISSION_OFFSET: Final = 100
 MANAGEMENT_OFFSET: Final = 200
+PROBES_OFFSET: Final = 300
+"""Left free for the optional probes listener."""
 CONSOLE_OFFSET: Final = 400
-"""Offset 300 is left free for the probes listener."""
 SLOTS: Final = 8
 MAX_DISPLAY_CHARS: Final = 40
 """Maximum length of a cluster's display name."""
@@ -30,7 +31,8 @@ class Layout:
     """The names, addresses and texts of one cluster.
 
     Attributes:
-        hosts: host of each voter that is not on loopback.
+        hosts: the advertised host of each voter that is not on loopback.
+        listen: the address that the first voter binds, or all voters if it is a wildcard; None for the default.
         webhooks_to_loopback: the workers may send webhooks to their own machine.
         tls_from_ms: creation time of the CA, which enables TLS on all hosts; None for
             a cluster on one machine, which uses plain HTTP.
@@ -45,6 +47,7 @@ class Layout:
     webhooks_to_loopback: bool = False
     tls_from_ms: int | None = None
     name: str = "fencepost"
+    listen: str | None = None
 
     def voter_names(self) -> tuple[str, ...]:
         """Return `node1`, `node2`, …."""
@@ -75,7 +78,8 @@ class Layout:
 
     def _node_toml(self, index: int, name: str) -> str:
         """Return the text of a voter's configuration; `index` counts from 1 and determines its ports."""
-        host = bracketed(self.hosts.get(name, LOOPBACK))
+        chosen = self.listen if index == 1 or self.listen in WILDCARDS else None
+        host = bracketed(chosen or listen_host(self.hosts.get(name, LOOPBACK)))
         port = self.base_port + index
         lines = [
             f'name = "{name}"',
@@ -104,10 +108,9 @@ class Layout:
         return "\n".join(lines) + "\n"
 
     def _worker_toml(self, name: str) -> str:
-        """Return the text of a worker's configuration, for the default pool."""
+        """Return the text of a worker's configuration. Its credential determines its pools."""
         lines = [
             f'name = "{name}"',
-            'pools = ["default"]',
             f"slots = {SLOTS}",
             f'data_dir = "data/{name}"',
             f"admission_urls = {self._urls(ADMISSION_OFFSET)}",

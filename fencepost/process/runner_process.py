@@ -10,27 +10,32 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from importlib.metadata import version
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 import structlog
 
+from fencepost.client.failover import Response
 from fencepost.cluster.api.relay import RelayClient
 from fencepost.cluster.api.routes import cluster_routes
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.http.auth import Authenticator
 from fencepost.cluster.http.listener import Listener, Route, SocketRoute, bind_socket
 from fencepost.cluster.http.load_limits import Limits
+from fencepost.cluster.membership.addresses import AddressBook
 from fencepost.cluster.node import Node
-from fencepost.cluster.ports import Clock, Status
+from fencepost.cluster.ports import Clock, Randomness, Status
 from fencepost.cluster.transport.websocket import PeerLinks
-from fencepost.config.files import NodeConfig
+from fencepost.config.files import NodeConfig, load_node
 from fencepost.config.voter_addresses import open_address_book
+from fencepost.models.calls import Change
 from fencepost.process.certificates import load_voter_tls
 from fencepost.process.file_credentials import FileCredentials
 from fencepost.process.host_limits import reserve_listener_connections
 from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_forever
 from fencepost.process.standard_streams import Streams, open_standard_streams
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
+from fencepost.process.voter_invitations import VoterInvitations
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.runner.admission.certificates import certificate_route
 from fencepost.runner.admission.credential_scope import SCOPE_ROUTE
@@ -40,6 +45,7 @@ from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 from fencepost.runner.credentials import CredentialSync
+from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import (
     StdinHandler,
@@ -77,10 +83,12 @@ class CommandInput(Protocol):
 OpenInput: TypeAlias = Callable[[Streams, str, StdinHandler, Callable[[], int]], CommandInput]
 """Takes the streams, the voter's name and request handler, and a wall clock in milliseconds."""
 _BoundInput: TypeAlias = Callable[[str, StdinHandler, Callable[[], int]], CommandInput]
+_Served: TypeAlias = dict[str, tuple[Authenticator, list[Route | SocketRoute], int]]
+"""Each listener's credentials, routes and body size limit."""
 
 
-def run(config: NodeConfig, load: Callable[[], NodeConfig], open_input: OpenInput) -> int:
-    """Serve until SIGTERM or SIGINT; returns the exit code. SIGHUP reloads credentials through `load`.
+def run(config: NodeConfig, config_file: Path, open_input: OpenInput) -> int:
+    """Serve until SIGTERM or SIGINT; returns the exit code. SIGHUP reloads credentials from `config_file`.
 
     Also configures the process's logging, thread switch interval and garbage collector.
 
@@ -93,14 +101,14 @@ def run(config: NodeConfig, load: Callable[[], NodeConfig], open_input: OpenInpu
     raise_gc_threshold()
     streams = open_standard_streams()
     try:
-        asyncio.run(_serve(config, load, None if streams is None else partial(open_input, streams)))
+        asyncio.run(_serve(config, config_file, None if streams is None else partial(open_input, streams)))
     except BaseExceptionGroup as errors:
         log_failures(errors)
         return 1
     return 0
 
 
-async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], open_input: _BoundInput | None) -> None:
+async def _serve(config: NodeConfig, config_file: Path, open_input: _BoundInput | None) -> None:
     """Open the voter's data, then run Raft, the scheduler, the listeners and stdin commands until a stop signal.
 
     Ports are bound first, so an address in use leaves the data folder untouched.
@@ -114,17 +122,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], open_input:
         tls = await load_voter_tls(config, clock.wall_ms)
         client_tls = None if tls is None else tls.contexts.client
         machine = Checkpoint(config.cluster_id)
-        node = Node.open(
-            config.data_dir,
-            name=config.name,
-            cluster_id=config.cluster_id,
-            members=config.voters.keys(),
-            machine=machine,
-            clock=clock,
-            randomness=randomness,
-            timing=config.raft,
-            tzdata=zones.version(),
-        )
+        node = _open_node(config, machine, clock, randomness)
         stack.push_async_callback(node.close)
         addresses = open_address_book(config)
         relay = RelayClient(urls=addresses.cluster_urls, token=config.cluster_tokens[0], tls=client_tls)
@@ -135,7 +133,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], open_input:
         peers = PeerLinks(
             node=node, addresses=addresses, token=config.cluster_tokens[0], randomness=randomness, tls=client_tls
         )
-        credentials = FileCredentials(config, load, relay, peers)
+        credentials = FileCredentials(config, partial(load_node, config_file), relay, peers)
         credentials.reload_on_sighup()
         shared = CredentialSync(node=node, memory=machine, clock=clock, bearers=credentials.callers)
         management = Management(
@@ -156,10 +154,53 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], open_input:
             runner=runner, node=node, memory=machine, clock=clock, urls=addresses.admission_urls, timing=config.timing
         )
         refusals = RefusalAuditor(name=config.name, owner=runner, send_summary=relay.send_refusals)
-        listeners = _build_listeners(config, sockets, node, peers, management, admission, credentials, refusals, tls)
+        invitations = _open_invitations(config, config_file, node, addresses, credentials, management)
+        served = _served_routes(node, peers, management, admission, invitations, credentials, refusals, tls)
+        listeners = _build_listeners(config, sockets, served, refusals, tls)
         handler = StdinHandler(management, credentials.callers, refusals.note)
         stdin = None if open_input is None else open_input(config.name, handler, clock.wall_ms)
-        await _run_components(config, node, peers, runner, shared, refusals, listeners, stdin, tls)
+        await _run_components(config, node, peers, runner, shared, refusals, invitations, listeners, stdin, tls)
+
+
+def _open_node(config: NodeConfig, machine: Checkpoint, clock: Clock, randomness: Randomness) -> Node:
+    return Node.open(
+        config.data_dir,
+        name=config.name,
+        cluster_id=config.cluster_id,
+        members=config.voters.keys(),
+        machine=machine,
+        clock=clock,
+        randomness=randomness,
+        timing=config.raft,
+        tzdata=zones.version(),
+    )
+
+
+def _open_invitations(
+    config: NodeConfig,
+    config_file: Path,
+    node: Node,
+    addresses: AddressBook,
+    credentials: FileCredentials,
+    management: Management,
+) -> VoterInvitations:
+    """Return the invitations of voters' hosts, which send their changes through this voter's management API."""
+    handler, clock = StdinHandler(management, credentials.callers), management.clock
+
+    def current_config() -> NodeConfig:
+        voters, urls = dict(addresses.cluster_urls), tuple(addresses.admission_urls)
+        return dataclasses.replace(config, voters=voters, admission_urls=urls, principals=credentials.principals)
+
+    async def send(token: bytes, change: Change[object]) -> Response:
+        key = uuid7(clock.wall_ms(), management.randomness)
+        await credentials.callers.authenticate_with_refresh([b"Bearer " + token])  # it may be new
+        headers = {"authorization": f"Bearer {token.decode('ascii')}", "idempotency-key": key}
+        reply = await handler.answer("POST", change.target, change.body, headers)
+        return Response(reply.status, reply.headers, reply.body)
+
+    return VoterInvitations(
+        config_file=config_file, config=current_config, node=node, bearers=credentials.callers, send=send, clock=clock
+    )
 
 
 def _join_terms(config: NodeConfig, admission_urls: Sequence[str], tls: "VoterTls | None") -> JoinConfig:
@@ -169,23 +210,19 @@ def _join_terms(config: NodeConfig, admission_urls: Sequence[str], tls: "VoterTl
     return JoinConfig(admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)
 
 
-def _build_listeners(
-    config: NodeConfig,
-    sockets: Mapping[str, socket.socket],
+def _served_routes(
     node: Node,
     peers: PeerLinks,
     management: Management,
     admission: Admission,
+    invitations: VoterInvitations,
     credentials: FileCredentials,
     refusals: RefusalAuditor,
     tls: "VoterTls | None",
-) -> list[Listener]:
-    """Build, without starting, a listener for each bound socket, with its routes, credentials, limits and TLS."""
+) -> _Served:
     relayed = relay_handler(management, credentials.callers, refusals.note)
-    limits = Limits(connections=reserve_listener_connections())
     renewal_route = certificate_route(None if tls is None else tls.issue_to_worker)
-    relayed_limits = dataclasses.replace(limits, requests_per_caller=limits.requests)  # all voters have one credential
-    served: dict[str, tuple[Authenticator, list[Route | SocketRoute], int]] = {
+    return {
         "cluster": (
             credentials.voters,
             cluster_routes(
@@ -200,12 +237,34 @@ def _build_listeners(
         ),
         "admission": (
             credentials.callers,
-            [*admission_routes(admission), renewal_route, SCOPE_ROUTE, join_route(management)],
+            [
+                *admission_routes(admission),
+                renewal_route,
+                SCOPE_ROUTE,
+                join_route(management),
+                *invitations.admission_routes(),
+            ],
             MAX_ADMISSION_BODY_BYTES,
         ),
-        "management": (credentials.callers, [*management_routes(management)], MAX_MANAGEMENT_BODY_BYTES),
+        "management": (
+            credentials.callers,
+            [*management_routes(management), *invitations.management_routes()],
+            MAX_MANAGEMENT_BODY_BYTES,
+        ),
         "probes": (credentials.callers, [*probe_routes(management)], 0),
     }
+
+
+def _build_listeners(
+    config: NodeConfig,
+    sockets: Mapping[str, socket.socket],
+    served: _Served,
+    refusals: RefusalAuditor,
+    tls: "VoterTls | None",
+) -> list[Listener]:
+    """Build, without starting, a listener for each bound socket, with its routes, credentials, limits and TLS."""
+    limits = Limits(connections=reserve_listener_connections())
+    relayed_limits = dataclasses.replace(limits, requests_per_caller=limits.requests)  # all voters have one credential
     limits_of = {"cluster": relayed_limits, "probes": Limits(connections=PROBE_CONNECTIONS)}
     contexts = _tls_contexts(config, tls)
     return [
@@ -242,6 +301,7 @@ async def _run_components(
     runner: Runner,
     shared: CredentialSync,
     refusals: RefusalAuditor,
+    invitations: VoterInvitations,
     listeners: Sequence[Listener],
     stdin: CommandInput | None,
     tls: "VoterTls | None",
@@ -259,6 +319,7 @@ async def _run_components(
             "the runner": runner.run(),
             "the audit log of denied requests": refusals.run(),
             "the credential cache": shared.run(),
+            "the invitations": invitations.run(),
         }
         tasks = [group.create_task(exit_on(run_forever(name, part), FailStop)) for name, part in running.items()]
         await shared.loaded.wait()  # before that, valid credentials would be rejected

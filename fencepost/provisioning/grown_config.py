@@ -9,12 +9,10 @@ from dataclasses import dataclass
 from pathlib import PurePath
 from urllib.parse import urlsplit
 
-from fencepost.config.address import Address, bracketed
+from fencepost.config.address import WILDCARDS, Address, bracketed, listen_host
 from fencepost.config.files import NodeConfig
 from fencepost.config.layout import CA, CA_KEY, tls_line
 from fencepost.config.toml_file import TomlFile
-
-_ANY_HOST = frozenset({"0.0.0.0", "::"})  # noqa: S104 -- compared, not bound
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,9 +108,9 @@ class GrownConfig:
 def _listen_value(address: Address, placement: Placement, *, change_host: bool) -> str:
     """Return a listen address as a TOML string, with its port shifted by the placement's offset.
 
-    With `change_host`, the placement's host, if it has one, replaces any host but a wildcard.
+    With `change_host`, the address for the placement's host, if it has one, replaces any host but a wildcard.
     """
-    host = (
-        placement.host if change_host and placement.host is not None and address.host not in _ANY_HOST else address.host
-    )
+    host = address.host
+    if change_host and placement.host is not None and host not in WILDCARDS:
+        host = listen_host(placement.host)
     return json.dumps(str(Address(host, address.port + placement.port_offset)))

@@ -7,6 +7,7 @@ from typing import Final
 from fencepost.cluster.storage.disk_identity import create_disk, replacement_identity
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig
+from fencepost.config.packaged import start_command
 from fencepost.errors import Failure
 from fencepost.provisioning.atomic_files import create_folder
 from fencepost.provisioning.requirements import require_sqlite
@@ -54,7 +55,7 @@ def next_steps(config: NodeConfig, path: Path, disk_id: str) -> str:
         [
             f"prepared {config.data_dir}: disk {disk_id}, which the cluster has not accepted as {config.name} yet",
             "next, on this host:",
-            f"  fencepost runner --config {path}",
+            f"  {start_command('runner', path)}",
             "and then, where the operator's configuration is:",
             f"  fencepost voter replace {config.name} --disk {disk_id}",
         ]

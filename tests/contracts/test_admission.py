@@ -19,7 +19,7 @@ from fencepost.cluster.http.listener import Listener, bind_socket
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.admission import service
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
-from fencepost.runner.authorization import ADMISSION, JOIN, LISTENERS
+from fencepost.runner.authorization import ADMISSION, JOIN, LISTENERS, VOTER_JOIN
 from fencepost.worker.protocol import (
     Accept,
     CannotTell,
@@ -53,8 +53,8 @@ def test_the_yaml_file_matches_the_generated_document() -> None:
 
 def test_paths_methods_and_roles_are_those_of_the_routes() -> None:
     routes = admission_routes(voter().admission)
-    # The management contract describes joining.
-    assert {(path, method.lower()) for method, path in LISTENERS["admission"] if path != JOIN} == {
+    joining = {JOIN, *(path for _, path in VOTER_JOIN)}  # other contracts describe these
+    assert {(path, method.lower()) for method, path in LISTENERS["admission"] if path not in joining} == {
         (path, method) for path, methods in DOCUMENT["paths"].items() for method in methods
     }
     assert {role for route in routes for role in ADMISSION[route.method, route.path].roles} == {"worker"}

@@ -10,7 +10,7 @@ from tests.contracts.schema_check import Validator, subschemas, unknown_keywords
 OPENAPI = Path(__file__).parents[2] / "contracts" / "openapi"
 
 
-@pytest.fixture(scope="module", params=["admission", "engine", "management", "scheduler"])
+@pytest.fixture(scope="module", params=["admission", "engine", "management", "scheduler", "voter-invitations"])
 def document(request):
     return yaml.load((OPENAPI / f"{request.param}.yaml").read_text(), yaml.CSafeLoader)
 

@@ -141,7 +141,7 @@ async def house(tmp_path: Path) -> AsyncIterator[Server]:
 
 @asynccontextmanager
 async def serving(config: Path) -> AsyncIterator[None]:
-    task = asyncio.create_task(runner_process._serve(load_node(config), lambda: load_node(config), None))
+    task = asyncio.create_task(runner_process._serve(load_node(config), config, None))
     try:
         yield
     finally:

@@ -1,0 +1,295 @@
+"""Issues and redeems invitations for voters' hosts, and has the leader accept an invited replacement disk."""
+
+import asyncio
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final, NoReturn, Protocol
+
+import structlog
+from msgspec.structs import replace
+
+from fencepost.cluster.errors import Unfit
+from fencepost.cluster.http.auth import INVITED, Authenticator, Principal, bearer_token_digest
+from fencepost.cluster.http.listener import Reply, Request, Route
+from fencepost.cluster.http.problem import Problem
+from fencepost.cluster.ports import Clock, Identity, Status
+from fencepost.config.address import WILDCARDS, is_host
+from fencepost.config.files import NodeConfig
+from fencepost.config.toml_file import TomlFile
+from fencepost.errors import InputError
+from fencepost.models.cluster import REPLACE_VOTER, ReplaceBody
+from fencepost.models.voter_invitations import (
+    DOWNLOAD_DISK_FILE,
+    INVITE_VOTER,
+    JOIN_VOTER,
+    DiskFileBody,
+    InviteVoterBody,
+    JoinVoterBody,
+    VoterFiles,
+    VoterInvited,
+)
+from fencepost.process.local_worker import SendChange, register_local_worker
+from fencepost.provisioning import voter_config
+from fencepost.provisioning import voter_invitations as rules
+from fencepost.provisioning.local_worker import read_pending
+from fencepost.provisioning.voter_invitations import FirstDisks, Issued
+from fencepost.runner.authorization import ROLES
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.idempotency_key import operation_of
+from fencepost.runner.management.api.parameters import bad_request, body_without_query
+from fencepost.runner.management.api.replies import json_reply
+
+WATCH_EVERY_S: Final = 0.1
+RETRY_S: Final = 1.0
+
+_log = structlog.get_logger("fencepost.runner")
+
+
+class Voter(Protocol):
+    """The inviting voter, such as `fencepost.cluster.node.Node`."""
+
+    @property
+    def identity(self) -> Identity: ...
+
+    def status(self) -> Status: ...
+
+
+class VoterInvitations:
+    """The routes for inviting and joining a voter's host. `run` completes or closes each invitation."""
+
+    def __init__(
+        self,
+        *,
+        config_file: Path,
+        config: Callable[[], NodeConfig],
+        node: Voter,
+        bearers: Authenticator,
+        send: SendChange,
+        clock: Clock,
+    ) -> None:
+        """Load the stored invitations. `config` returns the current credentials and the voters' current addresses."""
+        self._config_file, self._config, self._node = config_file, config, node
+        self._bearers, self._send, self._clock = bearers, send, clock
+        self._data_dir = config().data_dir
+        self._first_disks = FirstDisks(self._data_dir.parent, node.identity)
+        self._changed = asyncio.Event()
+        try:
+            self._publish(rules.load_invitations(self._data_dir))
+        except Unfit as error:
+            _log.warning("voter invitations discarded", why=str(error))
+            self._publish({})
+
+    def management_routes(self) -> list[Route]:
+        return [Route("POST", INVITE_VOTER.path, self._invite)]
+
+    def admission_routes(self) -> list[Route]:
+        return [
+            Route("POST", JOIN_VOTER.path, self._join),
+            Route("POST", DOWNLOAD_DISK_FILE.path, self._send_disk_file),
+        ]
+
+    async def _invite(self, request: Request) -> Reply:
+        """Store an invitation in place of any earlier one for that voter. Repeating the request changes nothing."""
+        body, config = body_without_query(request, InviteVoterBody), self._config()
+        operation_of(request)
+        if body.host is not None and (not is_host(body.host) or body.host in WILDCARDS):
+            raise bad_request("host must be the IP address or host name at which the other voters reach the new host.")
+        if request.principal not in self._bearers.local_principals:
+            detail = (
+                "An invited voter receives the CA key and the recovery token, so only a credential in the voter's own"
+                " files may invite one; use operator.toml from the voter's directory."
+            )
+            raise Problem(403, "Forbidden", detail, "not_done")
+        if config.tls is None or not config.tls.admission:
+            raise _refused(
+                "a voter's credentials are sent only over the cluster's own TLS, which this admission listener does not"
+                " use; see docs/how-to/tls.md, or copy the files manually (docs/how-to/replace-a-voter.md)"
+            )
+        issued = self._issued.get(body.voter)
+        if issued is None or issued.digest != body.invitation:
+            issued = self._issue(body, request.principal.name)
+        url = self._placed(issued).voters[issued.voter]
+        until, ca = format_timestamp(issued.until_ms), config.tls.ca.decode("ascii")
+        own_url = voter_config.admission_url(config)
+        return json_reply(VoterInvited(body.voter, url, issued.replaces, until, own_url, ca, config.cluster_id))
+
+    def _issue(self, body: InviteVoterBody, principal: str) -> Issued:
+        status = self._node.status()
+        issued = Issued(
+            voter=body.voter,
+            digest=body.invitation,
+            principal=principal,
+            host=body.host,
+            replaces=status.term > 0,
+            until_ms=self._clock.wall_ms() + rules.LIFETIME_MS,
+        )
+        has_first_disk = not issued.replaces and self._first_disks.has(body.voter)
+        moves = self._placed(issued).voters != self._config().voters
+        if why := rules.invitation_refusal(status, body.voter, has_first_disk=has_first_disk, moves=moves):
+            raise _refused(why)
+        self._render(issued)  # fail here rather than on the new host
+        with _storing():
+            self._store(issued)
+        _log.info("voter invited", voter=issued.voter, principal=principal, host=issued.host, replaces=issued.replaces)
+        return issued
+
+    async def _join(self, request: Request) -> Reply:
+        """Bind the invitation and any first disk to the host, durably, and then return its files."""
+        body = body_without_query(request, JoinVoterBody)
+        claimant = rules.claimant_of(body.seed)
+        issued = self._redeemable(request, claimant)
+        if body.worker in self._taken_names(issued.voter):
+            raise _refused(
+                f"the name {body.worker} is taken; choose another for --local-worker, or omit it and move that worker here"
+                f" with `fencepost credential rotate {body.worker}`"
+            )
+        text, files = self._render(issued)
+        disk_files = []
+        with _storing():
+            until_ms = issued.until_ms if issued.claimant else self._clock.wall_ms() + rules.LIFETIME_MS
+            self._store(replace(issued, claimant=claimant, worker=body.worker, until_ms=until_ms))
+            if not issued.replaces:
+                disk_files = _file_names(self._first_disks.give(issued.voter, claimant))
+        _log.info("voter invitation redeemed", voter=issued.voter, principal=issued.principal)
+        disk_id = claimant if issued.replaces else None
+        return json_reply(VoterFiles(text, files, self._node.identity.generation, disk_id, disk_files))
+
+    def _taken_names(self, voter: str) -> set[str]:
+        """Return the names of all voters and credentials, and of workers that other voters have yet to register."""
+        names = {*self._node.identity.members}.union(*map(self._bearers.names_with_role, ROLES))
+        if self._node.status().term == 0:
+            names |= {each.worker for each in self._issued.values() if each.worker and each.voter != voter}
+        with suppress(Unfit):
+            if (own := read_pending(self._data_dir)) is not None:
+                names.add(own.name)
+        return names
+
+    async def _send_disk_file(self, request: Request) -> Reply:
+        """Stream one file of a first disk to the host that it was given to."""
+        body = body_without_query(request, DiskFileBody)
+        claimant = rules.claimant_of(body.seed)
+        folder = self._first_disks.given(self._redeemable(request, claimant).voter, claimant)
+        with suppress(OSError):
+            if body.file in _file_names(folder):
+                return Reply(file=(folder / body.file).open("rb"), content_type="application/octet-stream")
+        raise Problem(404, "Not Found", "No disk with this file was given to this host.", "not_done")
+
+    def _redeemable(self, request: Request, claimant: str) -> Issued:
+        """Return the invitation that a request presents; raise a `Problem` unless this host may redeem it."""
+        digest = bearer_token_digest(request.headers["authorization"].encode("utf-8", "surrogateescape")).hex()
+        issued = self._issued.get(request.principal.name)
+        if issued is None or issued.digest != digest:
+            raise Problem(403, "Forbidden", "This is not the invitation of a voter.", "not_done")
+        why = rules.redemption_refusal(issued, claimant, self._node.status(), self._clock.wall_ms())
+        if why is None and self._token_of(issued.principal) is None:
+            why = f"{issued.principal}, who issued this invitation, is no longer an operator; create another one"
+        code = None
+        if why is None and not issued.replaces:
+            why, code = self._first_disks.refusal(issued.voter, claimant), "first_disk_given"
+        if why is not None:
+            _log.warning("voter invitation refused", voter=issued.voter, why=why)
+            raise _refused(why, code)
+        return issued
+
+    def _render(self, issued: Issued) -> tuple[str, dict[str, str]]:
+        """Return the invited voter's configuration and the other files of its directory."""
+        prepared = self._config_file.with_name(f"{issued.voter}.toml")
+        try:
+            template = TomlFile.read(prepared if not issued.replaces and prepared.exists() else self._config_file)
+            placed = self._placed(issued)
+            text = voter_config.voter_text(template, issued.voter, placed.voters, placed.admission_urls)
+            return text, voter_config.shared_files(template)
+        except InputError as error:
+            raise _refused(str(error)) from error
+
+    def _placed(self, issued: Issued) -> NodeConfig:
+        return voter_config.with_hosts(self._config(), {} if issued.host is None else {issued.voter: issued.host})
+
+    def _token_of(self, name: str) -> bytes | None:
+        operators = ((each, token) for each, token in self._config().principals if each.role == "operator")
+        return next((token for each, token in operators if each.name == name), None)
+
+    def _store(self, issued: Issued) -> None:
+        """Store an invitation durably before it takes effect. Raises OSError."""
+        updated = self._issued | {issued.voter: issued}
+        rules.save_invitations(self._data_dir, updated)
+        self._publish(updated)
+
+    def _publish(self, issued: dict[str, Issued]) -> None:
+        self._issued = issued
+        self._bearers.set_invitations(
+            {bytes.fromhex(each.digest): Principal(each.voter, INVITED) for each in issued.values()}
+        )
+        self._changed.set()
+
+    async def run(self) -> NoReturn:
+        """Until cancelled, register this host's pending worker and watch the invitations."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(register_local_worker(self._config(), self._send))
+            await self._watch()
+        raise AssertionError("the watch never returns")
+
+    async def _watch(self) -> NoReturn:
+        """Close finished invitations, accept invited disks and delete first disks that are in use."""
+        while True:
+            self._changed.clear()
+            for voter in tuple(self._issued):
+                await self._advance(self._issued[voter])
+            has_given_disks = await self._delete_obsolete_disks()
+            if has_given_disks or any(each.closed is None for each in self._issued.values()):
+                await asyncio.sleep(WATCH_EVERY_S)
+            else:
+                await self._changed.wait()
+
+    async def _advance(self, issued: Issued) -> None:
+        status = self._node.status()
+        reason = rules.closing_reason(issued, status, self._clock.wall_ms())
+        if reason != issued.closed:
+            closed = replace(issued, closed=reason)
+            _log.info("voter invitation closed", voter=issued.voter, why=reason)
+            try:
+                self._store(closed)
+            except OSError as error:
+                _log.error("closed voter invitation not stored", voter=issued.voter, why=error.strerror)
+                self._publish(self._issued | {issued.voter: closed})
+        elif rules.is_awaiting_acceptance(issued, status) and (token := self._token_of(issued.principal)):
+            change = REPLACE_VOTER.call(ReplaceBody(issued.voter, issued.claimant))
+            if why := (await self._send(token, change)).problem.detail:
+                _log.warning("invited disk not accepted yet", voter=issued.voter, disk=issued.claimant, why=why)
+            await asyncio.sleep(RETRY_S)
+
+    async def _delete_obsolete_disks(self) -> bool:
+        """Delete each given disk whose voter has started, with that voter's file; return whether others remain."""
+        remain = False
+        for voter, folder in self._first_disks.all_given():
+            if not rules.is_given_disk_obsolete(voter, self._node.status()):
+                remain = True
+                continue
+            prepared = self._config_file.with_name(f"{voter}.toml")
+            with suppress(OSError):
+                if prepared != self._config_file and not (folder.parent / voter).exists():
+                    prepared.unlink(missing_ok=True)
+            await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+        return remain
+
+
+def _file_names(folder: Path) -> list[str]:
+    return sorted(each.name for each in folder.iterdir() if each.is_file())
+
+
+def _refused(why: str, code: str | None = None) -> Problem:
+    return Problem(409, "Conflict", f"Refused: {why}.", "not_done", code=code)
+
+
+@contextmanager
+def _storing() -> Iterator[None]:
+    """Report a failed write as an unknown outcome, because a rename may have taken place."""
+    try:
+        yield
+    except Unfit as error:
+        raise Problem(503, "Outcome Unknown", f"{error}, then repeat the request.", "unknown") from error
+    except OSError as error:
+        detail = f"The voter cannot write to its disk ({error.strerror}); fix that and repeat the request."
+        raise Problem(503, "Outcome Unknown", detail, "unknown") from error
