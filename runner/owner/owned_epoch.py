@@ -7,7 +7,7 @@ from typing import Final
 from fencepost.log import get_logger
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
-from fencepost.runner.checkpoint.ops.credential_ops import RevokeCredential
+from fencepost.runner.checkpoint.ops.credential_ops import RevokeCredential, SetWorkerPools
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import (
     AcceptClock,
@@ -195,6 +195,8 @@ class OwnedEpoch:
                 self.workers.polls.wake(op.worker)
             case RevokeCredential() if result.kind == "done":
                 self.workers.mark_revoked(op.name)
+            case SetWorkerPools() if result.kind == "done":
+                self.workers.request_polls(op.name)
             case CancelOp() | CancelJob() | AttestOp() | AttestIncarnationOp():
                 self.workers.polls.wake_all()
             case Materialise() if result.kind == "done" and op.schedule_id in fire_times:

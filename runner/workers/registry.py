@@ -287,6 +287,11 @@ class WorkerRegistry:
         self._last_sent.pop(worker, None)
         self.polls.wake(worker, answer=True)
 
+    def request_polls(self, credential: str) -> None:
+        """Answer the held polls of a credential's workers, so that their next polls carry its new scope."""
+        for contact in self._workers_of(credential):
+            self.polls.wake(contact.worker, answer=True)
+
     def _workers_of(self, credential: str) -> list[Contact]:
         """Return the contacts of all workers that use this credential."""
         return [contact for name, contact in self._contacts.items() if credential_of(name) == credential]

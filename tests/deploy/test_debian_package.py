@@ -41,12 +41,11 @@ def host(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ho
         for name, content in {package.name: package.read_bytes(), "schedules.toml": SCHEDULE.encode()}.items():
             host.put(name, content)
         host.run(f"apt-get install ./{package.name}")
-        host.run("fencepost init /etc/fencepost --voters 1")
-        host.run(
-            "cd /etc/fencepost && tar -c worker.toml credentials/worker1.token data/worker1 | tar -x -C /etc/fencepost-worker"
-        )
-        host.run("systemctl enable --now fencepost-runner@node1 fencepost-worker")
+        host.run("fencepost init /etc/fencepost --voters 1 --workers 0")
+        host.run("systemctl enable --now fencepost-runner@node1")
         wait_for("the voter", lambda: host.run("fencepost apply -f schedules.toml", check=False).returncode == 0)
+        host.run("fencepost worker add worker1 | fencepost join /etc/fencepost-worker")
+        host.run("systemctl enable --now fencepost-worker")
         yield host
 
 

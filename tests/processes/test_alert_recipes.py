@@ -58,7 +58,7 @@ def test_msmtp_delivers_job_output_as_text(tmp_path):
     with serving(SmtpHandler) as (port, received), running_cluster(tmp_path, voters=1) as cluster:
         settings = tmp_path / "msmtprc"
         settings.write_text(f"account default\nhost 127.0.0.1\nport {port}\nfrom fencepost@example.com\n")
-        cluster.apply(recipe("Email").replace("/etc/fencepost/msmtprc", str(settings)))
+        cluster.apply(recipe("Email").replace("/etc/msmtprc", str(settings)))
         fail_a_job(cluster, tmp_path / "fixed")
         wait_for("the mail", lambda: received)
     ((recipients, message),) = received

@@ -43,7 +43,6 @@ def test_one_command_changes_the_pools_of_a_running_worker(tmp_path):
         cluster.apply(SCHEDULES)
         invitation = cluster.cli("worker", "add", "web3").stdout
         subprocess.run([*FENCEPOST, "join", config.parent], input=invitation, text=True, env=ENVIRON, check=True)
-        config.write_text(config.read_text() + "[timing]\npoll_wait_s = 0.2\n")
         start_worker()
         try:
             cluster.cli("trigger", "demo/long")

@@ -105,5 +105,5 @@ def _describe_options(defaults: Defaults) -> Iterator[str]:
     if defaults.pool == DEFAULT_POOL:
         yield "# Any worker may run these jobs. To pin them to a host: fencepost import --pool POOL"
     else:
-        yield f"# Only workers in this pool run the jobs: fencepost worker add NAME --pools {defaults.pool}\n"
+        yield f"# Only workers in this pool run the jobs: fencepost worker pools NAME default,{defaults.pool}\n"
         yield entry_text("pool", PoolBody(defaults.pool, DEFAULT_POOL_LIMIT))

@@ -188,7 +188,7 @@ def test_namespace(tmp_path: Path, form: str) -> None:
 async def test_pool(tmp_path: Path, form: str) -> None:
     assert "fencepost import --pool POOL" in run_import(tmp_path, TEXTS[form]).comments()
     named = run_import(tmp_path, TEXTS[form], defaults=Defaults(pool="db1"))
-    assert "fencepost worker add NAME --pools db1" in named.comments()
+    assert "fencepost worker pools NAME default,db1" in named.comments()
     assert {each.pool for each in named.schedules.values()} == {"db1"}
     owner, _, _ = live_cluster()
     body = msgspec.to_builtins(load_schedules(tmp_path / "schedules.toml"))
