@@ -2,6 +2,8 @@
 
 from typing import TYPE_CHECKING, Any
 
+from fencepost.worker.engine.outcome_table import StopCause
+
 if TYPE_CHECKING:
     from tests.explore.simulate.rows import Rows
 
@@ -42,6 +44,10 @@ class AttemptRules:
             self._expect(work is None or not work.alive, f"{key} is proved quiet, and its work is alive")
             holds = self._rows.runs[key[0]]["on_unknown"] != "prove"
             self._expect(not holds, f"{key} is Quiesced by a proof, and its run waits for a human")
+        elif state == "Quiesced" and row["reason"] == "interrupted":
+            work = self._rows._world.work_of(key)
+            fits = work is not None and (work.alive, work.exit_code, work.cause) == (False, 0, StopCause.SHUTDOWN)
+            self._expect(fits, f"{key} is interrupted, but no shutdown made its work exit with 0: {work}")
         elif state == "Quiesced":
             fits = was == "Unknown" or (was == "Cancelling" and before["unresolved"])
             self._expect(fits, f"{key} is attested while {was}, its stop may still be confirmed")
