@@ -122,5 +122,4 @@ class ResumedAttempt:
             self._work.stop()
 
     async def fence_if_unlaunched(self, why: str) -> None:
-        """Only log: the work is already launched."""
-        _log.info("left_running", run_id=self.key[0], attempt=self.key[1], why=why)
+        """Do nothing: the work is already launched."""

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from fencepost.log import get_logger
+
 FreeBytes = Callable[[], int]  # space available to this process in the data directory
 
 RESERVE_BYTES: Final = 32 << 20
@@ -18,6 +20,8 @@ LOW_BYTES: Final = RESERVE_BYTES + (16 << 20)
 """The low-space threshold. The space down to the reserve is kept for changes that stop work or free space."""
 
 _MIB: Final = 1 << 20
+
+_log = get_logger("cluster.storage")
 
 
 def free_space_probe(folder: Path) -> FreeBytes:
@@ -52,11 +56,13 @@ class DiskSpace:
         self.refresh()
 
     def refresh(self) -> None:
-        """Measure free space and update `full` and `low`, with hysteresis. Call it at the start of each tick."""
-        self._free = self._free_bytes()
+        """Measure free space and update `full` and `low`, with hysteresis, logging a change of `full`."""
+        self._free, was_full = self._free_bytes(), self.full
         self.full = self._free < RESERVE_BYTES + (RECOVERY_BYTES if self.full else 0)
         enough = LOW_BYTES + (RECOVERY_BYTES // 2 if self.low else 0)
         self.low = self._free < enough and (self.full or self._free + self._reusable_bytes() < enough)
+        if self.full != was_full:
+            _log.warning(self.problem or "disk space recovered")
 
     def has_space_for(self, needed_bytes: int) -> bool:
         """Whether background work can write this much without using the reserve."""

@@ -300,6 +300,8 @@ class Call:
         cause = self._cause if ending is Ending.SUCCESS_AFTER_STOP else cause
         if self._note:
             result = result.with_note(self._note)
+        if cause is StopCause.SHUTDOWN and not result.succeeded:
+            result = result.with_note("stopped by a shutdown of its worker")
         if left_running:
             result = result.with_note(f"left running: {left_running}")
         if self._blocked_at:

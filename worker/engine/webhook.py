@@ -134,7 +134,8 @@ class Delivery:
                 response.close()  # discard the rest of the body
         except TimeoutError:
             if self._cause:
-                outcome = self._failure_outcome("no_answer", "stopped before the endpoint responded", status)
+                by = " by a shutdown of its worker" if self._cause is StopCause.SHUTDOWN else ""
+                outcome = self._failure_outcome("no_answer", f"stopped{by} before the endpoint responded", status)
             else:
                 outcome = self._failure_outcome("timeout", f"no complete response within {self._timeout_s:g} s", status)
         except (aiohttp.ClientError, OSError, ValueError) as fault:

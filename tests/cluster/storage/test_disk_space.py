@@ -1,4 +1,5 @@
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -68,3 +69,12 @@ def test_free_space_comes_from_the_file_system_by_default(tmp_path: Path) -> Non
     assert free_space_probe(tmp_path)() > 0
     with pytest.raises(OSError, match="gone"):
         free_space_probe(tmp_path / "gone")()
+
+
+def test_each_change_is_logged_once(monkeypatch):
+    logged, free = [], iter([1 << 30, 0, 0, 1 << 30, 1 << 30])
+    monkeypatch.setattr("fencepost.cluster.storage.disk_space._log", SimpleNamespace(warning=logged.append))
+    space = DiskSpace(lambda: next(free))
+    for _ in range(4):
+        space.refresh()
+    assert [each.partition(":")[0] for each in logged] == ["disk full", "disk space recovered"]

@@ -204,6 +204,21 @@ async def test_tracked_work_can_see_a_stop_request_after_the_function_returned(t
         assert (await observer).reason == ("interrupted" if job_sees_request else None)
 
 
+async def test_a_task_that_a_shutdown_cancels_says_so(tmp_path):
+    began = asyncio.Event()
+
+    async def work(_: Run) -> None:
+        began.set()
+        await asyncio.Event().wait()
+
+    async with engine(tmp_path, work) as made:
+        call = await submitted(made)
+        observer = asyncio.ensure_future(call.observe())
+        await began.wait()
+        call.interrupt()
+        assert "stopped by a shutdown" in (await observer).evidence
+
+
 async def test_a_coroutine_hidden_by_a_decorator_is_a_failure(tmp_path: Path) -> None:
     awaited = False
 
