@@ -185,9 +185,9 @@ def _credential_paths() -> dict[str, Any]:
         each: {"$ref": f"#/components/responses/{PROBLEMS[each][0]}"} for each in ("400", "401", "403", "429", "503")
     }
     pools = {"description": "The allowed pools; null for all.", "type": ["array", "null"], "items": {"type": "string"}}
-    as_json = {
-        "application/json": {"schema": {"type": "object", "properties": {"pools": pools}, "required": ["pools"]}}
-    }
+    urls = {"description": "The current admission URLs of all voters.", "type": "array", "items": {"type": "string"}}
+    properties = {"pools": pools, "urls": urls}
+    as_json = {"application/json": {"schema": {"type": "object", "properties": properties, "required": ["pools"]}}}
     as_pem = {"application/x-pem-file": {"schema": {"type": "string"}}}
     scope = {
         "operationId": "scope",

@@ -320,6 +320,11 @@ paths:
                     - 'null'
                     items:
                       type: string
+                  urls:
+                    description: The current admission URLs of all voters.
+                    type: array
+                    items:
+                      type: string
                 required:
                 - pools
         '400':

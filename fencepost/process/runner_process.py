@@ -38,7 +38,7 @@ from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_thresh
 from fencepost.process.voter_invitations import VoterInvitations
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.runner.admission.certificates import certificate_route
-from fencepost.runner.admission.credential_scope import SCOPE_ROUTE
+from fencepost.runner.admission.credential_scope import scope_route
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.authorization import LISTENERS
@@ -240,7 +240,7 @@ def _served_routes(
             [
                 *admission_routes(admission),
                 renewal_route,
-                SCOPE_ROUTE,
+                scope_route(management.join_config.admission_urls),
                 join_route(management),
                 *invitations.admission_routes(),
             ],

@@ -1,16 +1,19 @@
-"""Lets `doctor` on a worker's host read what the worker's credential allows, without side effects."""
+"""Lets `doctor` on a worker's host read what its credential allows and where the voters are, without side effects."""
 
-from typing import Final
+from collections.abc import Sequence
 
 import msgspec
 
 from fencepost.cluster.http.listener import Reply, Request, Route
 
 
-async def _allowed_pools(request: Request) -> Reply:
-    """Reply with the pools that the caller's credential may serve; null means all."""
-    pools = request.principal.pools
-    return Reply(body=msgspec.json.encode({"pools": None if pools is None else sorted(pools)}))
+def scope_route(admission_urls: Sequence[str]) -> Route:
+    """Return the route that reports the caller's pools (null means all) and the current admission URLs."""
 
+    async def handle(request: Request) -> Reply:
+        pools = request.principal.pools
+        return Reply(
+            body=msgspec.json.encode({"pools": None if pools is None else sorted(pools), "urls": admission_urls})
+        )
 
-SCOPE_ROUTE: Final = Route("GET", "/v1/scope", _allowed_pools)
+    return Route("GET", "/v1/scope", handle)
