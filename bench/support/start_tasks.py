@@ -2,7 +2,7 @@
 
 from fencepost import Run, task
 
-STARTS_PER_ROUND = {"async": 2_000, "blocking": 2_000, "isolated-async": 10, "isolated-blocking": 10}
+STARTS_PER_ROUND = {"async": 2_000, "blocking": 2_000, "isolated-async": 50, "isolated-blocking": 50}
 
 
 @task("async")

@@ -98,19 +98,23 @@ class CommandEngine:
         """Close the keeper pool. Running commands continue."""
         self._keepers.__exit__()
 
-    async def submit(self, capability: LaunchCapability, claim: Claim, *, as_worker: bool = False) -> "CommandWork":
+    def start_task_server(self, argv: Sequence[str], env: Mapping[str, str]) -> None:
+        """Start the fork server of isolated tasks' keepers."""
+        self._keepers.start_task_server(argv, env)
+
+    async def submit(self, capability: LaunchCapability, claim: Claim, *, is_task: bool = False) -> "CommandWork":
         """Spend the capability and start the command, retrying temporary refusals briefly (see `base.Engine`).
 
-        With `as_worker`, the default user does not apply: the command is the worker's own code and needs its files.
+        With `is_task`, it goes to the task server and runs as the worker's own user, whose files it needs.
         """
         key = (claim.binding.run_id, claim.binding.attempt)
         token = capability.spend(*key)
         until_s = min(capability.expires_at_s, self._clock.mono_s() + _START_TIMEOUT_S)
-        default_user = None if as_worker else self._default_user
+        default_user = None if is_task else self._default_user
         job = self._encode_job(claim, token, default_user, expires_at_s=capability.expires_at_s)
         while True:
             try:
-                return await self._start(key, job)
+                return await self._start(key, job, is_task=is_task)
             except TemporarilyRefused:
                 if self._clock.mono_s() + _RETRY_S >= until_s:
                     raise
@@ -149,13 +153,13 @@ class CommandEngine:
             raise Refused(f"argv and environment are too long: {len(job)} bytes, limit {MAX_JOB_BYTES}")
         return job
 
-    async def _start(self, key: tuple[str, int], job: bytes) -> "CommandWork":
+    async def _start(self, key: tuple[str, int], job: bytes, *, is_task: bool) -> "CommandWork":
         """Try once to start the job under a keeper; raise Refused or TemporarilyRefused if it did not start.
 
         If the keeper dies during the start, kill the job's processes and raise SubmissionUnknown.
         """
         try:
-            keeper = await self._keepers.assign(job)
+            keeper = await self._keepers.assign(job, is_task=is_task)
         except OSError as fault:
             raise TemporarilyRefused(f"cannot create a supervisor process: {fault.strerror}") from fault
         record = await keeper.next_record()

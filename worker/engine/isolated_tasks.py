@@ -3,7 +3,6 @@
 import json
 import os
 import signal
-import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import host, task_log
 from fencepost.worker.engine.base import Liveness, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.command import CommandEngine, CommandWork, command_outcome, stop_cause
+from fencepost.worker.engine.fork_server import command_server_argv
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import Record
@@ -25,18 +25,13 @@ from fencepost.worker.engine.task_attempt import accept_arguments, log_if_failed
 from fencepost.worker.engine.task_exit import EXIT_PERMANENT, EXIT_SAW_STOP, RESULT, RETURNED
 from fencepost.worker.engine.task_process import REQUEST, UNCALLED, Request, import_object
 from fencepost.worker.engine.task_result import Result
+from fencepost.worker.engine.task_server import server_command, task_argv
 from fencepost.worker.errors import Unfit
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
 from fencepost.worker.task import Function, isolated_modules, job_id_of, registered_hooks, registered_setups
 
-_BOOTSTRAP: Final = (
-    "import sys; _, _, folder, *sys.path[:] = sys.argv; del sys.argv[1:];"
-    " import os; from fencepost.worker.engine import task_process as process;"
-    f" hasattr(process, 'UNCALLED') or os.unlink(os.path.join(folder, '{UNCALLED}')); process.main(folder)"
-)
-"""After a rollback, the code on disk may be a release that would call the task without deleting the marker."""
 _SCRIPTS: Final = frozenset({"__main__", "__mp_main__"})
 
 
@@ -94,13 +89,15 @@ class IsolatedTaskEngine:
         data_dir: Path,
         lock: Path | None = None,
     ) -> None:
-        """Serve the isolated ones among `tasks`. `data_dir` is that of `commands`; `lock` is as in `Request`."""
+        """Start serving the isolated ones among `tasks`. `data_dir` is that of `commands`; for `lock`, see `Request`."""
         self.names = isolated_names(tasks)
         self._tasks = tasks
         self._commands = commands
         self._clock = clock
         self._output = OutputFolder(data_dir.absolute() / "output")
         self._lock = None if lock is None else str(lock.absolute())
+        if self.names:
+            commands.start_task_server(*server_command(command_server_argv()))
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "IsolatedWork":
         """Start the task's process with the worker's interpreter, import path and environment (see `base.Engine`).
@@ -115,10 +112,9 @@ class IsolatedTaskEngine:
         except Refused:
             capability.spend(*key)
             raise
-        argv = (sys.executable, "-u", "-c", _BOOTSTRAP, target.task, str(folder), *map(str, sys.path))  # name: for ps
-        command = CommandTarget(argv, env={**os.environ}, timeout_ms=target.timeout_ms)
+        command = CommandTarget(task_argv(target.task, folder), env={**os.environ}, timeout_ms=target.timeout_ms)
         try:
-            work = await self._commands.submit(capability, replace(claim, target=command), as_worker=True)
+            work = await self._commands.submit(capability, replace(claim, target=command), is_task=True)
         except Refused as refusal:  # the command line and environment are the worker's, not the job's
             raise TemporarilyRefused(f"cannot start the task's process: {refusal}") from refusal
         return IsolatedWork(work, folder, key)

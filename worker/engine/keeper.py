@@ -19,6 +19,7 @@ import signal
 import socket
 import sys
 import time
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -32,15 +33,20 @@ from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_MESSAGE_CHARS, STO
 from fencepost.worker.engine.script_hints import script_hint
 from fencepost.worker.engine.spawn import NotStarted, spawn
 
+Spawn = Callable[[Job, int, int, Sequence[int]], int]
+
 _PR_SET_NAME: Final = 15
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _SHIELDED: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
+CHANGED_SIGNALS: Final = (*_SHIELDED, signal.SIGCHLD, STOP)
+"""The signals whose handling differs between a keeper and a new interpreter."""
 
 
-def main() -> None:
+def main(start: Spawn = spawn) -> None:
     """Run the fork server: fork one keeper per request on the inherited socket, until the worker closes it.
 
     Takes its socket and limits from `sys.argv`, sets the open-file limit and ignores the `_SHIELDED` signals.
+    Its keepers start each job with `start`.
     """
     requests = socket.socket(fileno=int(sys.argv[1]))
     requests.set_inheritable(False)
@@ -67,7 +73,8 @@ def main() -> None:
             child = -1
         if child == 0:
             requests.close()
-            Keeper(sock, file, limits, [*reset_signals, signal.SIGPIPE, signal.SIGXFSZ]).serve()
+            with sock:
+                Keeper(sock, file, limits, [*reset_signals, signal.SIGPIPE, signal.SIGXFSZ], start).serve()
             os._exit(0)  # interpreter shutdown takes longer than a short command
         sock.close()
         os.close(file)
@@ -76,7 +83,7 @@ def main() -> None:
 class Keeper:
     """The main loop of one keeper process."""
 
-    def __init__(self, sock: socket.socket, file: int, limits: Limits, reset_signals: list[int]) -> None:
+    def __init__(self, sock: socket.socket, file: int, limits: Limits, reset_signals: list[int], start: Spawn) -> None:
         """Rename this process, try to make it a subreaper, and create its start timer, unarmed.
 
         Installs signal handlers and a wakeup pipe. The process must already ignore `reset_signals`; commands get their
@@ -87,7 +94,7 @@ class Keeper:
         self._subreaper = libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
         self._socket, self._file, self._limits, self._reset_signals = sock, file, limits, reset_signals
         self._boot, self._key = host.boot_id(), host.key_of(os.getpid())
-        self._start_timer = KillTimer()
+        self._spawn, self._start_timer = start, KillTimer()
         self._stop_requested = False
         self._wakeup_fd, wakeup_write_fd = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(wakeup_write_fd, warn_on_full_buffer=False)
@@ -114,7 +121,7 @@ class Keeper:
             self._check_may_start(job)
             self._start_timer.set(job.begin_by_s)  # a keeper that stalls here must not start the job late
             streams += [Stream(f"{job.output}/out", job.secrets), Stream(f"{job.output}/err", job.secrets)]
-            pid = spawn(job, streams[0].write_end, streams[1].write_end, self._reset_signals)
+            pid = self._spawn(job, streams[0].write_end, streams[1].write_end, self._reset_signals)
             self._start_timer.clear()
         except (NotStarted, OSError) as fault:
             self._start_timer.clear()

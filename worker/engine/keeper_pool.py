@@ -1,34 +1,21 @@
 """The worker's pool of keeper processes: creates them, assigns commands and reads their records."""
 
 import asyncio
-import json
 import os
-import resource
 import socket
-import subprocess
-import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import astuple
 from pathlib import Path
 from typing import Final, Protocol, Self
 
 import msgspec
 
-from fencepost.worker.engine import forks, host
+from fencepost.worker.engine import host
+from fencepost.worker.engine.fork_server import ForkServer, command_server_argv, socket_pair
 from fencepost.worker.engine.record import RECORD_BYTES, STOP, Limits, Record, verified_json
 
-_FORK_SERVER: Final = (
-    "import sys; sys.path.insert(0, sys.argv.pop(1)); from fencepost.worker.engine.keeper import main; main()"
-)
-_ROOT: Final = str(Path(__file__).parents[3])
-_INTERPRETER_ENV: Final = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
-"""Variables that the interpreter may need to start. Commands do not inherit them."""
-_OPEN_FILES: Final = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-"""The original soft limit, which commands inherit even after the worker raises its own."""
 _IDLE_TIMEOUT_S: Final = 10.0  # idle time after which a keeper exits
-_BUSY_S: Final = 0.001  # retry interval while the fork server is busy
 _POLL_S: Final = 0.2  # poll interval for the record of an earlier incarnation's keeper
 
 
@@ -51,9 +38,11 @@ class Keeper(Protocol):
 class OwnKeeper:
     """A reusable keeper created by this incarnation and reached through a socket. Implements `Keeper`."""
 
-    def __init__(self, sock: socket.socket, path: Path, on_release: "Callable[[OwnKeeper], None]") -> None:
+    def __init__(
+        self, sock: socket.socket, path: Path, server: ForkServer, on_release: "Callable[[OwnKeeper], None]"
+    ) -> None:
         """Start reading a keeper's records from `sock`. `path` is its record file; `release` calls `on_release`."""
-        self.path = path
+        self.path, self.server = path, server
         self.is_reusable = True
         self.unconfirmed_record: Record | None = None
         self._socket = sock
@@ -155,12 +144,12 @@ class KeeperPool:
         self._folder = folder
         self._limits = limits
         self._own = set[OwnKeeper]()
-        self._idle: list[OwnKeeper] = []
-        self._unused_since_sweep = 0
+        self._command_server = self._task_server = ForkServer(command_server_argv(), limits)
+        self._idle: dict[ForkServer, list[OwnKeeper]] = {self._command_server: []}
+        self._unused_since_sweep = set[OwnKeeper]()
         self._sweep: asyncio.TimerHandle | None = None
         self._detached = dict[tuple[str, int], tuple[Path, Record]]()
         self._unclaimed = set[Path]()
-        self._fork_server: tuple[subprocess.Popen[bytes], socket.socket] | None = None
 
     def __enter__(self) -> Self:
         """Create the folder, index the records left by earlier workers and start the fork server."""
@@ -177,16 +166,24 @@ class KeeperPool:
             key = (record.run_id, record.attempt)
             if key not in self._detached or record.state != "refused":
                 self._detached[key] = (path, record)
-        self._fork_server = self._start_fork_server()
+        self._command_server.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Cancel the idle sweep, close the connections to this pool's keepers and stop the fork server."""
+        """Cancel the idle sweep, close the connections to this pool's keepers and stop the fork servers."""
         if self._sweep is not None:
             self._sweep.cancel()
         for keeper in self._own:
             keeper.close()
-        self._stop_fork_server()
+        for server in self._idle:
+            server.stop()
+
+    def start_task_server(self, argv: Sequence[str], env: Mapping[str, str]) -> None:
+        """Start a separate fork server for the keepers of isolated tasks. If that fails, a later job tries again."""
+        self._task_server = ForkServer(argv, self._limits, env)
+        self._idle[self._task_server] = []
+        with suppress(OSError):
+            self._task_server.start()
 
     def detached_record(self, run_id: str, attempt: int) -> Record | None:
         """Reread the record of an attempt inherited from an earlier worker or not confirmed stopped; else None."""
@@ -205,7 +202,7 @@ class KeeperPool:
         self._unclaimed.discard(path)
         return InheritedKeeper(path, record)
 
-    async def assign(self, job: bytes) -> OwnKeeper:
+    async def assign(self, job: bytes, *, is_task: bool = False) -> OwnKeeper:
         """Send an encoded job to an idle or new keeper, whose next record shows whether it started.
 
         First deletes the unclaimed records of earlier incarnations.
@@ -215,15 +212,16 @@ class KeeperPool:
         """
         while self._unclaimed:  # by now the ledger accounts for every record that was not reattached
             self._unclaimed.pop().unlink(missing_ok=True)
-        while self._idle:
-            keeper = self._idle.pop()
-            self._unused_since_sweep = min(self._unused_since_sweep, len(self._idle))
+        server = self._task_server if is_task else self._command_server
+        while self._idle[server]:
+            keeper = self._idle[server].pop()
+            self._unused_since_sweep.discard(keeper)
             with suppress(BrokenPipeError, ConnectionResetError):  # it died while idle
                 if keeper.is_reusable:
                     keeper.assign(job)
                     return keeper
             self._discard(keeper)
-        keeper = await self._create_keeper()
+        keeper = await self._create_keeper(server)
         keeper.assign(job)
         return keeper
 
@@ -240,18 +238,18 @@ class KeeperPool:
         if not keeper.is_reusable:
             self._discard(keeper)
             return
-        self._idle.append(keeper)
+        self._idle[keeper.server].append(keeper)
         if self._sweep is None:
-            self._unused_since_sweep = len(self._idle)
-            self._sweep = asyncio.get_running_loop().call_later(_IDLE_TIMEOUT_S, self._sweep_idle)
+            self._sweep_idle()
 
     def _sweep_idle(self) -> None:
-        """Discard keepers idle since the last sweep (the bottom of the stack); schedule another if any remain."""
-        for keeper in self._idle[: self._unused_since_sweep]:
+        """Discard the keepers that have been idle since the last sweep; schedule another if any remain."""
+        for keeper in self._unused_since_sweep:
+            self._idle[keeper.server].remove(keeper)
             self._discard(keeper)
-        del self._idle[: self._unused_since_sweep]
-        self._unused_since_sweep = len(self._idle)
-        self._sweep = asyncio.get_running_loop().call_later(_IDLE_TIMEOUT_S, self._sweep_idle) if self._idle else None
+        self._unused_since_sweep = {keeper for idle in self._idle.values() for keeper in idle}
+        loop = asyncio.get_running_loop()
+        self._sweep = loop.call_later(_IDLE_TIMEOUT_S, self._sweep_idle) if self._unused_since_sweep else None
 
     def _discard(self, keeper: OwnKeeper) -> None:
         """Close the keeper, delete its record file and remove it from the pool."""
@@ -259,76 +257,22 @@ class KeeperPool:
         keeper.path.unlink(missing_ok=True)
         self._own.discard(keeper)
 
-    async def _create_keeper(self) -> OwnKeeper:
+    async def _create_keeper(self, server: ForkServer) -> OwnKeeper:
         """Request a new keeper process with a socket and record file, and add it to the pool. Raises OSError."""
         with ExitStack() as done, ExitStack() as undo:
             file, name = tempfile.mkstemp(dir=self._folder)
             done.callback(os.close, file)
             undo.callback(os.unlink, name)
             os.posix_fallocate(file, 0, RECORD_BYTES)
-            ours, theirs = _socket_pair()
+            ours, theirs = socket_pair()
             done.callback(theirs.close)
             undo.callback(ours.close)
             ours.setblocking(False)  # noqa: FBT003 - positional-only
-            await self._request_fork([theirs.fileno(), file])
+            await server.request_fork([theirs.fileno(), file])
             undo.pop_all()
-        keeper = OwnKeeper(ours, Path(name), self.recycle)
+        keeper = OwnKeeper(ours, Path(name), server, self.recycle)
         self._own.add(keeper)
         return keeper
-
-    async def _request_fork(self, handles: list[int]) -> None:
-        """Send a new keeper's descriptors to the fork server, restarting that if it has died. Raises OSError."""
-        while True:
-            if self._fork_server is None:
-                self._fork_server = self._start_fork_server()
-            try:
-                socket.send_fds(self._fork_server[1], [b"k"], handles)
-            except BlockingIOError:  # its queue is full
-                await asyncio.sleep(_BUSY_S)
-            except (BrokenPipeError, ConnectionResetError):
-                self._stop_fork_server()
-            else:
-                return
-
-    def _start_fork_server(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
-        """Start the fork server and return its process and socket. Raises OSError."""
-        ours, theirs = _socket_pair()
-        ours.setblocking(False)  # noqa: FBT003 - positional-only
-        args = [_ROOT, str(theirs.fileno()), json.dumps(astuple(self._limits)), str(_OPEN_FILES)]
-        try:
-            process = subprocess.Popen(  # noqa: S603 - fixed interpreter and module
-                [sys.executable, "-I", "-S", "-c", _FORK_SERVER, *args],
-                env=_INTERPRETER_ENV,
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                pass_fds=(theirs.fileno(),),
-                start_new_session=True,
-            )
-        except OSError:
-            ours.close()
-            raise
-        finally:
-            theirs.close()
-        return process, ours
-
-    def _stop_fork_server(self) -> None:
-        """Close the fork server's socket and block until it exits. Its keepers keep running."""
-        if self._fork_server is not None:
-            process, sock = self._fork_server
-            with suppress(OSError):
-                sock.shutdown(socket.SHUT_RDWR)  # works even if a child forked by C code holds a duplicate
-            sock.close()
-            process.wait()
-            self._fork_server = None
-
-
-def _socket_pair() -> tuple[socket.socket, socket.socket]:
-    """Return connected sockets that forked children do not keep open: each side detects the other's exit by EOF."""
-    pair = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    for each in pair:
-        forks.close_in_children(each, socket.socket.close)
-    return pair
 
 
 def read_record(path: Path) -> Record | None:

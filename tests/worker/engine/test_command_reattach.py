@@ -212,8 +212,7 @@ start = keeper.spawn
 def stands_still(*args):
     os.kill(os.getpid(), signal.SIGSTOP)
     return start(*args)
-keeper.spawn = stands_still
-keeper.main()
+keeper.main(stands_still)
 """
 
 
@@ -222,7 +221,7 @@ async def test_a_keeper_paused_just_before_the_start_never_starts_late(
     folder: Path, monkeypatch: pytest.MonkeyPatch, worker: str
 ) -> None:
     """It had looked whether the command is wanted, and goes on long after everybody gave that up."""
-    monkeypatch.setattr("fencepost.worker.engine.keeper_pool._FORK_SERVER", STANDS_STILL)
+    monkeypatch.setattr("fencepost.worker.engine.fork_server._COMMAND_SERVER", STANDS_STILL)
     one = engine(folder)
     void_s = time.clock_gettime(time.CLOCK_BOOTTIME) + 6.0  # includes starting an interpreter
     made = claim(("r1", 1), incarnation="i", ledger="l", target=CommandTarget(argv=("touch", str(folder / "started"))))

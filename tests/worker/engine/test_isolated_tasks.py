@@ -23,10 +23,10 @@ pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers", "
 
 
 SETUP = """
-import os, sys
+import importlib.util, os, sys
 
 def setup():
-    assert "ssl" not in sys.modules, "too late to monkey-patch"
+    assert not (importlib.util.find_spec("gevent") and "ssl" in sys.modules), "too late to monkey-patch"
     os.environ["SETUP_RAN"] = "1"
 """
 
@@ -59,7 +59,9 @@ async def started(folder):
     return host.key_of(int(path.read_text()))
 
 
-async def test_the_process_gets_run_arguments_environment_setup_and_hooks(folder, monkeypatch):
+@pytest.mark.parametrize("library", ["gevent", "other"])
+async def test_the_process_gets_run_arguments_environment_setup_and_hooks(folder, tmp_path, monkeypatch, library):
+    (tmp_path / f"{library}.py").touch()
     monkeypatch.setenv("DATABASE_URL", "postgres:///app")
     outcome = await run(folder, "describe", path="in.csv", timeout_ms=60_000)
     assert (outcome.succeeded, outcome.evidence) == (True, "returned 42")
