@@ -1,10 +1,9 @@
-"""`fencepost worker` and its actions, `drain` and `undrain`."""
+"""`fencepost worker` and its actions."""
 
 from argparse import Namespace
 from contextlib import suppress
 from pathlib import Path
 
-from fencepost.cli.declared import add_mutation
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change
 from fencepost.cli.stdio import report_done, require_linux
@@ -12,7 +11,7 @@ from fencepost.client.health import workers_by_credential
 from fencepost.commands.credentials import add_credential, names_argument
 from fencepost.config.files import load_worker
 from fencepost.errors import Exit, Failure, InputError, Uncertain
-from fencepost.models.cluster import DRAIN, UNDRAIN, UNLIST_POOLS_HINT
+from fencepost.models.cluster import UNLIST_POOLS_HINT
 from fencepost.models.credentials import SET_WORKER_POOLS, WorkerPoolsBody
 
 
@@ -38,9 +37,6 @@ def register(commands: Commands) -> None:
     )
     process.set_defaults(main=_serve)
     _add_actions(process)
-    description = "Stop assigning work to a worker. Its current attempts continue; the command prints their number."
-    add_mutation(commands, "drain", DRAIN, description)
-    add_mutation(commands, "undrain", UNDRAIN, "Resume assigning work to a drained worker.")
 
 
 def _add_actions(worker: Parser) -> None:

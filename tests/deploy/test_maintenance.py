@@ -1,0 +1,173 @@
+"""Reboots, restarts and full disks on a host with systemd and the Debian package."""
+
+import json
+import re
+
+import pytest
+
+from tests.support.debian_hosts import MISSING, ROOT, running_host
+from tests.support.processes import wait_for
+
+pytestmark = [
+    pytest.mark.host,
+    pytest.mark.processes,
+    pytest.mark.timeout(1200),
+    pytest.mark.skipif(bool(MISSING), reason=f"for a host with systemd this machine lacks {MISSING}"),
+]
+
+PAGE = (ROOT / "docs" / "how-to" / "reboot-hosts.md").read_text()
+WORKER_TOML = "/etc/fencepost-worker/worker.toml"
+WAIT = "echo $$ >> /var/tmp/NAME.started; until [ -e /var/tmp/enough ]; do sleep 0.1; done"
+SCRIPTS = {"plain": WAIT, "graceful": f"trap 'exit 0' TERM; {WAIT}", "deaf": f"trap '' TERM; {WAIT}"}
+SCHEDULES = "".join(
+    f'[[schedule]]\nnamespace = "demo"\nname = "{name}"\nmanual = true\n'
+    f'command.argv = ["sh", "-c", "{script.replace("NAME", name)}"]\n'
+    for name, script in SCRIPTS.items()
+)
+TASK_SCHEDULE = '[[schedule]]\nnamespace = "demo"\nname = "task"\nmanual = true\ncall.task = "wait"\n'
+TASKS = """
+import os, time
+from fencepost import task
+
+@task(name="wait", isolation="process")
+def wait(run):
+    open("/var/tmp/task.started", "a").write(f"{os.getpid()}\\n")
+    while not (run.cancelled or os.path.exists("/var/tmp/enough")):
+        time.sleep(0.1)
+"""
+# A short TimeoutStopSec shows that a shutdown extends it.
+OVERRIDE = f"""[Service]
+Environment=PYTHONPATH=/opt
+ExecStart=
+ExecStart=/usr/bin/fencepost worker --config {WORKER_TOML} --hand-over --own-cgroup --tasks jobs
+TimeoutStopSec=4
+"""
+
+
+@pytest.fixture(scope="module")
+def installed(package, tmp_path_factory):
+    with running_host(tmp_path_factory.mktemp("host"), "host1") as host:
+        files = {"all.toml": SCHEDULES + TASK_SCHEDULE, "schedules.toml": SCHEDULES, "jobs.py": TASKS, "unit": OVERRIDE}
+        for name, text in files.items():
+            host.put(name, text.encode())
+        host.put(package.name, package.read_bytes())
+        host.run(f"apt-get install ./{package.name} && fencepost init /etc/fencepost --voters 1")
+        host.run(
+            "tar -C /etc/fencepost -c worker.toml credentials/worker1.token data/worker1 | tar -x -C /etc/fencepost-worker"
+        )
+        host.run("install -D -m 644 unit /etc/systemd/system/fencepost-worker.service.d/override.conf")
+        host.run(f"install -m 644 jobs.py /opt && cp {WORKER_TOML} worker.toml && systemctl daemon-reload")
+        host.run("systemctl enable --now fencepost-runner@node1 fencepost-worker")
+        until_ok(host, "fencepost apply -f all.toml")
+        yield host
+
+
+@pytest.fixture
+def host(installed):
+    installed.run("rm -f /var/tmp/*.started /var/tmp/enough")
+    restart_worker(installed)
+    return installed
+
+
+def until_ok(host, command):
+    wait_for(command, lambda: host.run(command, check=False).returncode == 0)
+
+
+def restart_worker(host, settings=""):
+    host.put("settings", settings.encode())
+    host.run(f"cat worker.toml settings > {WORKER_TOML} && systemctl restart fencepost-worker")
+    this_start = "_SYSTEMD_INVOCATION_ID=$(systemctl show --value --property InvocationID fencepost-worker)"
+    until_ok(host, f"journalctl {this_start} | grep working")
+
+
+def start(host, *names, cli="fencepost"):
+    """Trigger the schedules and wait until their jobs run; return the run IDs."""
+    runs = []
+    for name in names:
+        runs += re.findall(r"run_id: (\S+)", host.run(f"{cli} trigger demo/{name}").stdout)
+        until_ok(host, f"test -s /var/tmp/{name}.started")
+    return runs
+
+
+def finished(host, run, cli="fencepost"):
+    """Wait for a run's result; return its state, and its only attempt."""
+
+    def result():
+        shown = json.loads(host.stdout_of(f"{cli} show {run} --json") or "{}")
+        return shown if shown.get("state") not in {None, "Active", "Unknown"} else None
+
+    shown = wait_for(f"the result of {run}", result)
+    (attempt,) = shown["attempts"]
+    return shown["state"], attempt
+
+
+def test_a_reboot_waits_for_new_and_adopted_jobs_and_reports_them(host):
+    runs = start(host, "plain", "task")
+    restart_worker(host)
+    runs += start(host, "graceful")
+    host.run("systemctl disable fencepost-worker")  # the results must reach the voter before the boot
+    with host.rebooting():
+        until_ok(host, "journalctl --boot --unit fencepost-worker | grep host_shutdown")
+        assert host.stdout_of("systemctl is-active fencepost-runner@node1") == "active"
+        host.run("touch /var/tmp/enough", check=False)
+    assert [finished(host, run)[0] for run in runs] == ["Succeeded"] * 3
+    assert host.stdout_of("cat /var/tmp/*.started | wc -l") == "3"
+    host.run("systemctl enable fencepost-worker")
+
+
+def test_jobs_that_outlast_the_limit_are_stopped_with_evidence(host):
+    runs = start(host, "graceful")
+    restart_worker(host, re.search(r"```toml\n(.*?)```", PAGE, re.DOTALL)[1].replace("20m", "2s"))
+    runs += start(host, "plain", "deaf", "task")
+    host.run("systemctl disable fencepost-worker")
+    host.reboot()
+    results = [finished(host, run) for run in runs]
+    assert [state for state, _ in results] == ["Quiesced", "Failed", "Failed", "Quiesced"]
+    assert [attempt["exit_code"] for _, attempt in results[1:3]] == [-15, -9]
+    for _, attempt in results:
+        assert "stopped by a shutdown of its host" in attempt["evidence"]
+    host.run("systemctl enable fencepost-worker")
+
+
+def test_a_reboot_while_the_worker_is_stopped_gives_no_false_success(host):
+    runs = start(host, "graceful", "plain", "task")
+    host.run("systemctl stop fencepost-worker && kill -0 $(cat /var/tmp/*.started)")
+    host.reboot()
+    results = [finished(host, run) for run in runs]
+    assert [state for state, _ in results] == ["Quiesced", "Failed", "Quiesced"]
+    for _, attempt in results:
+        assert "as at a shutdown of its host" in attempt["evidence"]
+
+
+def test_the_guide_drains_a_worker(host):
+    drain, undrain = re.findall(r"(?m)^\$ (.*)", PAGE)
+    (run,) = start(host, "plain")
+    late = host.run(drain.replace("2h", "1s"), check=False)
+    assert (late.returncode, f"demo/plain: run {run}" in late.stderr) == (1, True)
+    host.run(
+        f"set -o pipefail; {drain} 2>&1 | while read -r line; do [[ $line != *waiting* ]] || touch /var/tmp/enough; done"
+    )
+    assert json.loads(host.stdout_of(f"fencepost show {run} --json"))["state"] == "Succeeded"
+    host.run(undrain)
+
+
+def test_a_reboot_waits_for_the_jobs_of_a_per_user_service(host):
+    host.run("useradd --create-home anna && cp schedules.toml /home/anna && systemctl enable --now fencepost-up@anna")
+    anna = "sudo -i -u anna fencepost"
+    until_ok(host, f"{anna} schedules | grep plain")
+    (run,) = start(host, "plain", cli=anna)
+    with host.rebooting():
+        until_ok(host, "grep host_shutdown /home/anna/.fencepost/worker.log")
+        host.run("touch /var/tmp/enough", check=False)
+    assert finished(host, run, anna)[0] == "Succeeded"
+    host.run("systemctl disable --now fencepost-up@anna")
+
+
+@pytest.mark.parametrize("unit", ["fencepost-runner@node1", "fencepost-worker"])
+def test_a_service_outlasts_a_full_disk(host, unit):
+    state = f"/var/lib/{'fencepost-worker' if 'worker' in unit else 'fencepost'}"
+    host.run(f"systemctl stop {unit} && cp -a {state} aside && mount -t tmpfs -o size=200m none {state}")
+    host.run(f"cp -a aside/. {state} && rm -r aside; cat /dev/zero > {state}/filler; systemctl start {unit}")
+    until_ok(host, f"test $(journalctl --boot --unit {unit} | grep --count 'disk full: ') -gt 5")  # the default limit
+    host.run(f"rm {state}/filler && touch /var/tmp/enough")
+    until_ok(host, "fencepost trigger demo/plain --wait")
