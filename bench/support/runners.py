@@ -51,7 +51,7 @@ class Runners:
         sizes = ("--voters", str(VOTERS), "--workers", "2" if with_canary else "1")
         call("init", str(self.cluster), *sizes, "--base-port", str(base), *hosts)
         if with_canary:
-            for config in (*self.cluster.glob("node*.toml"), self.cluster / "worker2.toml"):
+            for config in self.cluster.glob("node*.toml"):
                 before, _, after = config.read_text(encoding="utf-8").rpartition('pools = ["default"]')  # worker2's
                 config.write_text(f'{before}pools = ["{CANARY_POOL}"]{after}', encoding="utf-8")
         token = (self.cluster / "credentials" / "operator.token").read_text(encoding="ascii").strip()
