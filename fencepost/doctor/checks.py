@@ -398,6 +398,13 @@ def _check_admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
     for url, probe in voters.items():
         if url not in accepting:
             yield "voters", *_connection_problem("a voter", url, probe, starting=False)
+    # A voter that does not list the URL at which it responded is behind a proxy, so its list does not apply here.
+    lists = [
+        scope.urls for url, each in voters.items() if (scope := each.decode(CredentialScope)) and url in scope.urls
+    ]
+    for url in sorted({url for urls in lists for url in urls} - voters.keys()):
+        cause = "the worker cannot learn it without TLS, and is cut off while that voter is the owner"
+        yield "voters", "wrong", f"a voter is at {url}, but {cause}: add it to admission_urls"
     if accepting:
         yield from _check_clocks(accepting, Timing().clock_step_s)
 

@@ -1,5 +1,6 @@
 """Finds this host's configuration files and gathers facts about each."""
 
+import ssl
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,18 +16,29 @@ from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import check_identity, read_identity, require_disk
 from fencepost.config.client_file import load_client
 from fencepost.config.console_file import load_console
-from fencepost.config.files import NodeConfig, load_node, load_worker
+from fencepost.config.files import NodeConfig, WorkerConfig, load_node, load_worker
 from fencepost.config.packaged import service_of
 from fencepost.config.toml_file import TomlFile
+from fencepost.config.voter_addresses import current_admission_urls, with_learned_addresses
 from fencepost.doctor import host
 from fencepost.doctor.accounts import account_problems
 from fencepost.doctor.certificates import voter_tls, worker_tls
-from fencepost.doctor.facts import ClientFacts, Facts, NodeFacts, ServiceFacts, Unreadable, WorkerFacts
+from fencepost.doctor.facts import (
+    ClientFacts,
+    CredentialScope,
+    Facts,
+    NodeFacts,
+    Probe,
+    ServiceFacts,
+    Unreadable,
+    WorkerFacts,
+)
 from fencepost.doctor.probes import probe_all
 from fencepost.errors import InputError
 from fencepost.process.host_limits import reserve_listener_connections
 from fencepost.process.systemd import CONSOLE_UNIT, read_unit
 from fencepost.provisioning.requirements import kernel_warning, sqlite_problem
+from fencepost.worker.admission.addresses import may_learn
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
 """The first of these keys that a file has determines its kind."""
@@ -79,9 +91,9 @@ def _configured_urls(file: Path) -> Sequence[str]:
     with suppress(InputError, Unfit):
         match _file_kind(file):
             case "node":
-                return tuple(load_node(file).voters.values())
+                return tuple(with_learned_addresses(load_node(file)).voters.values())
             case "worker":
-                return load_worker(file).admission_urls
+                return current_admission_urls(load_worker(file))
             case "client":
                 return load_client(file).management_urls
             case _:
@@ -167,7 +179,7 @@ def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
     If it belongs to this host, also probe all voters, time writes to its disk, and collect its certificates, connection
     limit, program version and SQLite problems. If it is not running, check its data folder too.
     """
-    config = load_node(file)
+    config = with_learned_addresses(load_node(file))
     ports = {address: host.port_state(address) for address in config.listen.addresses.values()}
     if "elsewhere" in ports.values():
         return NodeFacts(file=file, config=config, ports=ports)
@@ -211,6 +223,18 @@ def _wal_files(folder: Path) -> Iterator[Path]:
     return folder.glob("*-wal")
 
 
+def _probe_admission(config: WorkerConfig, clocks: Clocks, tls: ssl.SSLContext | None) -> dict[str, Probe]:
+    """Probe the admission URLs that the worker knows, and then those that it would learn from their responses."""
+
+    def probe(urls: Iterable[str]) -> dict[str, Probe]:
+        return probe_all({url: url for url in urls}, "/v1/scope", config.token, clocks.wall_s, tls)
+
+    probes = probe(current_admission_urls(config))
+    lists = {url: scope.urls for url, each in probes.items() if (scope := each.decode(CredentialScope))}
+    new = [url for source, urls in lists.items() if may_learn(source, urls) for url in urls if url not in probes]
+    return probes | probe(new) if new else probes
+
+
 def _collect_worker_facts(file: Path, clocks: Clocks) -> WorkerFacts:
     """Load a worker's config, probe its admission URLs, time writes to its disk and inspect the host.
 
@@ -222,7 +246,7 @@ def _collect_worker_facts(file: Path, clocks: Clocks) -> WorkerFacts:
     return WorkerFacts(
         file=file,
         config=config,
-        voters=probe_all({url: url for url in config.admission_urls}, "/v1/scope", config.token, clocks.wall_s, tls),
+        voters=_probe_admission(config, clocks, tls),
         disk=host.measure_disk(config.data_dir, clocks.mono_s),
         limits_error=host.check_limits(config),
         accounts_error=accounts_error,

@@ -40,9 +40,10 @@ class ClusterView(Struct, frozen=True):
 
 
 class CredentialScope(Struct, frozen=True):
-    """The response of `/v1/scope`; `pools` is None if all are allowed."""
+    """The response of `/v1/scope`; `pools` is None if all are allowed, and older voters omit `urls`."""
 
     pools: frozenset[str] | None = None
+    urls: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

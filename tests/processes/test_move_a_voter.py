@@ -1,5 +1,6 @@
 """Replace a voter at a new address under a one-second schedule, without touching the other voters or the worker."""
 
+import json
 import shutil
 import signal
 
@@ -71,6 +72,10 @@ def test_a_replacement_at_a_new_address_is_found_and_becomes_the_owner(tmp_path)
         wait_for_launch()
         assert [len(events(cluster, name, "listening")) for name in ("node2", "node3")] == [1, 1]
 
+        for file in ("node2.toml", "worker.toml"):
+            findings = json.loads(cluster.cli("doctor", "--config", str(cluster.dir / file), "--json").stdout)
+            assert {each["verdict"] for each in findings if each["check"] == "voters"} == {"good"}, findings
+
         make_owner(cluster, "node1")
         wait_for_launch()
         relayed = cluster.dir / "relayed.toml"
@@ -87,3 +92,20 @@ def test_a_replacement_at_a_new_address_is_found_and_becomes_the_owner(tmp_path)
 
     runs = log.read_text().split()
     assert len(runs) == len(set(runs))
+
+
+def test_status_and_doctor_explain_a_worker_that_cannot_reach_the_owner(tmp_path):
+    cluster = Cluster(tmp_path)
+    blocked = f"127.0.0.1:{cluster.base + 101}"
+    for name in (*cluster.voters, "worker"):  # node1 is advertised at an address on which it does not listen
+        file = cluster.dir / f"{name}.toml"
+        file.write_text(file.read_text().replace(f"//{blocked}", f"//127.0.0.4:{cluster.base + 101}"))
+    client = cluster.dir / "operator.toml"
+    client.write_text(client.read_text().replace(f":{cluster.base + 201}", ":1"))
+    with running_cluster(tmp_path, made=cluster):
+        make_owner(cluster, "node1")
+        said = "Running, but cannot reach the owner, node1: worker1."
+        status = wait_for("the diagnosis", lambda: said in (text := cluster.cli("status").stdout) and text)
+        assert "revoke" not in status
+        doctor = cluster.cli("doctor", "--config", str(cluster.dir / "worker.toml")).stdout
+        assert f"connection refused at http://127.0.0.4:{cluster.base + 101}" in doctor

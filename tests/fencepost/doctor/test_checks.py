@@ -310,3 +310,11 @@ async def test_each_group_that_cannot_start_is_listed_once_for_all_credentials()
     recovery = replace(operator, file=operator.file.with_name("recovery.toml"))
     found = [each.says for each in evaluate([operator, recovery]) if each.check == "work"]
     assert found == [f"1 schedule in shop (shop/{name}) cannot start: why" for name in "abcdefg"]
+
+
+def test_a_voter_that_a_worker_cannot_learn_is_named_unless_it_is_behind_a_proxy() -> None:
+    moved = "http://10.0.0.9:7201"
+    direct = Probe(outcome="answered", status=200, body={"urls": [WORKER.admission_urls[0], moved]})
+    assert f"a voter is at {moved}, but the worker cannot learn it" in told(worker(direct, SILENT))
+    proxied = Probe(outcome="answered", status=200, body={"urls": [moved]})
+    assert moved not in told(worker(proxied, proxied))
