@@ -42,6 +42,8 @@ def headline(view: StatusForm) -> list[Part]:
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
     problems: list[Part] = [Bad(f"- {each.message}") for each in (*cluster_problems(view), *job_problems(view))]
+    if view.owner is None and health.is_joining(view):
+        return [Warn(f"{view.node} is a replacement and has not found the owner yet. {connected}"), *problems]
     if view.owner is None:
         return [Bad(f"No owner: no new runs start. {connected}"), *problems]
     style = Good if quorum.available == quorum.total else Warn
@@ -55,10 +57,7 @@ def _voting_cell(voter: VoterForm) -> str | None:
 
 
 def _version_warnings(view: StatusForm) -> Iterator[Warn]:
-    # A voter starts at cluster version 1 and learns the real one from a leader.
-    is_new = view.term == 0 or any(
-        voter.name == view.node and voter.suffrage in {"not_accepted", "catching_up"} for voter in view.voters
-    )
+    is_new = view.term == 0 or health.is_joining(view)  # it has yet to learn the cluster version from a leader
     upgraded = [voter.name for voter in view.voters if (voter.version or 0) > view.cluster_version]
     if upgraded and not is_new:
         yield Warn(

@@ -75,6 +75,11 @@ def quorum(status: StatusForm) -> Quorum:
     return Quorum(len(status.voters), len(voting) - unconfirmed, unconfirmed, unknown)
 
 
+def is_joining(status: StatusForm) -> bool:
+    """Return whether the responding voter is a replacement that does not vote yet, and so may lack a full view."""
+    return any(each.name == status.node and each.suffrage in {"not_accepted", "catching_up"} for each in status.voters)
+
+
 def disks_block_work(status: StatusForm) -> bool:
     """Return whether fewer than a majority of voters have the disk space for new work."""
     return sum(not voter.disk_low for voter in status.voters) < quorum(status).required

@@ -121,6 +121,13 @@ def _unreachable_voters(status: StatusForm) -> Iterator[HealthProblem]:
     names = ", ".join(voter.name for voter in status.voters if not voter.connected)
     if not names:
         return
+    if health.is_joining(status):
+        yield HealthProblem(
+            "replacement_not_connected",
+            f"{status.node} has not connected to {names} yet. Run `fencepost doctor` on its host to check the"
+            " connections, and `fencepost status` on another voter's host for the state of the cluster.",
+        )
+        return
     quorum, impact = health.quorum(status), ""
     if status.owner is None:
         impact = f" An election needs {quorum.required} of {quorum.total} voters, and a new cluster needs all."

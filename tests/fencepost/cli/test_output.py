@@ -170,6 +170,15 @@ def test_status_lists_voting_rights_and_unseen_workers():
     assert "Recorded runs: 10 Skipped, 5 Succeeded." in text
 
 
+def test_status_on_an_unconnected_replacement_blames_no_other_voter():
+    voters = [{"name": "node1", "connected": False}, {"name": "node2", "connected": True, "suffrage": "not_accepted"}]
+    view = STATUS | {"node": "node2", "owner": None, "voters": voters, "generation": 2}
+    text = plain(status_text.status(build(StatusForm, view)))
+    assert text.startswith("node2 is a replacement and has not found the owner yet.")
+    assert "node2 has not connected to node1 yet." in text
+    assert not any(claim in text for claim in ("no new runs start", "unreachable", "different restore"))
+
+
 def test_status_says_that_an_upgrade_is_under_way_until_all_voters_run_the_new_program() -> None:
     voters = [{"name": f"node{n}", "connected": True, "applied_index": 11, "version": 2} for n in (1, 2, 3)]
     answer = STATUS | {"owner": "node1", "cluster_version": 1, "voters": [*voters[:2], voters[2] | {"version": None}]}
