@@ -30,7 +30,7 @@ from fencepost.doctor.host_checks import (
     check_open_file_limit,
     check_service,
 )
-from fencepost.models.cluster import ALLOW_POOL_HINT, StatusForm, WorkersForm
+from fencepost.models.cluster import ALLOW_POOL_HINT, UNLIST_POOLS_HINT, StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
 
 WORKER_LOW_BYTES: Final = 80 << 20
@@ -318,7 +318,7 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
     else:
         yield from check_certificates(facts.certificates)
     yield from _check_admission(facts.voters)
-    yield from _denied_pools(facts, nodes)
+    yield from _check_pools(facts, nodes)
     if facts.accounts_error is not None:
         yield "users", "wrong", facts.accounts_error
     yield from (("users", "note", each) for each in facts.root_warnings)
@@ -343,8 +343,8 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
     )
 
 
-def _denied_pools(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
-    """Yield a failed check for each of the worker's pools that its credential does not allow.
+def _check_pools(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
+    """Yield a failed check for each listed pool that the credential does not allow, and a note for the reverse.
 
     The allowed pools come from the running voters' responses and from local voter files.
     """
@@ -356,6 +356,9 @@ def _denied_pools(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
     for pool in sorted(facts.config.pools or ()):
         if sources := ", ".join(name for name, pools in allowed.items() if pools is not None and pool not in pools):
             yield "pools", "wrong", f"its credential does not allow pool {pool} ({sources}): {ALLOW_POOL_HINT}"
+    named = {pool for pools in allowed.values() for pool in pools or ()}
+    if facts.config.pools is not None and (omitted := ", ".join(sorted(named - facts.config.pools))):
+        yield "pools", "note", f"its credential allows {omitted}, which it does not list: {UNLIST_POOLS_HINT}"
 
 
 def _credential_mismatches(

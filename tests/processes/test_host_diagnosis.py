@@ -39,7 +39,8 @@ def test_a_pool_that_only_the_worker_lists_is_diagnosed_and_the_advice_works(tmp
     def pool_verdicts(config):
         return [row["verdict"] for row in json.loads(cli("doctor", "--json", config=config)) if row["check"] == "pools"]
 
-    add_pool(worker)
+    unrestricted = worker.read_text()
+    worker.write_text('pools = ["default", "gpu"]\n' + unrestricted)
     voter.write_text(voter.read_text() + "[timing]\npoll_s = 0.2\n")
     assert pool_verdicts(cluster.dir) == ["wrong"], "from the files alone"
     try:
@@ -59,5 +60,7 @@ def test_a_pool_that_only_the_worker_lists_is_diagnosed_and_the_advice_works(tmp
         wait_for("the run", lambda: "Succeeded" in cli("runs"))
         assert pool_verdicts(cluster.dir) == []
         assert "does not allow" not in cli("status")
+        worker.write_text('pools = ["default"]\n' + unrestricted)
+        assert pool_verdicts(worker) == ["note"], "the file omits a pool of the credential"
     finally:
         cluster.stop()
