@@ -142,7 +142,7 @@ def test_an_invalid_node_file_is_rejected(folder: Path, old: str, new: str, word
     ],
 )
 def test_an_invalid_worker_file_is_rejected(folder: Path, old: str, new: str, words: str) -> None:
-    path = changed(folder / "worker.toml", old, new)
+    path = changed(changed(folder / "worker.toml", "slots", 'pools = ["default"]\nslots'), old, new)
     with pytest.raises(InputError) as caught:
         load_worker(path)
     assert str(caught.value).removeprefix(str(path)).startswith(words), caught.value
@@ -154,7 +154,7 @@ def test_slots_is_a_total_or_a_table_by_kind_and_pool(folder: Path) -> None:
         r"^slots = .*$", (ROOT / "docs" / "reference" / "configuration.md").read_text(), re.MULTILINE
     )
     path = changed(folder / "worker.toml", "slots = 8", example)
-    stated = load_worker(changed(path, '["default"]', '["default", "gpu"]')).slots
+    stated = load_worker(path).slots
     assert stated == Places(20, {"command": 8, "remote": 2_000}, {"gpu": 1})
     only = changed(folder / "worker.toml", example, 'slots = { task = 500 }\nserves = ["task"]')
     assert load_worker(only).slots == Places(0, {"task": 500})
