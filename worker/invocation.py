@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
+from functools import cached_property
 from typing import cast
 
 from fencepost.log import get_logger
@@ -11,6 +12,7 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import (
     Engine,
     InterruptibleWork,
+    ReceiptIssuer,
     Refused,
     SubmissionUnknown,
     TemporarilyRefused,
@@ -33,7 +35,7 @@ from fencepost.worker.ledger.row import (
     StoreReceipt,
 )
 from fencepost.worker.observation import await_result
-from fencepost.worker.outcome import refused_outcome
+from fencepost.worker.outcome import Receipt, refused_outcome
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
 from fencepost.worker.protocol.frozen_target import DIGEST_MISMATCH, target_digest
@@ -43,7 +45,7 @@ from fencepost.worker.timing import Timing
 _log = get_logger("worker.invocation")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class InvocationContext:
     """The dependencies shared by all invocations.
 
@@ -63,6 +65,10 @@ class InvocationContext:
     changed: Callable[[], None]
     host: Host | None
     isolated_tasks: Collection[str] = ()
+
+    @cached_property
+    def receipt_in_advance(self) -> Callable[[Claim], Receipt | None]:
+        return self.engine.receipt_in_advance if isinstance(self.engine, ReceiptIssuer) else lambda _: None
 
 
 class Invocation:
@@ -163,7 +169,8 @@ class Invocation:
         Return None if the attempt was instead recorded as fenced, refused or lost.
         """
         async with self._lock:
-            capability = await self._consume(answer, asked_mono_s)
+            receipt = self._context.receipt_in_advance(self._claim)
+            capability = await self._consume(answer, asked_mono_s, receipt)
             if capability is None:
                 return None
             if self._context.clock.mono_s() - asked_mono_s > self._context.timing.grant_expiry_s:
@@ -187,12 +194,15 @@ class Invocation:
                 await self._record_unknown_submission(str(fault))
                 return None
             if work.receipt is not None:
-                await self._context.ledger.step(*self.key, StoreReceipt(work.receipt))
+                if receipt is None:
+                    await self._context.ledger.step(*self.key, StoreReceipt(work.receipt))
                 self._context.changed()
             self._work = work
             return work
 
-    async def _consume(self, answer: Answer | None, asked_mono_s: float) -> LaunchCapability | None:
+    async def _consume(
+        self, answer: Answer | None, asked_mono_s: float, receipt: Receipt | None
+    ) -> LaunchCapability | None:
         """Consume a granted permit and return the launch capability; otherwise fence the attempt and return None."""
         if answer is None:
             await self._fence("no permit arrived in time")
@@ -202,7 +212,7 @@ class Invocation:
             return None
         waited_s = self._context.clock.mono_s() - asked_mono_s
         command = Consume(self._context.incarnation.id, answer.token, waited_s, self._context.timing.grant_expiry_s)
-        capability = await self._context.ledger.consume(*self.key, command, asked_mono_s=asked_mono_s)
+        capability = await self._context.ledger.consume(*self.key, command, asked_mono_s=asked_mono_s, receipt=receipt)
         if isinstance(capability, Denied):
             await self._fence(f"its grant was dropped: {capability.reason.value}", permit_known=True)
             return None
@@ -220,7 +230,7 @@ class Invocation:
         outcome = refused_outcome(
             why, self._context.clock.wall_ms(), job_at_fault=job_at_fault, retry_after_ms=retry_after_ms
         )
-        await self._context.ledger.step(*self.key, StoreOutcome(outcome))
+        await self._context.ledger.step(*self.key, StoreOutcome(outcome, was_submitted=False))
         self._context.changed()
 
     async def _record_unknown_submission(self, why: str) -> None:

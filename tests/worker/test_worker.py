@@ -176,18 +176,18 @@ def test_a_worker_paused_between_consume_and_start_starts_nothing(
 
 def test_a_slow_ledger_commit_does_not_extend_the_permit(loop, world, monkeypatch):
     world.owner.ready = [RUN]
-    step, consume, remaining_s = Ledger.step, Ledger.consume, []
+    steps, consume, remaining_s = Ledger.steps, Ledger.consume, []
 
-    async def slow_step(self, run_id, attempt, command):
-        world.clock.suspended_s += 50 if isinstance(command, Consume) else 0
-        return await step(self, run_id, attempt, command)
+    async def slow_steps(self, commands):
+        world.clock.suspended_s += 50 * sum(isinstance(command, Consume) for _, command in commands)
+        return await steps(self, commands)
 
     async def record_expiry(self, *args, **kwargs):
         capability = await consume(self, *args, **kwargs)
         remaining_s.append(capability.expires_at_s - world.clock.mono_s())
         return capability
 
-    monkeypatch.setattr(Ledger, "step", slow_step)
+    monkeypatch.setattr(Ledger, "steps", slow_steps)
     monkeypatch.setattr(Ledger, "consume", record_expiry)
     assert loop.run_until_complete(world.run_incarnation())
     assert 9 < remaining_s[0] <= 10  # of the permit's 60 s

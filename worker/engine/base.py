@@ -1,7 +1,7 @@
 """The engine interface. `tests/worker/engine/test_contract.py` checks every engine against it."""
 
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -152,6 +152,15 @@ class Engine(Protocol):
 
     def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report whether lost work is still running, without side effects."""
+        ...
+
+
+@runtime_checkable
+class ReceiptIssuer(Protocol):
+    """An engine that knows some receipts before submission, which saves the ledger a commit."""
+
+    def receipt_in_advance(self, claim: Claim) -> Receipt | None:
+        """Return the receipt that submitting the claim now would give, or None if only `submit` can tell."""
         ...
 
 

@@ -4,8 +4,8 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import Engine, HostEngine, Liveness, Work, WorkRef
-from fencepost.worker.outcome import Outcome
+from fencepost.worker.engine.base import Engine, HostEngine, Liveness, ReceiptIssuer, Work, WorkRef
+from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
 
 ISOLATED_TASK: Final = "isolated_task"
@@ -31,11 +31,19 @@ class Engines:
         self._host = commands
         self._isolated_tasks = isolated_tasks
         self._engines = dict[str, Engine]([*others.items(), ("command", commands)])
+        self._issuers = {kind: each for kind, each in self._engines.items() if isinstance(each, ReceiptIssuer)}
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> Work:
         """Launch the claim on the engine for its kind of target; isolated tasks have their own engine."""
-        kind = ISOLATED_TASK if is_isolated(claim, self._isolated_tasks) else kind_of(claim.target)
-        return await self._engines[kind].submit(capability, claim)
+        return await self._engines[self._kind_of(claim)].submit(capability, claim)
+
+    def receipt_in_advance(self, claim: Claim) -> Receipt | None:
+        """Ask the claim's engine, if it is a `base.ReceiptIssuer`."""
+        issuer = self._issuers.get(self._kind_of(claim))
+        return None if issuer is None else issuer.receipt_in_advance(claim)
+
+    def _kind_of(self, claim: Claim) -> str:
+        return ISOLATED_TASK if is_isolated(claim, self._isolated_tasks) else kind_of(claim.target)
 
     def reattach(self, ref: WorkRef) -> Work | None:
         """Ask the engine of `ref.kind` to resume observing earlier work; None if it is absent or cannot."""

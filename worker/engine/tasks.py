@@ -43,6 +43,10 @@ _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the
 _log = get_logger("worker.tasks")
 
 
+def _receipt(clock: Clock) -> Receipt:
+    return Receipt(f"process {os.getpid()}", clock.wall_ms())
+
+
 class TaskEngine:
     """Calls tasks in this process: implements `base.HostEngine`. Create it inside a running event loop.
 
@@ -60,6 +64,10 @@ class TaskEngine:
         self._watchdog = LoopWatchdog(loop, self.calls, self._report_blocked)
         if tasks:
             instrumentation.install()
+
+    def receipt_in_advance(self, _claim: Claim) -> Receipt:
+        """Return the receipt of any call: this process (see `base.ReceiptIssuer`)."""
+        return _receipt(self._clock)
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "Call":
         """Prepare a call. `observe` makes it, after the receipt is on disk (see `base.Engine`).
@@ -157,7 +165,7 @@ class Call:
             note: added to the outcome's evidence.
         """
         self._note = note
-        self.receipt = Receipt(f"process {os.getpid()}", clock.wall_ms())
+        self.receipt = _receipt(clock)
         self._function = function
         self._run = run
         self._calls = calls

@@ -28,7 +28,18 @@ from fencepost.worker.ledger.file import (
     update_metadata_checksum,
 )
 from fencepost.worker.ledger.lineage import Lineage
-from fencepost.worker.ledger.row import Command, Consume, Decision, Denied, Fence, LedgerRow, RowState, step
+from fencepost.worker.ledger.row import (
+    Command,
+    Consume,
+    Decision,
+    Denied,
+    Fence,
+    LedgerRow,
+    RowState,
+    StoreReceipt,
+    step,
+)
+from fencepost.worker.outcome import Receipt
 from fencepost.worker.ports import Clock, Randomness
 
 Key = tuple[str, int]
@@ -147,13 +158,15 @@ class Ledger:
         return await decided
 
     async def consume(
-        self, run_id: str, attempt: int, command: Consume, *, asked_mono_s: float
+        self, run_id: str, attempt: int, command: Consume, *, asked_mono_s: float, receipt: Receipt | None = None
     ) -> LaunchCapability | Denied:
         """Durably consume a reserved row's permit. This is the only source of launch capabilities.
 
         The capability expires `command.limit_s` after the permit request at `asked_mono_s`, however slow the commit.
+        A `receipt` is stored in the same commit, unless the row remains unconsumed.
         """
-        decision = await self.step(run_id, attempt, command)
+        commands: list[Command] = [command] if receipt is None else [command, StoreReceipt(receipt)]
+        decision, *_ = await self.steps([((run_id, attempt), each) for each in commands])
         if isinstance(decision, Denied):
             return decision
         expires_at_s = asked_mono_s + command.limit_s

@@ -121,9 +121,14 @@ class StoreReceipt(Struct, frozen=True):
 
 
 class StoreOutcome(Struct, frozen=True):
-    """The engine reported a definite result."""
+    """The engine reported a definite result.
+
+    Attributes:
+        was_submitted: False withdraws a receipt that was stored in advance.
+    """
 
     outcome: Outcome
+    was_submitted: bool = True
 
 
 class RecordStop(Struct, frozen=True):
@@ -306,7 +311,7 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
         case StoreReceipt():
             return replace(row, receipt=command.receipt)
         case StoreOutcome():
-            return replace(row, outcome=command.outcome)
+            return replace(row, outcome=command.outcome, receipt=row.receipt if command.was_submitted else None)
         case Acknowledge():
             return replace(row, answer=command.answer, answered_ms=now_ms)
         case Reserve():
