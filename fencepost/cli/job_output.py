@@ -8,6 +8,8 @@ from functools import partial
 from typing import Final, TextIO
 
 from fencepost.errors import OutputError
+from fencepost.worker.engine.output import MAX_BYTES
+from fencepost.worker.protocol import MAX_PIECE_BYTES
 
 _COLOR: Final = re.compile(r"\x1b\[[0-9;:]*m")
 _CONTROL: Final = re.compile(
@@ -16,6 +18,11 @@ _CONTROL: Final = re.compile(
     r"|[\x00-\x08\x0b-\x1f\x7f-\x9f]"
 )
 _RESET: Final = "\x1b[0m"
+
+
+def has_caught_up(chunk_bytes: int, total_bytes: int, *, may_grow: bool) -> bool:
+    """Return whether a reader that does not follow a running job should stop. It may never get an empty chunk."""
+    return may_grow and (chunk_bytes < MAX_PIECE_BYTES or total_bytes > 2 * MAX_BYTES)
 
 
 def escape_controls(text: str) -> str:

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Final
 
 from fencepost.cli.arguments import schedule_or_job_name
-from fencepost.cli.job_output import escape_controls
+from fencepost.cli.job_output import escape_controls, has_caught_up
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import resolve_run_id
 from fencepost.cli.shell import Shell, add_read
@@ -21,6 +21,7 @@ from fencepost.errors import Exit, Failure, Forbidden, InputError, NoResponse, S
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
 from fencepost.runner.ids import is_job
+from fencepost.worker.engine.output import MERGED_STDERR
 
 WAIT_HELP: Final = "stream the output until the run finishes; exit with 1 if it fails"
 SEARCHED_RUNS: Final = 100
@@ -179,8 +180,7 @@ def _logs(arguments: Namespace, shell: Shell) -> Exit:
             _follow([*streams], shell.sleep)
         else:
             for each in streams:
-                while each.fetch():
-                    pass
+                each.fetch_written()
     except (Forbidden, NoResponse, Unauthenticated):
         raise
     except Failure:
@@ -258,6 +258,12 @@ class _Stream:
         attempt.n, attempt.worker = chunk.attempt, chunk.worker
         return bool(data)
 
+    def fetch_written(self) -> None:
+        """Buffer what the job has written so far, without chasing a job that keeps writing."""
+        size = 0
+        while self.fetch() and not has_caught_up(len(self.buffer) - size, len(self.buffer), may_grow=self.may_grow):
+            size = len(self.buffer)
+
     def show_lines(self) -> None:
         """Print the complete lines and remove them from the buffer."""
         self._show(self.buffer.rfind(b"\n") + 1)
@@ -306,7 +312,8 @@ def _has_output(streams: Sequence[_Stream]) -> bool:
 
 def _describe_loss(streams: Sequence[_Stream]) -> str:
     """Return why the output that was read is, or may be, incomplete; empty if it is whole."""
-    return "; ".join(dict.fromkeys(each.loss for each in streams if each.loss))
+    ignored = MERGED_STDERR if len(streams) > 1 else None
+    return "; ".join(dict.fromkeys(each.loss for each in streams if each.loss and each.loss != ignored))
 
 
 def _latest_started_run(shell: Shell, schedule: str) -> str:

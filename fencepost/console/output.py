@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from fencepost.cli.job_output import has_caught_up
 from fencepost.client import api
 from fencepost.client.formatting import printable
 from fencepost.client.records import AnyRun
@@ -88,7 +89,7 @@ async def download(ctx: PageContext) -> AsyncIterator[bytes]:
 
     Gaps and any loss get a marker line. Raises Failure if a chunk is unavailable.
     """
-    offset = 0
+    offset = size = 0
     while True:
         fetched = await ctx.fetch(output_call(ctx, offset=offset))
         if fetched.value is None:
@@ -97,12 +98,13 @@ async def download(ctx: PageContext) -> AsyncIterator[bytes]:
         if chunk.offset > offset:
             yield f"\n[fencepost: {chunk.offset - offset} bytes were not kept]\n".encode()
         data = b64decode(chunk.data)
-        if not data:
+        offset, size = chunk.next, size + len(data)
+        if data:
+            yield data
+        if not data or has_caught_up(len(data), size, may_grow=chunk.may_grow):
             if chunk.loss:
                 yield f"\n[fencepost: {chunk.loss}]\n".encode()
             return
-        yield data
-        offset = chunk.next
 
 
 async def fetch_failure_lines(ctx: PageContext, runs: Sequence[AnyRun | Cause]) -> dict[str, str]:

@@ -30,6 +30,7 @@ from fencepost.doctor.host_checks import (
     check_open_file_limit,
     check_service,
 )
+from fencepost.doctor.kubernetes import check_kubernetes
 from fencepost.models.cluster import ALLOW_POOL_HINT, UNLIST_POOLS_HINT, StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
 
@@ -319,6 +320,8 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
         yield from check_certificates(facts.certificates)
     yield from _check_admission(facts.voters)
     yield from _check_pools(facts, nodes)
+    if facts.kubernetes is not None:
+        yield from check_kubernetes(facts.kubernetes)
     if facts.accounts_error is not None:
         yield "users", "wrong", facts.accounts_error
     yield from (("users", "note", each) for each in facts.root_warnings)

@@ -33,6 +33,7 @@ from fencepost.doctor.facts import (
     Unreadable,
     WorkerFacts,
 )
+from fencepost.doctor.kubernetes import collect_kubernetes_facts
 from fencepost.doctor.probes import probe_all
 from fencepost.errors import InputError
 from fencepost.process.host_limits import reserve_listener_connections
@@ -42,6 +43,8 @@ from fencepost.worker.admission.addresses import may_learn
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
 """The first of these keys that a file has determines its kind."""
+_KUBERNETES_URL: Final = "https://kubernetes.default.svc"
+"""Stands for any API server, so that an untrusted directory's kubeconfig is never loaded: it can run a program."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +62,7 @@ class Clocks:
 def collect_facts(paths: Sequence[Path], clocks: Clocks) -> list[Facts]:
     """Examine the given files and the TOML files in the given directories. May block for several seconds.
 
-    Sends requests to the voters, times writes to a temporary file and may raise the soft open file limit.
+    Contacts the voters and Kubernetes, times writes to a temporary file and may raise the soft open file limit.
 
     Raises:
         InputError: a path does not exist, or no file is a Fencepost configuration.
@@ -93,7 +96,8 @@ def _configured_urls(file: Path) -> Sequence[str]:
             case "node":
                 return tuple(with_learned_addresses(load_node(file)).voters.values())
             case "worker":
-                return current_admission_urls(load_worker(file))
+                worker = load_worker(file)
+                return (*current_admission_urls(worker), *([_KUBERNETES_URL] if worker.kubernetes else []))
             case "client":
                 return load_client(file).management_urls
             case _:
@@ -251,6 +255,7 @@ def _collect_worker_facts(file: Path, clocks: Clocks) -> WorkerFacts:
         limits_error=host.check_limits(config),
         accounts_error=accounts_error,
         root_warnings=root_warnings,
+        kubernetes=None if config.kubernetes is None else collect_kubernetes_facts(file, config.kubernetes, clocks),
         kernel_warning=kernel_warning(),
         output_error=host.find_unwritable_output(config.data_dir),
         exposed_secrets=host.exposed_secrets(config.secrets),

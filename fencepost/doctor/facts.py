@@ -1,6 +1,6 @@
 """The observations that `collect` gathers and `checks` evaluates."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, TypeVar
@@ -119,6 +119,22 @@ class NodeFacts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class KubernetesFacts:
+    """What the Kubernetes API reports to a worker's credentials.
+
+    Attributes:
+        foreign_file: another user's file, because of which nothing was asked.
+        error: why the API could not be asked.
+        denied: the verbs and resources that the worker lacks, by Kubernetes namespace.
+    """
+
+    foreign_file: Path | None = None
+    error: str | None = None
+    version: str = ""
+    denied: Mapping[str, Sequence[tuple[str, str]]] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class WorkerFacts:
     """Observations about a worker's configuration file.
 
@@ -144,6 +160,7 @@ class WorkerFacts:
     output_error: str | None = None
     accounts_error: str | None = None
     root_warnings: tuple[str, ...] = ()
+    kubernetes: KubernetesFacts | None = None
     stopped: bool = False
     certificates: Mapping[str, int] = field(default_factory=dict)
 

@@ -76,6 +76,12 @@ class PodNamespace:
                 transport.abort()
             await asyncio.sleep(0)
 
+    def revoke(self, resource):
+        """Remove the worker's RBAC rule for a resource."""
+        path = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{self.name}/roles/default:fencepost-worker"
+        rules = [rule for rule in self.api.request("GET", path)["rules"] if resource not in rule["resources"]]
+        self.api.request("PATCH", path, {"rules": rules})
+
     def kubeconfig(self, url=None):
         """Write the worker's kubeconfig, for the server or a proxy at `url`, and return its path."""
         return self.api.write_kubeconfig(self.folder / "kubeconfig", self.token, url)

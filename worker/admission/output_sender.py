@@ -8,6 +8,7 @@ from typing import Final
 from fencepost.log import get_logger
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.engine.base import HostEngine
+from fencepost.worker.engine.output import MERGED_STDERR
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import LedgerRow, RowState
@@ -78,6 +79,8 @@ class OutputSender:
             offset, data = 0 if wanted.back else wanted.offset, b""  # a directory that it cannot write or read
         if row is not None and not may_grow:
             loss = loss or self._later_loss(wanted, row)
+        if row is not None and row.kind == "pod" and wanted.stream == "err":
+            loss = MERGED_STDERR
         is_known = bool(data) or row is not None
         return OutputPiece(
             wanted.id, offset, b64encode(data).decode("ascii"), may_grow, is_known, loss[:_MAX_LOSS_CHARS]

@@ -5,7 +5,6 @@ kept. Files are append-only, so they can be read while the command runs.
 """
 
 import os
-from collections import deque
 from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
@@ -16,6 +15,8 @@ PART_BYTES: Final = 256 * 1024
 KEPT_PARTS: Final = 3
 """The number of files kept after the first, including the one being written."""
 MAX_BYTES: Final = (1 + KEPT_PARTS) * PART_BYTES
+MERGED_STDERR: Final = "Kubernetes merges a pod's stderr into its stdout"
+"""The loss that is reported for a pod's stderr. A reader of both streams has lost nothing."""
 _CHUNK_BYTES: Final = 1 << 16
 _LAST_BYTES: Final = 1024
 
@@ -30,16 +31,15 @@ class BoundedOutput:
         error: why output could not be stored; empty if all of it could.
     """
 
-    def __init__(self, path: str, *, part_bytes: int = PART_BYTES) -> None:
-        """Prepare to write to `path`, rotating every `part_bytes`. No file is opened yet."""
+    def __init__(self, path: str, *, part_bytes: int = PART_BYTES, start: int = 0) -> None:
+        """Prepare to write to `path` from the offset `start`, rotating every `part_bytes`. No file is opened yet."""
         self._path = path
         self._part_bytes = part_bytes
         self._handle = -1
         self._part_free = 0
-        self._written = 0
-        self._parts = deque[str]()
+        self._written = start
         self._is_closed = False
-        self.size = 0
+        self.size = start
         self.error = ""
         self._last = b""
 
@@ -81,15 +81,18 @@ class BoundedOutput:
         """Open the next output file, deleting the oldest part beyond `KEPT_PARTS`. The first file is always kept."""
         if self._handle >= 0:
             self._close_part()
-            self._parts.append(f"{self._path}.{self._written}")
         else:
             os.makedirs(os.path.dirname(self._path), mode=0o700, exist_ok=True)  # noqa: PTH103, PTH120 - preserves the path as given
-        name = self._parts[-1] if self._parts else self._path
-        self._handle = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        self._part_free = self._part_bytes
-        if len(self._parts) > KEPT_PARTS:
+        used = self._written % self._part_bytes
+        begin = self._written - used
+        flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | (os.O_APPEND if used else os.O_TRUNC)
+        self._handle = os.open(f"{self._path}.{begin}" if begin else self._path, flags, 0o600)
+        self._part_free = self._part_bytes - used
+        if used:
+            os.ftruncate(self._handle, used)
+        elif (oldest := begin - KEPT_PARTS * self._part_bytes) > 0:
             with suppress(FileNotFoundError):
-                os.unlink(self._parts.popleft())  # noqa: PTH108 - the same
+                os.unlink(f"{self._path}.{oldest}")  # noqa: PTH108 - the same
 
 
 class Stream:

@@ -14,6 +14,7 @@ from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import RunOrRange
 from fencepost.models.runs import ShowForm
 from fencepost.models.schedules import Triggered
+from fencepost.worker.engine.output import MERGED_STDERR
 from tests.support.scripted_voter import (
     ScriptedVoter,
     hangs_up,
@@ -95,6 +96,20 @@ def test_follow_prints_complete_lines_and_stops_with_the_command(
         assert main(["logs", "r1", "-f", "--config", write_operator_config(tmp_path, voter.url)]) == 0
     assert shown == ["one\n"]
     assert capsys.readouterr() == ("two\nrest", "trouble"), "a pipe gets no added newline"
+
+
+@pytest.mark.parametrize(("size", "requests"), [(5, 1), (128 * 1024, 17)])
+def test_logs_returns_although_the_job_keeps_writing(tmp_path, capsys, size, requests):
+    with ScriptedVoter(*(piece(b"x" * size, n * size, may_grow=True) for n in range(requests))) as voter:
+        assert main(["logs", "r1", "--stdout", "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    assert (len(json.loads(capsys.readouterr().out)["stdout"]), len(voter.requests)) == (size * requests, requests)
+
+
+@pytest.mark.parametrize(("options", "loss"), [([], None), (["--stderr"], MERGED_STDERR)])
+def test_the_stderr_of_a_pod_is_missing_only_if_stdout_is_not_read(tmp_path, capsys, options, loss):
+    with ScriptedVoter(*([] if options else [piece(b"")]), piece(b"", loss=MERGED_STDERR)) as voter:
+        assert main(["logs", "r1", *options, "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+    assert json.loads(capsys.readouterr().out)["loss"] == loss
 
 
 REFUSED: dict[str, Any] = {

@@ -40,3 +40,12 @@ async def test_missing_output_has_a_reason(folder, row, stored, loss, back):
     sender = OutputSender(Mock(row=lambda *_: row), engine(folder), admission, Mock())
     await sender.send([OutputWanted("a", folder.name, 1, "out", 100 * back, back)], live=())
     assert [each.loss for each in admission.outputs.call_args.args[0].items] == [loss]
+
+
+@pytest.mark.parametrize("live", [False, True])
+async def test_the_stderr_of_a_pod_does_not_look_empty(folder, live):
+    admission, row = AsyncMock(), ended()
+    row.kind = "pod"
+    sender = OutputSender(Mock(row=lambda *_: row), engine(folder), admission, Mock())
+    await sender.send([OutputWanted("a", folder.name, 1, "err", 0)], live=[(folder.name, 1)] * live)
+    assert admission.outputs.call_args.args[0].items[0].loss == "Kubernetes merges a pod's stderr into its stdout"

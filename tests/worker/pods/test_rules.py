@@ -254,8 +254,12 @@ async def test_a_log_that_may_be_incomplete_says_why(engine, tmp_path, first, la
         yield data
 
     def serve(pod, data):
-        engine.api.get.return_value = pod
-        engine.api.open_log = lambda *_: nullcontext(Mock(iter_any=lambda: chunks(data)))
+        def open_log(*_, follow):
+            if follow:
+                raise ApiError("failed to create fsnotify watcher: too many open files", 404)
+            return nullcontext(Mock(iter_chunked=lambda _: chunks(data)))
+
+        engine.api.get.return_value, engine.api.open_log = pod, open_log
 
     job = await submit(engine, TARGET)
     if first is None:

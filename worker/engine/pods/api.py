@@ -8,6 +8,7 @@ import logging
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
@@ -17,7 +18,7 @@ import msgspec
 
 from fencepost.worker.engine.masking import mask_text
 from fencepost.worker.engine.outgoing import describe_error, read_limited
-from fencepost.worker.engine.pods.model import FINALIZER, GATE, Metadata, Pod, Resource
+from fencepost.worker.engine.pods.model import FINALIZER, GATE, Event, Metadata, Pod, Resource
 from fencepost.worker.engine.pods.settings import KubernetesSettings
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol.retry_after import retry_after_ms
@@ -26,11 +27,21 @@ _REQUEST_TIMEOUT_S: Final = 30.0
 _WATCH_S: Final = 60
 _RELOAD_S: Final = 300.0
 _MAX_THROTTLE_S: Final = 60.0
-_CONNECTIONS: Final = 24  # in addition to one per watch
+_STREAM_S: Final = 4 * 3600.0  # when a kubelet ends a stream anyway
+MAX_LOG_STREAMS: Final = 64  # each takes an inotify instance on its node, which by default has 128
+_CONNECTIONS: Final = 24 + MAX_LOG_STREAMS  # in addition to one per watch
 _PAGE_SIZE: Final = 250
+_MAX_EVENT_PAGES: Final = 8
 _TRANSIENT: Final = frozenset({401, 408, 409, 410, 429})
 _QUOTED_ENTRY: Final = re.compile(r"\{.*\}", re.DOTALL)
 """The library's errors identify a kubeconfig entry by quoting all of it, tokens and keys included."""
+
+REQUIRED_PERMISSIONS: Final = (
+    *((verb, "pods") for verb in ("create", "get", "list", "watch", "patch", "delete")),
+    ("get", "pods/log"),
+)
+"""The verbs and resources that this module uses in each Kubernetes namespace."""
+OPTIONAL_PERMISSIONS: Final = (("list", "events"),)
 
 
 class ApiError(Exception):
@@ -50,6 +61,23 @@ class ApiError(Exception):
 class _PodList(Resource, frozen=True):
     metadata: Metadata
     items: list[Pod]
+
+
+class _EventList(Resource, frozen=True):
+    metadata: Metadata
+    items: list[Event]
+
+
+class _Version(Resource, frozen=True):
+    git_version: str
+
+
+class _Decision(Resource, frozen=True):
+    allowed: bool
+
+
+class _AccessReview(Resource, frozen=True):
+    status: _Decision
 
 
 class _Failure(Resource, frozen=True):
@@ -77,13 +105,13 @@ class PodApi:
     async def create(self, manifest: Mapping[str, Any], *, dry_run: bool = False) -> Pod:
         """Create a pod, rejecting unknown fields, and return it as admitted."""
         query = {"fieldValidation": "Strict"} | ({"dryRun": "All"} if dry_run else {})
-        async with self._request("POST", manifest["metadata"]["namespace"], "", query, manifest) as body:
+        async with self._request("POST", _pods_path(manifest["metadata"]["namespace"]), query, manifest) as body:
             return msgspec.json.decode(await body.read(), type=Pod)
 
     async def get(self, namespace: str, name: str) -> Pod | None:
         """Return a pod's latest version, or None if it does not exist."""
         try:
-            async with self._request("GET", namespace, f"/{name}") as body:
+            async with self._request("GET", f"{_pods_path(namespace)}/{name}") as body:
                 return msgspec.json.decode(await body.read(), type=Pod)
         except ApiError as error:
             if error.status == HTTPStatus.NOT_FOUND:
@@ -116,7 +144,7 @@ class PodApi:
         pods: list[Pod] = []
         query = {"labelSelector": selector, "limit": str(_PAGE_SIZE)}
         while True:
-            async with self._request("GET", namespace, "", query) as body:
+            async with self._request("GET", _pods_path(namespace), query) as body:
                 page = msgspec.json.decode(await body.read(), type=_PodList)
             pods += page.items
             if not page.metadata.next_page:
@@ -127,34 +155,62 @@ class PodApi:
         """Yield event types and pods after `version`, for about a minute. Fails with 410 if the version has expired."""
         query = {"labelSelector": selector, "resourceVersion": version, "timeoutSeconds": str(_WATCH_S)}
         query |= {"watch": "true", "allowWatchBookmarks": "true"}
-        async with self._request("GET", namespace, "", query, timeout_s=_WATCH_S + _REQUEST_TIMEOUT_S) as body:
+        async with self._request("GET", _pods_path(namespace), query, timeout_s=_WATCH_S + _REQUEST_TIMEOUT_S) as body:
             async for line in body:
                 yield _decode_event(line)
 
     def open_log(
-        self, pod: Pod, container: str, since: str | None
+        self, pod: Pod, container: str, since: datetime | None, *, follow: bool
     ) -> AbstractAsyncContextManager[aiohttp.StreamReader]:
-        """Open a container's log from the time `since` (RFC 3339). Each line starts with a timestamp and a space."""
-        query = {"container": container, "timestamps": "true"} | ({"sinceTime": since} if since else {})
-        return self._request("GET", pod.metadata.namespace, f"/{pod.metadata.name}/log", query)
+        """Open a container's log from the second of `since`. Each line starts with a timestamp and a space."""
+        query = {"container": container, "timestamps": "true"} | ({"follow": "true"} if follow else {})
+        if since is not None:
+            query["sinceTime"] = since.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        timeout_s = _STREAM_S if follow else _REQUEST_TIMEOUT_S
+        return self._request("GET", f"{_pod_path(pod)}/log", query, timeout_s=timeout_s)
+
+    async def list_warnings(self, namespace: str) -> list[Event]:
+        """Return the Warning Events about a namespace's pods, up to a limit."""
+        events: list[Event] = []
+        query = {"fieldSelector": "type=Warning,involvedObject.kind=Pod", "limit": str(_PAGE_SIZE)}
+        for _ in range(_MAX_EVENT_PAGES):
+            async with self._request("GET", f"/api/v1/namespaces/{namespace}/events", query) as body:
+                page = msgspec.json.decode(await body.read(), type=_EventList)
+            events += page.items
+            if not page.metadata.next_page:
+                break
+            query["continue"] = page.metadata.next_page
+        return events
+
+    async def server_version(self) -> str:
+        """Return the API server's version, such as `v1.34.3`."""
+        async with self._request("GET", "/version") as body:
+            return msgspec.json.decode(await body.read(), type=_Version).git_version
+
+    async def is_allowed(self, namespace: str, verb: str, resource: str) -> bool:
+        """Return whether this client is authorized for a request. Any authenticated client may ask."""
+        name, _, subresource = resource.partition("/")
+        attributes = {"namespace": namespace, "verb": verb, "resource": name, "subresource": subresource}
+        path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
+        async with self._request("POST", path, body={"spec": {"resourceAttributes": attributes}}) as body:
+            return msgspec.json.decode(await body.read(), type=_AccessReview).status.allowed
 
     async def _send_mutation(self, method: str, pod: Pod, body: object) -> None:
         """Send a PATCH or DELETE for a pod and discard the response."""
-        async with self._request(method, pod.metadata.namespace, f"/{pod.metadata.name}", body=body) as response:
+        async with self._request(method, _pod_path(pod), body=body) as response:
             await response.read()
 
     @asynccontextmanager
     async def _request(
         self,
         method: str,
-        namespace: str,
         path: str,
         query: Mapping[str, str] | None = None,
         body: object = None,
         *,
         timeout_s: float = _REQUEST_TIMEOUT_S,
     ) -> AsyncIterator[aiohttp.StreamReader]:
-        """Send a pod API request and yield the successful body. Any failure, or active throttling, raises ApiError."""
+        """Send a request and yield the successful body. Any failure, or active throttling, raises ApiError."""
         if self._clock.mono_s() < self._throttled_until_s:
             raise ApiError("the Kubernetes API is rate limiting this worker", HTTPStatus.TOO_MANY_REQUESTS)
         await self.refresh_credentials()
@@ -162,7 +218,7 @@ class PodApi:
         headers = {"Content-Type": media_type, "User-Agent": "fencepost"}
         if self._authorization:
             headers["Authorization"] = self._authorization
-        url = f"{self._host}/api/v1/namespaces/{namespace}/pods{path}"
+        url = self._host + path
         try:
             async with await self._client.request(
                 method, url, query, headers, body, _preload_content=False, _request_timeout=timeout_s
@@ -235,6 +291,14 @@ class PodApi:
                 await previous.close()
 
 
+def _pods_path(namespace: str) -> str:
+    return f"/api/v1/namespaces/{namespace}/pods"
+
+
+def _pod_path(pod: Pod) -> str:
+    return f"{_pods_path(pod.metadata.namespace)}/{pod.metadata.name}"
+
+
 def _redact_entries(message: str) -> str:
     """Return a message of the library without the kubeconfig entries that it quotes."""
     return _QUOTED_ENTRY.sub("[redacted entry]", message)
@@ -246,7 +310,7 @@ def _redact_log_record(record: logging.LogRecord) -> bool:
     return True
 
 
-class _Event(Resource, frozen=True):
+class _WatchEvent(Resource, frozen=True):
     type: str
     object: msgspec.Raw
 
@@ -257,7 +321,7 @@ class _Bookmark(Resource, frozen=True):
 
 def _decode_event(line: bytes) -> tuple[str, Pod]:
     """Return a watch event's type and pod; a bookmark has only a version. Raises ApiError for an ERROR event."""
-    event = msgspec.json.decode(line, type=_Event)
+    event = msgspec.json.decode(line, type=_WatchEvent)
     if event.type == "ERROR":
         failure = msgspec.json.decode(event.object, type=_Failure)
         raise ApiError(f"the Kubernetes watch failed: {failure.message}", failure.code)

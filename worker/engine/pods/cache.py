@@ -5,10 +5,13 @@ from collections.abc import Callable, Iterable, Iterator
 from http import HTTPStatus
 from typing import Final
 
+from msgspec.structs import replace
+
 from fencepost.log import get_logger
 from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.manifest import attempt_of
 from fencepost.worker.engine.pods.model import WORKER_LABEL, AttemptKey, Pod
+from fencepost.worker.engine.pods.status_text import is_waiting_silently
 
 _FIRST_DELAY_S: Final = 0.1
 _MAX_DELAY_S: Final = 5.0
@@ -46,6 +49,12 @@ class PodCache:
             if namespace in self._failures:
                 raise ApiError(self._failures[namespace])
 
+    def explain_wait(self, key: AttemptKey, cause: str) -> None:
+        """Set a pod's `wait_cause`, which its later versions keep for as long as it waits."""
+        pod = self.pods.get(key)
+        if pod is not None and pod.wait_cause != cause and is_waiting_silently(pod):
+            self._store(replace(pod, wait_cause=cause), exists=True)
+
     async def follow(self, namespace: str) -> None:
         """List and watch a namespace until cancelled, listing again after any failure or an expired watch."""
         delays = retry_delays()
@@ -79,6 +88,9 @@ class PodCache:
         if key is None:
             return
         if exists:
+            previous = self.pods.get(key)
+            if previous is not None and previous.wait_cause and not pod.wait_cause and is_waiting_silently(pod):
+                pod = replace(pod, wait_cause=previous.wait_cause)
             self.pods[key] = pod
         else:
             self.pods.pop(key, None)

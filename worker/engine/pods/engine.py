@@ -13,11 +13,13 @@ from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.cache import PodCache, retry_delays
 from fencepost.worker.engine.pods.evidence import is_running
 from fencepost.worker.engine.pods.job import PodContext, PodJob
-from fencepost.worker.engine.pods.logs import PodLog
+from fencepost.worker.engine.pods.log_copy import LogCopy
+from fencepost.worker.engine.pods.logs import LogBudget, PodLog
 from fencepost.worker.engine.pods.manifest import build_manifest, unsafe_mutation, worker_label
 from fencepost.worker.engine.pods.model import AttemptKey, Pod
 from fencepost.worker.engine.pods.settings import AllowRule, choose_identity
 from fencepost.worker.engine.pods.status_text import describe
+from fencepost.worker.engine.pods.waits import WaitMonitor
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, PodTarget
@@ -26,7 +28,6 @@ from fencepost.worker.timing import Timing
 
 _CREATE_TIMEOUT_S: Final = 30.0  # half of a permit's lifetime; the rest is for lifting the gate
 _MAX_CREATIONS: Final = 8
-_MAX_DOWNLOADS: Final = 8
 
 
 class PodEngine:
@@ -45,13 +46,16 @@ class PodEngine:
         self._jobs: dict[AttemptKey, PodJob] = {}
         self._context = PodContext(api, self.cache, clock, timing, lambda key: self._jobs.pop(key, None))
         self._output = OutputFolder(data_dir / "output")
-        self._creations, self._downloads = asyncio.Semaphore(_MAX_CREATIONS), asyncio.Semaphore(_MAX_DOWNLOADS)
+        self._creations, self._log_budget = asyncio.Semaphore(_MAX_CREATIONS), LogBudget()
         self._lost: dict[AttemptKey, asyncio.Task[Outcome | None]] = {}
 
     async def __aenter__(self) -> Self:
         """Start watching pods in each allowed Kubernetes namespace."""
         loop = asyncio.get_running_loop()
-        self._watches = [loop.create_task(self.cache.follow(namespace)) for namespace in self.cache.namespaces]
+        self._watches: list[asyncio.Task[None]] = []
+        for namespace in self.cache.namespaces:
+            waits = WaitMonitor(self.api, self.cache, self._clock, namespace)
+            self._watches += [loop.create_task(self.cache.follow(namespace)), loop.create_task(waits.run())]
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -152,7 +156,7 @@ class PodEngine:
         self, key: AttemptKey, execution_id: str | None, began_ms: int, lift_until_s: float = -inf
     ) -> PodJob:
         """Create a job with its log, and store it in `_jobs` so that pod changes wake it until it is released."""
-        log = PodLog(self.api, self._output, key, self._downloads)
+        log = PodLog(self.api, LogCopy(self._output, key), self._log_budget)
         job = PodJob(self._context, key, log, execution_id=execution_id, began_ms=began_ms, lift_until_s=lift_until_s)
         self._jobs[key] = job
         return job

@@ -87,7 +87,7 @@ class PodJob:
         self._changed.set()
 
     def release(self) -> None:
-        """Close the log file and unregister the job. The pod remains until the cluster has recorded its result."""
+        """Stop copying the log and unregister the job. The pod remains until the cluster has recorded its result."""
         self._log.close()
         self._context.released(self._key)
 
@@ -145,6 +145,7 @@ class PodJob:
         if pod is None or pod.execution_id != self._execution_id:
             return None
         self._last_seen = pod
+        self._log.track(pod)
         return pod
 
     async def _lift_or_delete(self, pod: Pod) -> None:
@@ -156,6 +157,7 @@ class PodJob:
             return
         permit_left_s = self._lift_until_s - self._now_s()
         if self._stop_requested or self._time_left_s(pod) <= 0 or (pod.is_gated and permit_left_s <= 0):
+            await self._log.save_before_deletion(pod)
             await self._context.api.delete_if_unchanged(pod)
         elif pod.is_gated:
             try:

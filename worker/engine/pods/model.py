@@ -118,12 +118,23 @@ class Status(Resource, frozen=True):
     container_statuses: tuple[ContainerStatus, ...] = ()
 
 
+class Event(Resource, frozen=True):
+    """A component's report about an object. Components set one of the two times."""
+
+    involved_object: Metadata = Metadata()
+    reason: str = ""
+    message: str = ""
+    last_timestamp: str | None = None
+    event_time: str | None = None
+
+
 class Pod(Resource, frozen=True):
-    """One version of a pod."""
+    """One version of a pod. `wait_cause` is not an API field; see `waits`."""
 
     metadata: Metadata
     spec: Spec = Spec()
     status: Status = Status()
+    wait_cause: str = ""
 
     @property
     def qualified_name(self) -> str:

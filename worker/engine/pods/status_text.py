@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from fencepost.worker.engine.pods.model import ContainerStatus, Pod
+from fencepost.worker.engine.pods.model import ContainerStatus, Event, Pod
 
 _ROUTINE_WAITS: Final = frozenset({"", "ContainerCreating", "PodInitializing"})
 _MAX_MESSAGE: Final = 300
@@ -41,6 +41,26 @@ def problems(pod: Pod) -> Iterator[str]:
     for each in pod.statuses:
         if (waiting := each.state.waiting) and waiting.reason not in _ROUTINE_WAITS:
             yield f"container {each.name} cannot start{_format_cause(waiting.reason, waiting.message)}"
+    if pod.wait_cause:
+        yield pod.wait_cause
+
+
+def is_waiting_silently(pod: Pod) -> bool:
+    """Return whether a pod waits on its node for a container to start, and its status gives no reason."""
+    return (
+        pod.status.phase == "Pending"
+        and bool(pod.spec.node_name)
+        and not any(each.state.running or each.has_earlier_start for each in pod.statuses)
+        and all(each.state.waiting.reason in _ROUTINE_WAITS for each in pod.statuses if each.state.waiting)
+    )
+
+
+def describe_wait(pod: Pod, warning: Event | None, waited_s: float) -> str:
+    """Describe a silent wait by the pod's latest warning, or else by where to look."""
+    if warning is not None:
+        return f"waiting for a container to start{_format_cause(warning.reason, warning.message)}"
+    command = f"kubectl describe pod -n {pod.metadata.namespace} {pod.metadata.name}"
+    return f"waiting for over {waited_s:g} s for a container to start; see `{command}`"
 
 
 def _describe_container(status: ContainerStatus) -> str:

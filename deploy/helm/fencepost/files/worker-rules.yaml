@@ -4,3 +4,7 @@
 - apiGroups: [""]
   resources: [pods/log]
   verbs: [get]
+# Optional. Events explain why a container does not start, for example because a volume cannot be mounted.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [list]
