@@ -73,7 +73,10 @@ def current_admission_urls(config: WorkerConfig) -> tuple[str, ...]:
 def _read(data_dir: Path, form: type[T]) -> T | None:
     try:
         return msgspec.json.decode((data_dir / FILE_NAME).read_bytes(), type=form)
-    except (OSError, ValueError, RecursionError):
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except (OSError, ValueError, RecursionError) as error:
+        _log.warning("learned addresses ignored", file=str(data_dir / FILE_NAME), why=str(error))
         return None
 
 

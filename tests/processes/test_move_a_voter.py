@@ -109,3 +109,30 @@ def test_status_and_doctor_explain_a_worker_that_cannot_reach_the_owner(tmp_path
         assert "revoke" not in status
         doctor = cluster.cli("doctor", "--config", str(cluster.dir / "worker.toml")).stdout
         assert f"connection refused at http://127.0.0.4:{cluster.base + 101}" in doctor
+
+
+@pytest.mark.extended
+def test_the_old_host_is_rejected_and_a_voter_that_missed_a_move_forms_a_majority_with_it(tmp_path):
+    with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path, workers=0, tls=True)) as cluster:
+        cluster.wait_for_owner()
+        cluster.kill("node1")
+        (cluster.dir / "data" / "node1").rename(cluster.dir / "data" / "old")
+        old = (cluster.dir / "node1.toml").read_text().replace("data/node1", "data/old")
+        (cluster.dir / "old.toml").write_text(old.replace(f":{cluster.base + 201}", f":{cluster.base + 401}"))
+        move(cluster, "node1", "127.0.0.4")
+        assert cluster.cli("voter", "prepare", "--config", str(cluster.dir / "node1.toml")).returncode == 0
+        cluster.start("node1")
+        wait_for("its acceptance", lambda: cluster.cli("voter", "replace", "node1").returncode == 0)
+        wait_for("all three to vote", lambda: all_vote(cluster))
+        cluster.start("old")
+        wait_for("its rejection", lambda: [e for e in events(cluster, "old", "no link") if "was replaced" in e["why"]])
+        wait_for("all three to vote", lambda: all_vote(cluster))
+
+        cluster.kill("node2", "node3")
+        move(cluster, "node2", "127.0.0.5")
+        cluster.start("node2")
+        wait_for("node2 to be ready", lambda: cluster.is_ready("node2"))
+        cluster.kill("node1")
+        cluster.start("node3")
+        wait_for("node3 to be ready", lambda: cluster.is_ready("node3"))
+        cluster.apply(SCHEDULE.format(log=tmp_path / "launches"))
