@@ -20,4 +20,4 @@ def full_disk_advice(folder: Path) -> str | None:
         left = "no inodes"
     else:
         return None
-    return f"disk full: {left} free on the file system of {folder}; free space there, but keep Fencepost's files"
+    return f"disk full: {left} free on the file system of {folder}; free disk space by deleting other files"

@@ -2,12 +2,18 @@
 
 import os
 import sqlite3
+from contextlib import closing
+from random import Random
 from types import SimpleNamespace
 
 import pytest
 
 from fencepost.cluster.storage.sqlite import unusable_file_error
 from fencepost.full_disk import full_disk_advice
+from fencepost.process.system import SystemClock
+from fencepost.worker.errors import LedgerBroken
+from fencepost.worker.ledger.ledger import Ledger
+from fencepost.worker.ledger.lineage import Lineage
 
 
 def pretend_disk(monkeypatch, **changes):
@@ -30,3 +36,11 @@ def test_a_disk_with_space_or_without_limits_is_not_full(monkeypatch, tmp_path, 
 
 def test_a_missing_directory_is_not_a_full_disk(tmp_path):
     assert full_disk_advice(tmp_path / "missing") is None
+
+
+def test_a_running_worker_names_a_full_disk_when_a_write_fails(monkeypatch, tmp_path):
+    with closing(Ledger.open(tmp_path, worker="w1", clock=SystemClock(), randomness=Random(0))) as ledger:
+        ledger._db.execute("PRAGMA query_only = ON")
+        pretend_disk(monkeypatch, f_bavail=0)
+        with pytest.raises(LedgerBroken, match=f"disk full: 0 KiB free on the file system of {tmp_path};"):
+            ledger.adopt_lineage(Lineage("cluster", 1), "")

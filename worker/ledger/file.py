@@ -136,10 +136,8 @@ def has_unanswered_rows(data_dir: Path) -> bool:
 def _open_error_advice(fault: Exception, data_dir: Path) -> str:
     """Return the fix for a ledger that cannot be opened."""
     if isinstance(fault, sqlite3.OperationalError | OSError):
-        return full_disk_advice(data_dir) or (
-            "check free disk space and write permissions. Keep the directory: with another data_dir,"
-            " this worker's unfinished jobs become Unknown"
-        )
+        fix = full_disk_advice(data_dir) or "check free disk space and write permissions"
+        return f"{fix}. Keep the directory: with another data_dir, this worker's unfinished jobs become Unknown"
     return "repair it or use another data_dir"
 
 
