@@ -159,6 +159,8 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
             f"Set `on_unknown` in {'new jobs' if run.is_job else 'the schedule'} to release future runs automatically."
         )
         return f"{later} Verify that any external work started by the task has stopped."
+    if all(map(_is_stopped_pod, uncertain)):
+        return "The kubelet confirmed the stop, so cancelling the run resolves it. Otherwise, check the job's effects."
     verification = "verify on the worker's host that the job has stopped."
     if run.kind == "pod":
         verification = "delete the pod so that it cannot start later, and verify on its node that the job has stopped."
@@ -176,6 +178,12 @@ def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
     """
     is_call = run.kind == "task" and not has_keeper(attempt)
     return is_call and attempt.last_word == GONE and attempt.reason != RESTORED
+
+
+def _is_stopped_pod(attempt: Attempt) -> bool:
+    """Return whether the attempt's own worker has proved that its pod stopped."""
+    proofs = (each for each in reports_of(attempt) if each.code == "quiet" and each.same_ledger is not False)
+    return attempt.kind == "pod" and attempt.reason != RESTORED and any(proofs)
 
 
 def _may_be_recovered(run: Run, attempt: Attempt) -> bool:
@@ -237,6 +245,8 @@ def _describe_launch(attempt: Attempt, *, has_ended: bool) -> list[str]:
         return ["Not known: whether it was launched, whether it is alive, and how it ended."]
     since = f", started at {format_timestamp(attempt.started_ms)}" if attempt.started_ms is not None else ""
     accepted = f"The engine accepted it as {attempt.execution_id}{since}."
+    if _is_stopped_pod(attempt):
+        return [accepted, "Not known: how far it got."]
     if has_ended:
         return [accepted, "Not known: how far it got, and whether external work that it started is still running."]
     return [accepted, "Not known: whether it is alive, and how it ended."]

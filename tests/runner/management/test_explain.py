@@ -123,6 +123,16 @@ def test_a_pod_must_be_deleted_before_it_is_attested() -> None:
     assert advice.index("delete the pod") < advice.index("verify on its node") < advice.index("fencepost attest")
 
 
+@pytest.mark.parametrize(
+    ("fields", "reason", "is_proof"),
+    [("{}", "cannot_tell", True), ('{"same_ledger":false}', "cannot_tell", False), ("{}", "restored", False)],
+)
+def test_a_pod_whose_stop_is_proved_needs_no_check_on_its_node(fields, reason, is_proof) -> None:
+    run, attempt = unknown()
+    attempt = replace(attempt, kind="pod", reason=reason, evidence=f'[1,"quiet","stopped",{fields}]')
+    assert ("verify on its node" not in (unknown_because(replace(run, needs="@pod"), [attempt]) or "")) is is_proof
+
+
 def test_an_isolated_task_is_explained_like_a_command() -> None:
     command, attempt = unknown()
     kept = replace(attempt, reason="worker_out_of_contact", execution_id="3b0c5a52-6f0e-4c1d-9a57-0e2f6d1c8b44/71/905")
