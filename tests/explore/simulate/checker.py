@@ -86,6 +86,8 @@ class Checker:
             how: promises.Work = "refused" if submissions else "none"
         elif work.alive:
             how = "alive"
+        elif work.behaviour.loses_result:
+            how = "gone"
         else:
             how = {None: "gone", 0: "succeeded"}.get(work.exit_code, "failed")
         permits = max(len(self.granted.get(key, ())), int(row["token"] is not None))

@@ -32,6 +32,7 @@ Key = tuple[str, int]
 FOR_EVER_S = 1e6
 OK = 200
 NEVER_ENDS = 0.06  # share of misbehaving jobs
+PODS = 0.5  # share of misbehaving jobs that a restarted worker can reattach to
 STOP_DEADLINE_S = 1.5  # a job still running this long after a stop has an unknown outcome
 
 
@@ -48,6 +49,9 @@ class Behaviour:
     dies_with_worker: bool = False
     addressable: bool = False  # a restarted worker can reattach to it
     reception: Reception | None = None  # of a delivery
+    is_pod: bool = False  # its outcome follows the table's rows for pods
+    loses_result: bool = False  # its stop is confirmed, but its exit code is not reported
+    is_evicted: bool = False  # after `lasts_s` it gives up with `stop_exit_code`, instead of finishing
 
 
 def draw_behaviour(random: Random, *, wild: float) -> Behaviour:
@@ -66,6 +70,8 @@ def draw_behaviour(random: Random, *, wild: float) -> Behaviour:
     )
     if random.random() < NEVER_ENDS:
         return Behaviour(lasts_s=FOR_EVER_S, stop_delay_s=None, addressable=drawn.addressable)
+    if drawn.addressable and random.random() < PODS:
+        return replace(drawn, is_pod=True, loses_result=random.random() < 0.6, is_evicted=random.random() < 0.4)
     return drawn
 
 
@@ -134,6 +140,9 @@ class Machine:
         return work
 
     def _finish(self, work: Work) -> None:
+        if work.behaviour.is_evicted and work.alive:
+            work.cause = work.cause or StopCause.SHUTDOWN
+            self.end(work, work.behaviour.stop_exit_code)
         work.completed = work.alive and work.behaviour.exit_code == 0
         self.end(work, work.behaviour.exit_code)
 
@@ -201,6 +210,8 @@ class SimulatedWork:
 
 def _outcome(work: Work, code: int) -> Outcome:
     """Classify an exit as the real engines do, and let the product's table decide."""
+    if work.behaviour.loses_result:
+        return apply_verdict(Outcome(False, "no_answer", None, work.ended_ms), "pod", Ending.NO_RESULT, work.cause)
     work.reported = True
     if work.behaviour.reception is not None:
         status = work.behaviour.reception.status
@@ -216,7 +227,7 @@ def _outcome(work: Work, code: int) -> Outcome:
         ended_ms=work.ended_ms,
         tail="" if code == 0 else "it failed",
     )
-    return apply_verdict(observed, "command", ending, work.cause)
+    return apply_verdict(observed, "pod" if work.behaviour.is_pod else "command", ending, work.cause)
 
 
 class SimulatedEngine:
@@ -224,6 +235,7 @@ class SimulatedEngine:
 
     def __init__(self, world: "World", machine: Machine, life: Incarnation) -> None:
         self._world, self._machine, self._life = world, machine, life
+        self._lost_results: set[Key] = set()  # the worker stops asking about a pod once its stop is proved
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> SimulatedWork:
         """Spend the permit, notify the checker, and start, refuse or lose the job according to its behaviour."""
@@ -282,6 +294,10 @@ class SimulatedEngine:
         work = self._machine.works.get((ref.run_id, ref.attempt))
         if work is None or work.alive or work.exit_code is None or not work.behaviour.addressable:
             return None
+        if work.key in self._lost_results:
+            return None
+        if work.behaviour.loses_result:
+            self._lost_results.add(work.key)
         return _outcome(work, work.exit_code)
 
     def is_cgroup_empty(self, cgroup: str) -> bool:

@@ -46,8 +46,9 @@ class AttemptRules:
             self._expect(not holds, f"{key} is Quiesced by a proof, and its run waits for a human")
         elif state == "Quiesced" and row["reason"] == "interrupted":
             work = self._rows._world.work_of(key)
-            fits = work is not None and (work.alive, work.exit_code, work.cause) == (False, 0, StopCause.SHUTDOWN)
-            self._expect(fits, f"{key} is interrupted, but no shutdown made its work exit with 0: {work}")
+            fits = work is not None and (work.alive, work.cause) == (False, StopCause.SHUTDOWN)
+            fits = fits and (work.exit_code == 0 or work.behaviour.loses_result)
+            self._expect(fits, f"{key} is interrupted, but no shutdown made its work exit with 0 or no result: {work}")
         elif state == "Quiesced":
             fits = was == "Unknown" or (was == "Cancelling" and before["unresolved"])
             self._expect(fits, f"{key} is attested while {was}, its stop may still be confirmed")
