@@ -1,6 +1,7 @@
 """A stand-in scheduler and kubelet for one namespace, which runs each container's command as a local process.
 
-Images, volumes, probes, sidecars and resource limits are ignored, and containers are never restarted.
+Images, volumes, probes, sidecars and resource limits are ignored. `tests/worker/pods/test_stand_in.py` compares its
+final statuses with those of a real kubelet.
 """
 
 import json
@@ -28,6 +29,7 @@ STATUS_UNKNOWN = {
     "message": "The container could not be located when the pod was terminated",
 }
 """A kubelet reports this for every container without an exit status in a terminated pod, even if it never started."""
+NODE_PRESSURE = "The node was low on resource: memory."
 
 
 class Start(NamedTuple):
@@ -46,11 +48,13 @@ class PodState:
     pod: dict
     processes: dict = field(default_factory=dict)
     states: dict = field(default_factory=dict)
+    earlier: dict = field(default_factory=dict)  # the `restartCount` and `lastState` of each container that has them
     failure: dict = field(default_factory=dict)
     reported: dict | None = None
     accepted_at: float | None = None
     kill_at: float | None = None
     exit_reason: str | None = None
+    has_lost_records: bool = False
     removed: bool = False
 
 
@@ -144,9 +148,18 @@ class Kubelet:
         self.state(name).exit_reason = "OOMKilled"
         signal_containers(self.state(name), signal.SIGKILL)
 
-    def evict(self, name):
-        """Begin a node-pressure eviction of a pod."""
-        self.state(name).failure = {"reason": "Evicted", "message": "The node was low on resource: memory."}
+    def evict(self, name, message=NODE_PRESSURE):
+        """Begin the eviction of a pod, by default because of node pressure."""
+        self.state(name).failure = {"reason": "Evicted", "message": message}
+
+    def reboot(self, name):
+        """Kill a pod's containers, which the runtime then reports without their exit code."""
+        self.state(name).exit_reason = "Unknown"
+        signal_containers(self.state(name), signal.SIGKILL)
+
+    def lose_records(self, name):
+        """Kill a pod's containers and forget them. Those never reported as started run again, init containers first."""
+        self.state(name).has_lost_records = True
 
     def _watch(self):
         """Queue pod listings and watch events until closed, listing again after each interruption."""
@@ -201,11 +214,13 @@ class Kubelet:
                 self.api.request("DELETE", f"{self.path}/{metadata['name']}", options)
         else:
             state.accepted_at = state.accepted_at or time.time()
+            if state.has_lost_records:
+                forget_containers(state)
             record_exits(state)
             if time.time() - state.accepted_at >= spec.get("activeDeadlineSeconds", float("inf")):
                 message = "Pod was active on the node longer than the specified deadline"
                 state.failure = {"reason": "DeadlineExceeded", "message": message}
-            if state.failure or "deletionTimestamp" in metadata:
+            if state.failure or state.kill_at or "deletionTimestamp" in metadata:
                 terminate(state)
             else:
                 self._start_due_containers(state)
@@ -293,8 +308,24 @@ def record_exits(state):
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             reason = (state.exit_reason or "Error") if code else "Completed"
-            result = {"exitCode": code if code >= 0 else 128 - code, "reason": reason, "finishedAt": timestamp()}
+            code = 255 if reason == "Unknown" else code if code >= 0 else 128 - code
+            result = {"exitCode": code, "reason": reason, "finishedAt": timestamp()}
             state.states[name] = {"terminated": {**running, **result, "containerID": container_id(state, name)}}
+
+
+def forget_containers(state):
+    """Kill and forget a pod's containers. A main container that was reported as running is not started again."""
+    signal_containers(state, signal.SIGKILL)
+    for name, process in state.processes.items():
+        process.wait()
+        state.earlier[name] = {"restartCount": 1}
+    state.processes, state.states, state.has_lost_records = {}, {}, False
+    for each in state.pod["spec"]["containers"]:
+        state.earlier.pop(each["name"], None)
+    for each in state.pod["status"].get("containerStatuses", ()):
+        if "running" in each["state"]:
+            state.earlier[each["name"]] = {"restartCount": 1, "lastState": {"terminated": STATUS_UNKNOWN}}
+            state.kill_at = time.monotonic()
 
 
 def terminate(state):
@@ -321,15 +352,20 @@ def pod_status(state):
         phase = "Running" if all(each["name"] in state.processes for each in main) else "Pending"
     ready = phase == "Running" and set(codes) == {None}
     conditions = {"Initialized": initialized, "Ready": ready, "ContainersReady": ready}
+    conditions["PodReadyToStartContainers"] = not finished
+    has_reached_main = not init or any(each["name"] in state.states | state.earlier for each in main)
     status = {
         "phase": phase,
+        "observedGeneration": state.pod["metadata"]["generation"],
         "startTime": timestamp(state.accepted_at),
         "conditions": [{"type": kind, "status": str(value)} for kind, value in conditions.items()],
-        "initContainerStatuses": [container_status(state, each, final=False) for each in init],
-        "containerStatuses": [container_status(state, each, final=finished and initialized) for each in main],
+        "initContainerStatuses": [
+            container_status(state, each, final=finished and not n) for n, each in enumerate(init)
+        ],
+        "containerStatuses": [container_status(state, each, final=finished and has_reached_main) for each in main],
         **(state.failure if phase == "Failed" else {}),  # after a clean exit, only a condition shows an eviction
     }
-    if is_evicted:
+    if is_evicted and state.failure["message"] == NODE_PRESSURE:
         status["conditions"].append({"type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet"})
     return status
 
@@ -344,7 +380,7 @@ def container_status(state, container, *, final):
         status["containerID"] = container_id(state, name)
     elif final:
         status["state"] = {"terminated": STATUS_UNKNOWN}
-    return {**status, "ready": "running" in current, "started": "running" in current}
+    return {**status, **state.earlier.get(name, {}), "ready": "running" in current, "started": "running" in current}
 
 
 class LogHandler(BaseHTTPRequestHandler):

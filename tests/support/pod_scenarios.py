@@ -53,9 +53,10 @@ class Scenarios:
 
     def expect(self, run_id, state, reason=None, *, starts, evidence=(), record=None):
         """Wait for a state and the pod's removal, then check the run. `starts` lists each attempt's container names."""
-        self.wait_for_state(run_id, state, within_s=4 * HANG_S)
+        self.wait_for_state(run_id, state, within_s=3 * HANG_S)
         wait_for("the pod's removal", lambda: self.pod(run_id) is None, 2 * HANG_S)
-        if record:
+        if record and pod_statuses.IS_RECORDING:
+            wait_for("the watch", lambda: self.versions[run_id][-1]["metadata"].get("deletionGracePeriodSeconds") == 0)
             pod_statuses.record(record, self.versions[run_id])
         run, shown = self.wait_for_state(run_id, state), self.shown(run_id)
         assert (run["reason"], len(run["attempts"])) == (reason, len(starts)), shown
@@ -66,15 +67,16 @@ class Scenarios:
     def watch(self):
         """Fill `versions` until `closed` is set, reconnecting after an outage."""
         headers = {"Authorization": f"Bearer {self.node.admin_token}"}
-        path = f"/api/v1/namespaces/{self.name}/pods?watch=1"
-        while not self.closed.wait(0.2):
+        path, version = f"/api/v1/namespaces/{self.name}/pods?watch=1&timeoutSeconds=3&resourceVersion=", ""
+        while not self.closed.wait(0.1):
             with suppress(ValueError, KeyError, *UNREACHABLE), closing(self.node.connection()) as connection:
-                connection.request("GET", f"{path}&timeoutSeconds=3", headers=headers)
+                connection.request("GET", path + version, headers=headers)
                 with connection.getresponse() as response:
                     for line in response:
+                        version = ""  # an error, such as an expired version, restarts from the current state
                         pod = json.loads(line)["object"]
                         self.versions[pod["metadata"]["labels"]["fencepost/run-id"]].append(pod)
-                        path = f"{path.partition('&')[0]}&resourceVersion={pod['metadata']['resourceVersion']}"
+                        version = pod["metadata"]["resourceVersion"]
 
 
 @contextmanager

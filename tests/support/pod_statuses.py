@@ -5,6 +5,7 @@ import os
 from pathlib import Path
 
 FOLDER = Path(__file__).parents[1] / "worker/pods/statuses"
+IS_RECORDING = bool(os.environ.get("RECORD_POD_STATUSES"))
 _KEPT = {
     *("metadata", "generation", "deletionTimestamp", "deletionGracePeriodSeconds"),
     *("spec", "nodeName", "containers", "initContainers", "name"),
@@ -21,7 +22,7 @@ def recorded(name):
 
 def record(name, versions):
     """Replace a scenario's recording, if requested. Only fields that bear on the result are kept."""
-    if os.environ.get("RECORD_POD_STATUSES"):
+    if IS_RECORDING:
         uid = versions[0]["metadata"]["uid"]
         bound = (each for each in versions if each["metadata"]["uid"] == uid and "nodeName" in each["spec"])
         lines = (json.dumps(_trimmed(each), separators=(",", ":")) for each in bound)

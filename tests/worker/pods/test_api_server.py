@@ -226,12 +226,12 @@ async def test_a_pod_on_a_partitioned_node_is_unknown(kube, requests, why):
     assert kube.has_live_process()
 
 
-async def test_container_status_unknown_does_not_confirm_a_stop(kube, engine):
+async def test_container_status_unknown_confirms_a_stop_but_no_result(kube, engine):
     kube.kubelet.missing_images.add("debian:13")
     job, observer = await start(engine, reached=lambda pod: "ImagePullBackOff" in describe(pod))
     job.stop()
-    with pytest.raises(OutcomeUnknown, match="ContainerStatusUnknown"):
-        await observer
+    outcome = await observer
+    assert (outcome.before_stop, outcome.result, outcome.exit_code) == (False, "unknown", None)
 
 
 async def test_a_pod_lost_in_an_outage_is_found_and_can_be_cancelled(kube, proxy):

@@ -109,18 +109,21 @@ def test_runs_cancelled_while_they_start_all_finish(pods):
 def test_a_pod_evicted_for_its_storage_limit_needs_no_attestation(pods):
     """The kubelet removes an evicted container at once, and may do so before it reads the exit code."""
     limits = {"limits": {"ephemeral-storage": "1Mi"}}
-    container = pods.container(f"head -c 5000000 /dev/zero > /tmp/big; {WAIT}", resources=limits)
-    for run_id in [pods.trigger(f"storage-{n}", container) for n in range(3)]:
-        state = pods.wait_for_state(run_id, "Failed", "Quiesced", within_s=200)["state"]
-        reason, record = ("exit", "evicted") if state == "Failed" else ("interrupted", "evicted-without-exit-code")
-        pods.expect(run_id, state, reason, starts=ONCE, evidence=["Evicted"], record=record)
+    fill = "head -c 5000000 /dev/zero > /tmp/big"
+    killed = pods.trigger("storage-killed", pods.container(f"{fill}; {WAIT}", resources=limits))
+    graceful = pods.trigger("storage-graceful", pods.container(f"{fill}; {exits_on_sigterm(0)}", resources=limits))
+    for run_id, usual, reason, record in ((killed, "Failed", "exit", "evicted"), (graceful, "Succeeded", None, None)):
+        if pods.wait_for_state(run_id, usual, "Quiesced", within_s=200)["state"] == usual:
+            pods.expect(run_id, usual, reason, starts=ONCE, record=record)
+        else:
+            pods.expect(run_id, "Quiesced", "interrupted", starts=ONCE, evidence=["Evicted", "container job ran"])
 
 
 def test_a_liveness_probe_leaves_no_trace(pods):
     probe = {"exec": {"command": ["false"]}, "initialDelaySeconds": 3, "periodSeconds": 1, "failureThreshold": 1}
     run_id = pods.trigger("probed", pods.container(exits_on_sigterm(0), livenessProbe=probe))
     pods.expect(run_id, "Succeeded", starts=ONCE, record="liveness-probe")
-    assert "has a livenessProbe" in pods.cluster.cli("apply", "-f", str(pods.folder / "schedules.toml")).stderr
+    assert "has a livenessProbe" in pods.cluster.cli("apply", "-f", str(pods.folder / "schedules.toml")).stdout
 
 
 def test_an_unschedulable_pod_waits_until_it_is_stopped(pods):
