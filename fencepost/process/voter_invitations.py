@@ -232,18 +232,20 @@ class VoterInvitations:
         raise AssertionError("the watch never returns")
 
     async def _watch(self) -> NoReturn:
-        """Close finished invitations, accept invited disks and delete first disks that are in use."""
         while True:
             self._changed.clear()
-            for voter in tuple(self._issued):
-                await self._advance(self._issued[voter])
-            has_given_disks = await self._delete_obsolete_disks()
-            if has_given_disks or any(each.closed is None for each in self._issued.values()):
+            if await self.advance():
                 await asyncio.sleep(WATCH_EVERY_S)
             else:
                 await self._changed.wait()
 
-    async def _advance(self, issued: Issued) -> None:
+    async def advance(self) -> bool:
+        """Close finished invitations, accept invited disks and delete given ones; return whether any work remains."""
+        for voter in tuple(self._issued):
+            await self._close_or_accept(self._issued[voter])
+        return await self._delete_obsolete_disks() or any(each.closed is None for each in self._issued.values())
+
+    async def _close_or_accept(self, issued: Issued) -> None:
         status = self._node.status()
         reason = rules.closing_reason(issued, status, self._clock.wall_ms())
         if reason != issued.closed:

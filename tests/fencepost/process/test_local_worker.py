@@ -1,0 +1,82 @@
+"""A worker that is set up beside a voter, and registered by it later."""
+
+import hashlib
+import json
+
+import pytest
+
+from fencepost.client.failover import Response
+from fencepost.config.files import load_node, load_worker
+from fencepost.main import main
+from fencepost.process import local_worker
+from fencepost.provisioning.local_worker import read_pending
+
+ADD, JOIN = "/v1/credentials/add", "/v1/join"
+
+
+@pytest.fixture
+def voter(tmp_path, monkeypatch):
+    monkeypatch.setattr(local_worker, "RETRY_S", 0)
+    assert main(["init", str(tmp_path / "c"), "--voters=1", "--local-worker=web"]) == 0
+    return load_node(tmp_path / "c" / "node1.toml")
+
+
+async def register(voter, *statuses):
+    """Answer the voter's changes with these statuses, repeating the last; return its paths and bodies."""
+    sent, left = [], list(statuses)
+
+    async def send(_token, change):
+        sent.append((change.path, json.loads(change.body)))
+        status = left.pop(0) if len(left) > 1 else left[0]
+        return Response(status, {}, b'{"code": "credential_exists", "detail": "exists"}' if status == 409 else b"{}")
+
+    await local_worker.register_local_worker(voter, send)
+    return sent
+
+
+async def test_the_workers_token_is_registered_once_there_is_an_owner(voter, tmp_path):
+    worker = load_worker(tmp_path / "c-worker" / "worker.toml")
+    sent = await register(voter, 503, 503, 200, 401, 503, 200)
+    assert [path for path, _ in sent] == [ADD] * 3 + [JOIN] * 3
+    assert (sent[0][1]["name"], sent[0][1]["pools"]) == ("web", ["default"])
+    assert sent[-1][1]["digest"] == hashlib.sha256(worker.token).hexdigest()
+    assert await register(voter, 200) == []
+    assert [each.role for each, _ in voter.principals] == ["operator", "recovery"]
+
+
+async def test_a_registration_continues_after_a_restart(voter):
+    assert [path for path, _ in await register(voter, 409, 200)] == [ADD, JOIN]
+
+
+async def test_another_credential_of_that_name_is_left_alone(voter):
+    assert {path for path, _ in (await register(voter, 409, 401))[1:]} == {JOIN}
+    assert read_pending(voter.data_dir) is None
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (["--local-worker=operator"], "another credential has this name"),
+        (["--listen=0.0.0.0"], "--listen needs --host"),
+        (["--start"], "--start needs systemd and the Debian package"),
+        (
+            ["--local-worker=w", "--cluster-id=0198c0de-0000-7000-8000-000000000000"],
+            "the next step is `fencepost restore`",
+        ),
+    ],
+)
+def test_init_refuses_unusable_host_options_before_writing(tmp_path, capsys, options, message):
+    assert main(["init", str(tmp_path / "c"), *options]) == 2
+    assert message in capsys.readouterr().err
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("options", "bound"),
+    [([], ["0.0.0.0", "10.0.0.2"]), (["--listen=::"], ["::", "::"]), (["--listen=10.1.1.1"], ["10.1.1.1", "10.0.0.2"])],
+)
+def test_init_advertises_a_host_name_without_binding_it(tmp_path, options, bound):
+    assert main(["init", str(tmp_path / "c"), "--host=node1=one.example", "--host=node2=10.0.0.2", *options]) == 0
+    nodes = [load_node(tmp_path / "c" / f"node{i}.toml") for i in (1, 2)]
+    assert [each.listen.cluster.host for each in nodes] == [each.listen.admission.host for each in nodes] == bound
+    assert nodes[1].voters["node1"] == "https://one.example:7101"
