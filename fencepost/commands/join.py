@@ -25,6 +25,7 @@ from fencepost.models.calls import Change
 from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
 from fencepost.models.voter_invitations import DOWNLOAD_DISK_FILE, JOIN_VOTER, DiskFileBody, JoinVoterBody, VoterFiles
 from fencepost.process.host_setup import HostSetup
+from fencepost.process.local_address import is_local
 from fencepost.provisioning import join
 from fencepost.provisioning.join_voter import VoterJoin
 from fencepost.provisioning.local_worker import worker_config
@@ -104,10 +105,16 @@ def join_cluster(arguments: Namespace) -> Exit:
 
 def _join_as_voter(arguments: Namespace, invitation: Invitation, issuer: "InvitingVoter") -> str:
     """Set up this host's voter and any worker, start them if asked to, and return the text to print."""
+    if arguments.listen is None and invitation.host is not None and not is_local(invitation.host):
+        raise Failure(
+            f"{invitation.name} is to be reached at {invitation.host}, which is not an address of this host. Run"
+            f" `fencepost voter invite {invitation.name} --host ADDR` with this host's address or, behind NAT, repeat"
+            " the join with --listen 0.0.0.0"
+        )
     voter = VoterJoin(arguments.folder, invitation, issuer, secrets.token_hex, arguments.listen, warn)
     host = HostSetup([voter.config], worker_config(arguments.folder) if arguments.worker else None, arguments.start)
     host.require_startable()
-    if not voter.is_redeemed():
+    if not voter.may_have_worker():
         host.require_no_worker("join")
     voter.run(lambda staged: host.create_worker(arguments.worker, staged))
     if host.worker is not None and not host.worker.exists():

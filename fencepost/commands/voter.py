@@ -5,6 +5,7 @@ import secrets
 import time
 from argparse import Namespace
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from fencepost.cli.declared import Option, add_mutation
 from fencepost.cli.parser import Commands, add_command, between
@@ -57,6 +58,7 @@ def invite_voter(arguments: Namespace, shell: Shell) -> Exit:
         admission_urls=[invited.admission_url],
         ca=invited.ca,
         cluster_id=invited.cluster_id,
+        host=urlsplit(invited.url).hostname,
     )
     disk = "a new disk, which replaces the old one permanently" if invited.replaces else "its first disk"
     shell.warn(

@@ -26,6 +26,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
         pools: the pools that a worker may serve; None for all.
         ca: the cluster's CA certificates in PEM; None if the cluster does not terminate TLS itself.
         cluster_id: set for a voter, whose host may still have its old files.
+        host: for a voter, its advertised IP address or host name.
     """
 
     name: Name
@@ -36,6 +37,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
     pools: list[str] | None = None
     ca: str | None = None
     cluster_id: str | None = None
+    host: str | None = None
 
     def __repr__(self) -> str:
         """Show only the name and role, so that the secret stays out of logs."""

@@ -1,6 +1,6 @@
 """`fencepost dev` and `fencepost up`: run a voter, a worker and the console locally, and watch one schedule file.
 
-After `fencepost grow`, they run every voter whose configuration is still in the folder.
+After `fencepost grow`, they run every voter of this host.
 """
 
 import concurrent.futures
@@ -40,6 +40,7 @@ from fencepost.config.layout import (
 from fencepost.errors import Exit, Failure, InputError
 from fencepost.process.daemon_thread import DaemonThread
 from fencepost.process.host_shutdown import extend_stop_timeout, is_host_shutting_down
+from fencepost.process.local_address import is_local
 from fencepost.process.schedule_follower import ScheduleFollower, load_watched_file
 from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.provisioning import init
@@ -202,8 +203,13 @@ def _stop_on_signal() -> Iterator[Event]:
 
 
 def _local_voter_names(folder: Path) -> list[str]:
-    """Return the sorted stems of the folder's `node*.toml` files, without reading them."""
-    return sorted(file.stem for file in folder.glob("node*.toml"))
+    """Return the sorted stems of the folder's `node*.toml` files, except for voters that await another host.
+
+    If no voter is advertised at an address of this host, as behind NAT, all count as local.
+    """
+    nodes = {file.stem: load_node(file) for file in sorted(folder.glob("node*.toml"))}
+    here = [name for name, node in nodes.items() if is_local(urlsplit(node.voters[node.name]).hostname or "")]
+    return here or list(nodes)
 
 
 @contextmanager

@@ -226,17 +226,23 @@ def _next_steps(folder: Path, data_dir: Path) -> str:
     lines = [f"{own.name} has grown into {', '.join(hosts)}, keeping all its data", "next:"]
     if len(set(hosts.values())) == 1:
         return "\n".join([*lines, "  start them: `fencepost dev` and `up` run all three"])
-    moves = [
-        f"  move {name}.toml and {nodes[name].data_dir} to {host}, and copy operator.toml, recovery.toml and credentials"
-        for name, host in hosts.items()
-        if name != own.name
-    ]
+    others = {name: host for name, host in hosts.items() if name != own.name}
+    if own.tls is not None and own.tls.admission:
+        config = folder / "operator.toml"
+        moves = [f"  start {own.name}, and invite the others; the first election needs all three:"] + [
+            f"    fencepost voter invite {name} --config {config} | ssh {host} fencepost join /etc/fencepost --start"
+            for name, host in others.items()
+        ]
+    else:
+        moves = [
+            f"  move {name}.toml and {nodes[name].data_dir} to {host}, and copy the other TOML files and credentials"
+            for name, host in others.items()
+        ] + ["  start all three voters: the first election needs each of them"]
     return "\n".join(
         [
             *lines,
-            *moves,
             f"  in your firewall, allow the voters to connect to {', '.join(own.voters.values())}",
             f"  and the workers to {', '.join(own.admission_urls)}",
-            "  start all three voters: the first election needs each of them",
+            *moves,
         ]
     )

@@ -8,7 +8,7 @@ import hashlib
 import os
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
@@ -21,6 +21,7 @@ from fencepost.config.toml_file import TomlFile
 from fencepost.config.values import resolve_path
 from fencepost.errors import Failure
 from fencepost.models.voter_invitations import VoterFiles
+from fencepost.provisioning import local_worker
 from fencepost.provisioning.atomic_files import replace_file
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.provisioning.voter_config import is_inside, voter_text, with_listen_host
@@ -78,15 +79,18 @@ class VoterJoin:
     def _receipt(self) -> str:
         return hashlib.sha256(self.invitation.secret.encode()).hexdigest() + "\n"
 
-    def is_redeemed(self) -> bool:
-        """Return whether an earlier try has fetched everything."""
-        return self._staged.exists() or self._is_complete()
+    def may_have_worker(self) -> bool:
+        """Return whether an earlier try may have created the host's worker."""
+        if self._staged.exists():
+            return (_data_dir(self._read_own(self._staged)) / local_worker.FILE_NAME).exists()
+        return self._is_from_this_invitation(self.config)
 
-    def _is_complete(self) -> bool:
-        if not self.config.exists():
+    def _is_from_this_invitation(self, config: Path) -> bool:
+        if not config.exists():
             return False
-        receipt = _data_dir(self._read_own(self.config)) / RECEIPT_FILE
-        return receipt.exists() and receipt.read_text("ascii", "replace") == self._receipt
+        with suppress(OSError):
+            return (_data_dir(self._read_own(config)) / RECEIPT_FILE).read_bytes() == self._receipt.encode()
+        return False
 
     def run(self, before_finish: Callable[[Path], None] = lambda _: None) -> None:
         """Complete the join, from wherever an earlier try stopped. `before_finish` gets the staged configuration.
@@ -96,19 +100,23 @@ class VoterJoin:
         """
         require_sqlite()
         try:
-            if self._is_complete():
-                return
-            if not self._staged.exists():
-                self._fetch()
-            before_finish(self._staged)
+            if self._staged.exists() and not (self.folder / SEED_FILE).exists():
+                self._finish()
+            if not self._is_from_this_invitation(self.config):
+                if not self._is_from_this_invitation(self._staged):
+                    self._fetch()
+                before_finish(self._staged)
+                self._finish()
             self._previous.unlink(missing_ok=True)
-            (self.folder / SEED_FILE).unlink(missing_ok=True)
-            sync_folder(self.folder)
-            self._staged.rename(self.config)
-            sync_folder(self.folder)
         except OSError as error:
             where = error.filename or self.folder
             raise Failure(f"{where}: {error.strerror}; fix that and repeat the join") from error
+
+    def _finish(self) -> None:
+        (self.folder / SEED_FILE).unlink(missing_ok=True)
+        sync_folder(self.folder)
+        self._staged.rename(self.config)
+        sync_folder(self.folder)
 
     def _fetch(self) -> None:
         """Redeem the invitation, set aside what the host had, and write all files."""
@@ -119,6 +127,7 @@ class VoterJoin:
             seed, files = self._redeem()
             if not all(map(is_inside, [*files.files, *files.disk_files])):
                 raise Failure("the voter sent a file that belongs outside the directory; nothing was written")
+            self._staged.unlink(missing_ok=True)
             if old_data is not None:
                 if old_data.is_dir():
                     self.report(f"moved the old data directory to {move_aside(old_data)}; never start it again")

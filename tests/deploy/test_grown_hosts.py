@@ -30,7 +30,7 @@ def test_a_single_host_grows_to_three(package: Path, network: Namespaces, tmp_pa
     section = (
         (ROOT / "docs" / "how-to" / "grow.md").read_text().partition("\n## On three hosts\n")[2].partition("\n## ")[0]
     )
-    (block,) = re.findall(r"```console\n(.*?)```", section, re.DOTALL)
+    growing, inviting = re.findall(r"```console\n(.*?)```", section, re.DOTALL)
     with ExitStack() as up:
         hosts = {name: up.enter_context(running_host(tmp_path / name, name, at)) for name, at in network.spaces.items()}
         first = hosts["node1"]
@@ -42,8 +42,11 @@ def test_a_single_host_grows_to_three(package: Path, network: Namespaces, tmp_pa
         first.run(start)
         wait_for("a run", lambda: "Succeeded" in first.stdout_of("fencepost runs"))
         first.run("systemctl stop up")
-        for line in block.splitlines():
+        for line in growing.splitlines():
             first.run(line.removeprefix("$ ").replace("fencepost up schedules.toml", start))
+        wait_for("the voter to listen", lambda: "node3" in first.stdout_of("fencepost status"))
+        for line in inviting.splitlines():
+            first.run(line.removeprefix("$ "))
         wait_for(
             "the first election", lambda: "3/3. Voter failures tolerated: 1" in first.stdout_of("fencepost status")
         )

@@ -1,13 +1,18 @@
 """Voters join by invitation. Each host is a directory and a loopback address."""
 
+import errno
 import shutil
+import time
 from io import StringIO
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.config.files import load_node
+from fencepost.config.invitation import VOTER, Invitation
+from fencepost.tls.authority import Authority
 from tests.support.processes import FENCEPOST, Cluster, events, free_base_port, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
@@ -89,6 +94,9 @@ def test_three_hosts_are_set_up_and_one_is_replaced_at_a_new_address(new_host):
     first, second, third = (new_host(f"node{i}") for i in (1, 2, 3))
     assert "fencepost voter invite node3" in init(first, "--local-worker", "worker1")
     first.boot()
+    foreign_ca, _ = Authority.create("another cluster", now_ms=time.time_ns() // 1_000_000)
+    forged = replace(Invitation.decode(first.run("voter", "invite", "node2")), ca=foreign_ca.decode())
+    assert "certificate" in second.join(forged.encode()).stderr
     invitation = join(second, first, worker="worker2")
     assert "another host has used" in new_host("node2").join(invitation).stderr
     join(third, first, worker="worker3")
@@ -125,6 +133,16 @@ def test_three_hosts_are_set_up_and_one_is_replaced_at_a_new_address(new_host):
     logs = "".join(each.read_text() for each in first.folder.parent.glob("host*/*.log"))
     assert events(inviter, inviter.voters[0], "voter invitation redeemed")
     assert not [each for each in secrets if each in logs]
+
+
+def test_join_refuses_a_voter_at_another_hosts_address_or_without_tls(new_host):
+    host = new_host("node2")
+    invitation = Invitation(name="node2", role=VOTER, secret="0" * 64, admission_urls=["http://127.0.0.1:1"])
+    assert "only be redeemed over TLS" in host.join(invitation.encode()).stderr
+    with patch("socket.socket.bind", side_effect=OSError(errno.EADDRNOTAVAIL, "not this host's")):
+        done = host.join(replace(invitation, host="127.0.0.2").encode())
+    assert "127.0.0.2, which is not an address of this host" in done.stderr
+    assert list(host.dir.iterdir()) == []
 
 
 def test_hosts_join_a_restored_cluster(new_host, tmp_path):

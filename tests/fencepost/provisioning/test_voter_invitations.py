@@ -6,7 +6,7 @@ import os
 import secrets
 import shutil
 import stat
-from unittest.mock import patch
+from unittest.mock import ANY, patch
 
 import pytest
 from msgspec.structs import replace
@@ -50,7 +50,8 @@ def test_a_host_gets_its_first_disk_and_every_file_with_private_modes(inviter, h
     config = inviter.join(host, inviter.invite("node2"))
     assert disk.items() <= contents(config.data_dir).items()
     assert not (inviter.folder / "data" / "node2").exists()
-    assert contents(host / "credentials") == contents(inviter.folder / "credentials")
+    assert contents(host / "credentials") | {"worker1.pem": ANY} == contents(inviter.folder / "credentials")
+    assert not (host / "credentials" / "worker1.pem").exists()
     listen = {name: str(address) for name, address in config.listen.addresses.items()}
     assert listen == {"cluster": "10.0.0.2:7102", "admission": "10.0.0.2:7202", "management": "127.0.0.1:7302"}
     for client in (load_client(host / "operator.toml"), load_client(host / "recovery.toml")):
@@ -307,8 +308,18 @@ def test_a_damaged_invitation_file_voids_the_invitations_but_not_the_voter(invit
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", ["first disk", "new invitation", "replacement", "surviving host"])
-def test_a_join_interrupted_at_any_sync_on_either_host_can_be_repeated(tmp_path, case):
+@pytest.mark.parametrize(
+    ("case", "invites_again"),
+    [
+        ("first disk", False),
+        ("replacement", True),
+        pytest.param("first disk", True, marks=pytest.mark.extended),
+        pytest.param("replacement", False, marks=pytest.mark.extended),
+        pytest.param("surviving host", False, marks=pytest.mark.extended),
+        pytest.param("surviving host", True, marks=pytest.mark.extended),
+    ],
+)
+def test_a_join_interrupted_at_any_sync_on_either_host_can_be_repeated(tmp_path, case, invites_again):
     for point in itertools.count():
         inviter, host = Inviter(tmp_path / f"first{point}"), tmp_path / f"new{point}"
         if case == "surviving host":
@@ -325,11 +336,13 @@ def test_a_join_interrupted_at_any_sync_on_either_host_can_be_repeated(tmp_path,
         if (host / "node3.toml").exists() and (host / "joining.seed").exists():
             assert case == "surviving host", "a voter could start while its disk can still be created again"
         inviter.restart()
-        if case == "new invitation" and not (host / "node3.toml").exists():
+        if invites_again and (is_replacement or (host / "joining.seed").exists()):
             invitation = inviter.invite("node3")
         identity = read_identity(inviter.join(host, invitation).data_dir)
         assert identity.is_original_disk != is_replacement
-        assert len(list(host.glob("data/*"))) == 1 + (case == "surviving host")
+        disk_ids = [read_identity(each).disk_id for each in host.glob("data/*")]
+        assert len(set(disk_ids)) == len(disk_ids)
+        assert (inviter.identity.members["node3"] in disk_ids) == (case != "replacement")
         assert not [*host.glob("*.joining"), *host.glob("*.seed"), *host.glob("*.previous")]
         inviter.connect("node3", identity.disk_id, "not_accepted" if is_replacement else "voter")
         inviter.watch()
