@@ -31,6 +31,7 @@ from fencepost.doctor.host_checks import (
     check_service,
 )
 from fencepost.doctor.kubernetes import check_kubernetes
+from fencepost.doctor.listeners import loopback_problems, refused_peer_text
 from fencepost.models.cluster import ALLOW_POOL_HINT, UNLIST_POOLS_HINT, StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
 
@@ -105,6 +106,7 @@ def _check_voter(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
     keys = f"{len(holders) + 1} credentials, all private and distinct"
     yield "configuration", "good", f"{config.name} of {plural(len(config.voters), 'voter')}; {keys}"
     yield _check_ports(facts)
+    yield from (("ports", "wrong", text) for text in loopback_problems(config, facts.loopback_names))
     if facts.sqlite_problem is not None:
         yield "sqlite", "wrong", facts.sqlite_problem
     if facts.identity_error is not None:
@@ -177,15 +179,9 @@ def _check_peers(facts: NodeFacts) -> Iterator[Check]:
         yield "voters", "good", f"{_join_names(responding)} {'responds' if len(responding) == 1 else 'respond'}"
     for name, probe in others.items():
         if name not in responding:
-            yield (
-                "voters",
-                *_connection_problem(
-                    name,
-                    facts.config.voters[name],
-                    probe,
-                    starting=not (_is_running(facts) or _is_expected_to_run(facts)),
-                ),
-            )
+            starting = not (_is_running(facts) or _is_expected_to_run(facts))
+            verdict, text = _connection_problem(name, facts.config.voters[name], probe, starting=starting)
+            yield "voters", verdict, (probe.outcome == "refused" and refused_peer_text(facts.config, name)) or text
     if responding:
         yield from _check_clocks(responding, facts.config.timing.clock_step_s)
         yield _check_versions(facts.program, responding)

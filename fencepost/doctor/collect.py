@@ -34,6 +34,7 @@ from fencepost.doctor.facts import (
     WorkerFacts,
 )
 from fencepost.doctor.kubernetes import collect_kubernetes_facts
+from fencepost.doctor.listeners import address_on_other_host, names_bound_to_loopback
 from fencepost.doctor.probes import probe_all
 from fencepost.errors import InputError
 from fencepost.process.host_limits import reserve_listener_connections
@@ -185,6 +186,8 @@ def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
     """
     config = with_learned_addresses(load_node(file))
     ports = {address: host.port_state(address) for address in config.listen.addresses.values()}
+    if (advertised := address_on_other_host(file, config)) is not None:
+        ports[advertised] = "elsewhere"
     if "elsewhere" in ports.values():
         return NodeFacts(file=file, config=config, ports=ports)
     tls, certificates = voter_tls(config, clocks.wall_ms)
@@ -201,6 +204,7 @@ def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
         program=version("fencepost"),
         sqlite_problem=sqlite_problem(),
         connections=reserve_listener_connections(),
+        loopback_names=names_bound_to_loopback(config),
         certificates=certificates,
     )
 

@@ -102,6 +102,7 @@ class NodeFacts:
         program: the version of this command.
         sqlite_problem: why the SQLite library is unusable, if it is.
         connections: capacity per listener under this process's open file limit.
+        loopback_names: the host names under `[listen]` that resolve to loopback here, with those addresses.
         certificates: days until expiry, by holder.
     """
 
@@ -115,6 +116,7 @@ class NodeFacts:
     program: str = ""
     sqlite_problem: str | None = None
     connections: int = 0
+    loopback_names: Mapping[str, str] = field(default_factory=dict)
     certificates: Mapping[str, int] = field(default_factory=dict)
 
 

@@ -19,7 +19,7 @@ from fencepost.config.invitation import Invitation
 from fencepost.config.packaged import start_command
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.values import resolve_path
-from fencepost.errors import Failure
+from fencepost.errors import Failure, InputError
 from fencepost.models.voter_invitations import VoterFiles
 from fencepost.provisioning import local_worker
 from fencepost.provisioning.atomic_files import replace_file
@@ -154,10 +154,10 @@ class VoterJoin:
         seed = path.read_text("ascii", "replace").strip()
         try:
             return seed, self.issuer.redeem(seed)
-        except Failure as error:
+        except (Failure, InputError) as error:
             if is_new:  # an earlier try may have reserved the disk under its seed
                 path.unlink()
-            if error.code == "first_disk_given" and self.config.exists():
+            if isinstance(error, Failure) and error.code == "first_disk_given" and self.config.exists():
                 start = start_command("runner", self.config)
                 raise Failure(f"{error}. If this host has joined before, only start its voter: {start}") from error
             raise

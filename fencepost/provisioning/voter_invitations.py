@@ -31,7 +31,8 @@ DISK_ID_CHARS: Final = 32
 _ACCEPTED: Final = frozenset({"voter", "catching_up"})
 _GIVEN: Final = ".given-"
 _START_OVER: Final = (
-    "If that host is lost, repeat `fencepost init` or `restore` and join all hosts again: this cluster has run nothing"
+    "If that host was lost before the first election, create a new cluster again with `fencepost init`, or restore a"
+    " backup of a restored or grown one"
 )
 
 

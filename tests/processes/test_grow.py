@@ -34,8 +34,8 @@ command = {{ argv = ["sh", "-c", "echo $FENCEPOST_FENCING_TOKEN"] }}
 def commands(heading: str) -> list[str]:
     """Return the commands below a heading of the page, one a line."""
     section = (ROOT / "docs" / "how-to" / "grow.md").read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    (block,) = re.findall(r"```console\n(.*?)```", section, re.DOTALL)
-    return [line.removeprefix("$ ") for line in block.splitlines()]
+    blocks = re.findall(r"```console\n(.*?)```", section, re.DOTALL)
+    return [line.removeprefix("$ ") for line in "".join(blocks).splitlines()]
 
 
 class Person:
@@ -124,16 +124,16 @@ def test_one_machine_becomes_three_hosts(tmp_path: Path, monkeypatch: pytest.Mon
             match here.split():
                 case ["fencepost", "grow", *words]:
                     assert "https://127.0.0.2:" in person.says("grow", *words)
-                case ["ssh", at, "systemctl", "enable", "--now", unit]:
-                    config = f"{unit.removeprefix('fencepost-runner@')}.toml"
-                    hosts.enter_context(process(tmp_path / at, "runner", "--config", config))
+                    for name in ("node2", "node3"):  # `up` would start them, because all of loopback is this host
+                        (tmp_path / ".fencepost" / f"{name}.toml").unlink()
                 case ["fencepost", "up", "schedules.toml"]:
                     _, said = hosts.enter_context(dev(tmp_path, command="up"))
+                    wait_for("the voter", lambda: main(["status"]) == 0)
+                case ["fencepost", "voter", "invite", name, "|", "ssh", at, "fencepost", "join", _, "--start"]:
+                    person.says("join", at, told=person.says("voter", "invite", name))
+                    hosts.enter_context(process(tmp_path / at, "runner", "--config", f"{name}.toml"))
                 case _:
-                    for at in re.findall(r"ssh (\S+)", here):
-                        (tmp_path / at).mkdir()
-                    there = re.sub(r"ssh (\S+) tar -C /etc/fencepost", r"tar -C \1", here)
-                    subprocess.run(["sh", "-ec", there], cwd=tmp_path, check=True)
+                    raise AssertionError(f"unexpected command: {line}")
         wait_for("the file", lambda: "no changes" in said.read_text())
         assert child_pids(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
         wait_for("all voters", lambda: {each["connected"] for each in person.json("status")["voters"]} == {True})
