@@ -38,11 +38,16 @@ def run_id(cluster_id: str, schedule_id: str, occurrence: str, at_ms: int) -> st
         occurrence: from `format_timestamp` or `manual_occurrence`.
         at_ms: the scheduled Unix time, or a manual run's trigger time, in [0, 2**48).
     """
-    digest = hashlib.sha256(f"{cluster_id}{schedule_id}{occurrence}".encode()).digest()
-    hash_bits = int.from_bytes(digest, "big") >> (256 - _HASH_BITS)
+    hash_bits = occurrence_hash(cluster_id, schedule_id, occurrence)
     high, low = hash_bits >> 62, hash_bits & ((1 << 62) - 1)
     text = f"{at_ms << 80 | 0x8 << 76 | high << 64 | 0b10 << 62 | low:032x}"
     return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
+
+
+def occurrence_hash(cluster_id: str, schedule_id: str, occurrence: str, bits: int = _HASH_BITS) -> int:
+    """Return the leading bits of the hash that orders the IDs of runs with the same time."""
+    digest = hashlib.sha256(f"{cluster_id}{schedule_id}{occurrence}".encode()).digest()
+    return int.from_bytes(digest, "big") >> (256 - bits)
 
 
 def is_worker_listed(worker: str, names: Container[str]) -> bool:

@@ -1,6 +1,6 @@
 """Builds a `Timing` from a stored schedule definition."""
 
-from functools import lru_cache
+from functools import cache, lru_cache
 
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.errors import BadExpression
@@ -9,6 +9,8 @@ from fencepost.runner.calendar.jitter import start_ms
 from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.timing import Timing, next_occurrence
 from fencepost.runner.schedule_spec import NamedDates, ScheduleSpec
+
+_dst_policy = cache(DstPolicy)
 
 
 def timing_of(
@@ -28,7 +30,7 @@ def timing_of(
         spec.trigger,
         spec.timezone,
         anchor_ms,
-        DstPolicy(spec.dst_gap, spec.dst_fold),
+        _dst_policy(spec.dst_gap, spec.dst_fold),
         NO_EXCLUSIONS if not spec.exclude else _parse_spec_exclusions(spec.exclude, spec.calendars),
         spec.start_ms,
         spec.end_ms,

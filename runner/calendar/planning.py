@@ -23,7 +23,7 @@ ForcedSkip = Literal["restored", "frozen"]
 """Reasons to skip occurrences regardless of the catch-up policy."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # a frozen one takes three times as long to build
 class Plan:
     """The result of one planning step for one schedule.
 
@@ -43,17 +43,21 @@ class Plan:
     next_ms: int | None = field(default=0, compare=False)
 
 
-def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int) -> Plan:
+def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int, behind_ms: int | None = None) -> Plan:
     """Decide which occurrences in `(watermark_ms, now_ms]` run and which are skipped, under a catch-up policy.
 
     Occurrences at most 60 s late all run. Older ones within the window follow the policy, and the rest are missed.
     Exclusions and DST gaps keep their own skip reasons.
     Work limits may stop the plan before `now_ms`.
+
+    Args:
+        behind_ms: since when only the owner's backlog has delayed this plan. That time counts toward the window, but
+            makes no occurrence a misfire.
     """
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
-    late_ms = max(watermark_ms, now_ms - LATENESS_MS - 1)
-    expired_ms = min(late_ms, max(watermark_ms, now_ms - catch_up.window_s * 1000 - 1))
+    expired_ms = max(watermark_ms, now_ms - max(catch_up.window_s * 1000, LATENESS_MS) - 1)
+    late_ms = max(expired_ms, (now_ms if behind_ms is None else min(behind_ms, now_ms)) - LATENESS_MS - 1)
     expired, until_ms = _count_ranges(timing, watermark_ms, expired_ms)
     if until_ms < expired_ms:
         return Plan(until_ms, _skip_records(expired), (), next_ms=until_ms)
@@ -63,10 +67,12 @@ def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int) -> P
     if until_ms == late_ms:
         until_ms, next_ms = now_ms, None
         for each in occurrences(timing, late_ms):
-            if each.at_ms > now_ms:
-                next_ms = each.at_ms
+            if each.at_ms > now_ms or len(recent) == MAX_COUNTED:
+                until_ms, next_ms = (now_ms if each.at_ms > now_ms else recent[-1].at_ms), each.at_ms
                 break
             recent.append(each)
+    if late_ms == watermark_ms and len(recent) == 1 and recent[0].skipped is None:  # nearly always
+        return Plan(until_ms, (), (recent[0].at_ms,), 0, next_ms)
     missed, caught_up = list[Tally](), tuple[int, ...]()
     if late:
         keep = _catch_up_limit(catch_up) - _count_newer(timing, catch_up, recent, until_ms, late_ms, now_ms)

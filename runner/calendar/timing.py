@@ -2,13 +2,13 @@
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
 from datetime import tzinfo
 from heapq import merge
 from itertools import groupby, takewhile
 from typing import Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from fencepost.runner.calendar.dst import DEFAULT_DST_POLICY, DstPolicy
 from fencepost.runner.calendar.errors import BadExpression, Key
@@ -29,8 +29,7 @@ Rule = Literal["gap", "fold", "excluded"]
 Skip = Literal["dst_gap", "excluded"]
 
 
-@dataclass(frozen=True, slots=True)
-class Timing:
+class Timing(Struct, frozen=True):
     """The inputs that determine when a schedule is due.
 
     Attributes:
@@ -85,7 +84,7 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
         BadExpression: the timing is invalid. For a stored schedule, this means that tzdata changed since it was applied.
     """
     tz = timing.zone
-    excluding = timing.exclusions != NO_EXCLUSIONS
+    excluding = bool(timing.exclusions.dates or timing.exclusions.week)
     if timing.start_ms is not None:
         after_ms = max(after_ms, timing.start_ms - 1)
     if isinstance(timing.trigger, Every) and not excluding:  # an overloaded owner enumerates these for every run

@@ -302,6 +302,7 @@ class Loop:
         owned.should_transfer = batch.should_transfer
         owned.backlogs.record_turn(now_ms, batch.unplanned, batch.unclaimed)
         owned.record_claims(batch.claimed)
+        owned.turnover.stop_pacing(batch.unpaced)
         return any(result.changed for _, result in done)
 
     def _record_progress(self) -> None:

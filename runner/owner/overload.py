@@ -8,10 +8,14 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from fencepost.runner.checkpoint.records import Schedule
+
 OVERLOADED_AFTER_MS: Final = 2_000
 BUSY_FOR_MS: Final = 2_000
 UNCLAIMED_FOR_MS: Final = 500
 """How long unclaimed runs keep a namespace behind. Turns without a free slot cannot see them."""
+MAX_TURN_GAP_MS: Final = 10_000
+"""A longer gap between two turns is an outage, even in the middle of a backlog."""
 SKIP_BATCH_MS: Final = 5_000
 """How long a blocked schedule's skips are collected before they are recorded."""
 MANY_SKIPS: Final = 100
@@ -51,6 +55,9 @@ class Backlogs:
     _shortest_drain_ms: int = 0
     _pauses_drain_ms: int = 0
     _has_new_claim: bool = False
+    _last_turn_ms: int = 0
+    _serving_since_ms: int = 0
+    _edited_ms: dict[str, int] = field(default_factory=dict)
 
     @property
     def is_any_busy(self) -> bool:
@@ -62,10 +69,15 @@ class Backlogs:
 
         Expired skip counters and `launching` entries are dropped.
         """
+        if now_ms - self._last_turn_ms > MAX_TURN_GAP_MS:
+            self._serving_since_ms = now_ms
+        self._last_turn_ms = now_ms
         self._unclaimed_until_ms = _unexpired(self._unclaimed_until_ms, now_ms)
         self._unclaimed_until_ms.update(dict.fromkeys(unclaimed, now_ms + UNCLAIMED_FOR_MS))
         behind = (*unplanned, *self._unclaimed_until_ms)
         self.behind_since_ms = {name: self.behind_since_ms.get(name, now_ms) for name in behind}
+        if not behind:
+            self._edited_ms.clear()
         self._busy_until_ms = _unexpired(self._busy_until_ms, now_ms) | dict.fromkeys(behind, now_ms + BUSY_FOR_MS)
         self._skips_drain_ms = _unexpired(self._skips_drain_ms, now_ms)
         self.launching = _unexpired(self.launching, now_ms)
@@ -94,6 +106,18 @@ class Backlogs:
         """Return since when load, rather than an outage, has delayed a schedule due at `due_ms`; None if it has not."""
         since_ms = self.behind_since_ms.get(namespace)
         return due_ms if since_ms is not None and due_ms < self.inherited_ms else since_ms
+
+    def record_edits(self, schedule_ids: Iterable[str], now_ms: int) -> None:
+        """Note that schedules were applied or enabled. No backlog excuses the lateness that they had until then."""
+        if self.behind_since_ms:
+            self._edited_ms.update(dict.fromkeys(schedule_ids, now_ms))
+
+    def excused_since_ms(self, row: Schedule, now_ms: int) -> int | None:
+        """Return since when only this owner's backlog has delayed a schedule, which makes no occurrence a misfire."""
+        since_ms = self.behind_since_ms.get(row.spec.namespace)
+        if since_ms is None or now_ms - self._last_turn_ms > MAX_TURN_GAP_MS:
+            return None
+        return max(since_ms, self._serving_since_ms, self._edited_ms.get(row.schedule_id, 0))
 
     def take_budget(self, limit: int, now_ms: int, due_ms: Mapping[str, int]) -> int:
         """Return this turn's operation limit, counting it against `SHORTEST_TURNS_PER_S` if it is that short.

@@ -1,6 +1,6 @@
 """The owner's in-memory state. Each epoch starts empty, so stale state cannot affect a decision."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -24,6 +24,7 @@ from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
+from fencepost.runner.owner.pacing import Turnover
 from fencepost.runner.owner.quarantine import Quarantine, plan_key
 from fencepost.runner.owner.retention import RetentionScan
 from fencepost.runner.owner.stranded import StrandedWatch
@@ -46,6 +47,7 @@ KEY_PRUNE_BACKLOG_INTERVAL_S: Final = 2.0
 """Delay after a full batch of idempotency keys was pruned, so that pruning keeps up with job submissions."""
 
 _SCHEDULE: Final = "schedule:"  # prefix of schedule rows in a result's `changed` list
+_MAY_ADD_PAST_OCCURRENCES: Final = frozenset({Apply, SetEnabled, EndPause})
 
 _log = get_logger("runner.loop")
 
@@ -80,6 +82,7 @@ class OwnedEpoch:
         notification_cursors: the same two for notifications.
         overtakers: the schedules that went ahead of waiting jobs.
         last_claims: the sequence number of each namespace's latest claim.
+        turnover: the rate of each namespace's claims.
         deadline_check_mono_s: when to check attempt deadlines next.
         silence_unchecked: operations were queued at the last check, so it could not declare workers lost.
         prune_keys_at_s: served time at which to prune old idempotency keys.
@@ -100,7 +103,7 @@ class OwnedEpoch:
     workers: WorkerRegistry = field(default_factory=WorkerRegistry)
     outputs: OutputRequests = field(default_factory=OutputRequests)
     attempt_timers: dict[AttemptKey, StateTimer] = field(default_factory=dict)
-    fire_times: NextFireTimes = field(default_factory=NextFireTimes)
+    fire_times: NextFireTimes = field(init=False)
     time_estimate: TimeEstimate | None = None
     quarantine: Quarantine = field(default_factory=Quarantine)
     batch_limit: int = MIN_BATCH_OPS
@@ -113,6 +116,7 @@ class OwnedEpoch:
     health: HealthWatch = field(default_factory=HealthWatch)
     stranded: StrandedWatch = field(default_factory=StrandedWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
+    turnover: Turnover = field(default_factory=Turnover)
     deadline_check_mono_s: float = 0.0
     silence_unchecked: bool = False
     prune_keys_at_s: float = 60.0
@@ -121,6 +125,9 @@ class OwnedEpoch:
     draining_attempts: int | None = None
     should_transfer: bool = False
     ended: bool = False
+
+    def __post_init__(self) -> None:
+        self.fire_times = NextFireTimes(self.first_head.cluster_id)
 
     @property
     def may_prune(self) -> bool:
@@ -181,6 +188,8 @@ class OwnedEpoch:
         elif self.fire_times.postponed:
             for schedule_id in _changed_schedules(result):  # its overlap slot may be free now
                 self.fire_times.resume(schedule_id)
+        if type(op) in _MAY_ADD_PAST_OCCURRENCES:
+            self.backlogs.record_edits(_changed_schedules(result), self.now_ms)
         if type(op) not in WORKER_OPS:
             self._on_non_worker_op(op, result, fire_times)
 
@@ -243,8 +252,9 @@ class OwnedEpoch:
         """Whether planning a schedule is temporarily suppressed."""
         return self.quarantine.contains(plan_key(schedule_id), self.served.served_s)
 
-    def record_claims(self, claims: Iterable[Assignment]) -> None:
+    def record_claims(self, claims: Sequence[Assignment]) -> None:
         """Move the claims' namespaces, in order, to the back of the claim rotation, and track their launches."""
+        self.turnover.record_claims((claim.namespace for claim in claims), self.now_ms)
         for number, claim in enumerate(claims, max(self.last_claims.values(), default=0) + 1):
             self.last_claims[claim.namespace] = number
             self.backlogs.record_claim(claim.namespace, claim.op.run_id, self.now_ms)

@@ -33,6 +33,7 @@ from fencepost.runner.owner.health_watch import find_problems
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
 from fencepost.runner.owner.overload import MANY_SKIPS, MIN_SHARE_OPS
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, OwnedEpoch
+from fencepost.runner.owner.pacing import with_unusable_slots
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.quarantine import claim_key, plan_key, prune_key, quarantine_key
 from fencepost.runner.owner.turn_view import MAX_LISTED, MAX_OWNER_OPS, ClusterView, TurnQuery, TurnView
@@ -63,7 +64,7 @@ MAX_DRAINED: Final = 1_000
 MAX_CATCH_UP: Final = 1_000
 MAX_PRUNED_KEYS: Final = 10_000
 MAX_DEFERRAL_MS: Final = LATENESS_MS // 3
-"""Planning that is this late stops yielding to other work, so that occurrences do not become misfires."""
+"""Planning this late stops yielding to other work if a failover would skip its occurrences as misfires."""
 REPORT_RECHECK_S: Final = 0.1
 """How often a new owner rechecks whether a run's worker has reported."""
 
@@ -76,15 +77,15 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
     budget = _owner_budget(budget, len(entries))
     served_s = owned.served.served_s
     changes = [entry.op for entry in entries if type(entry.op) not in WORKER_OPS]
+    schedules, paced = _schedules_to_read(owned, now_ms, budget)
     return TurnQuery(
         now_ms=now_ms,
         edited=frozenset().union(*map(edited_schedules, changes)),
         attested_runs=frozenset().union(*map(_attested_runs, changes)),
         enabled=not owned.fire_times.listed,
         enabled_after=owned.fire_times.listed_until,
-        schedules=owned.fire_times.schedules_to_read(
-            now_ms, owned.is_plan_quarantined, _planning_limit(owned, now_ms, budget)
-        ),
+        schedules=schedules,
+        paced=paced,
         budget=budget,
         quarantined_claims=owned.quarantine.count(ClaimOp, served_s),
         available_workers=tuple(one for one in owned.workers if one.slots > 0 or one.reserve > 0),
@@ -104,6 +105,15 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
     )
 
 
+def _schedules_to_read(owned: OwnedEpoch, now_ms: int, budget: int) -> tuple[tuple[str, ...], dict[str, list[str]]]:
+    """Return the values of `TurnQuery.schedules` and `TurnQuery.paced`."""
+    fast = () if _is_planning_overdue(owned, now_ms) else owned.turnover.fast_namespaces(now_ms)
+    quotas = dict.fromkeys(fast, sum(each.slots for each in owned.workers) if fast else 0)
+    limit = _planning_limit(owned, now_ms, budget)
+    schedules = owned.fire_times.schedules_to_read(now_ms, owned.is_plan_quarantined, limit, quotas)
+    return schedules, owned.fire_times.due_among(schedules, fast, now_ms)
+
+
 def _owner_budget(budget: int, queued: int) -> int:
     """Return the limit on the owner's own operations in a turn of `budget` that has `queued` from callers.
 
@@ -116,9 +126,9 @@ def _owner_budget(budget: int, queued: int) -> int:
 
 
 def _is_planning_overdue(owned: OwnedEpoch, now_ms: int) -> bool:
-    """Whether a namespace that is behind has a schedule which has been due for `MAX_DEFERRAL_MS`."""
-    behind = owned.backlogs.behind_since_ms
-    return bool(behind) and not behind.keys().isdisjoint(owned.fire_times.due_namespaces(now_ms - MAX_DEFERRAL_MS))
+    """Whether a namespace that is behind has a schedule without catch-up that has been due for `MAX_DEFERRAL_MS`."""
+    due_ms = now_ms - MAX_DEFERRAL_MS
+    return any(owned.fire_times.has_due_without_catch_up(name, due_ms) for name in owned.backlogs.behind_since_ms)
 
 
 def _planning_limit(owned: OwnedEpoch, now_ms: int, budget: int) -> int:
@@ -185,6 +195,7 @@ class TurnBatch:
         claimed: the claims, in order.
         unplanned: namespaces left with due schedules or many postponed ones.
         unclaimed: namespaces left with ready runs when the budget ran out.
+        unpaced: namespaces whose planning should no longer wait for free slots.
     """
 
     items: list[BatchItem] = field(default_factory=list)
@@ -196,6 +207,7 @@ class TurnBatch:
     claimed: list[Assignment] = field(default_factory=list)
     unplanned: set[str] = field(default_factory=set)
     unclaimed: set[str] = field(default_factory=set)
+    unpaced: set[str] = field(default_factory=set)
 
 
 @dataclass(frozen=True, slots=True)
@@ -333,8 +345,8 @@ def _plan_before_edit(
             continue
         if len(batch.items) >= MAX_DRAINED + MAX_CATCH_UP or batch.enumerated >= MAX_ENUMERATED_PER_TURN:
             return False
-        since_ms = owned.deferred_since_ms(row)
-        due_first, reached = due_schedules.plan_before_edit(row, view.head, now_ms, owned.cluster_version)
+        since_ms, behind_ms = owned.deferred_since_ms(row), owned.backlogs.excused_since_ms(row, now_ms)
+        due_first, reached = due_schedules.plan_before_edit(row, view.head, now_ms, owned.cluster_version, behind_ms)
         batch.items += [BatchItem(part) for op in due_first for part in split_deferred(row, op, since_ms)]
         batch.enumerated += planning_cost(row, due_first)
         caught_up.add(row.schedule_id)
@@ -408,7 +420,7 @@ def _plan_due(
     rows = [row for row in view.schedules if row.schedule_id not in handled and not is_quarantined(row.schedule_id)]
     claims = {} if _is_planning_overdue(owned, context.now_ms) else _claim_costs(view)
     limit = _planning_limit(owned, context.now_ms, context.budget)
-    contention = Contention(claims, owned.deferred_since_ms, owned.cluster_version)
+    contention = Contention(claims, owned.deferred_since_ms, owned.cluster_version, owned.backlogs.excused_since_ms)
     plans = plan_due(rows, fire_times.known, context.now_ms, limit, restore_cutoffs(view.head), contention=contention)
     batch.fire_times = {op.schedule_id: fire_time for op, fire_time in plans if fire_time is not None}
     batch.unplanned = fire_times.unplanned_namespaces(
@@ -449,6 +461,7 @@ def _claim_ready(
     batch.claimed = assign_runs(
         offered, view.capacities, view.pools, owned.last_claims, demand, limit=limit, overtakers=owned.overtakers
     )
+    batch.unpaced = with_unusable_slots(view.paced, created, len(batch.claimed))
     if len(batch.claimed) == limit:
         taken = {each.op.run_id for each in batch.claimed}
         batch.unclaimed = {one.namespace for one in offered if one.run_id not in taken}

@@ -1,7 +1,7 @@
 """Reads the data for one turn of the owner from the checkpoint."""
 
 import sqlite3
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.owner.health_watch import HealthProblem
+from fencepost.runner.owner.pacing import slots_for_new_runs
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.ports import CheckpointCache
@@ -63,6 +64,7 @@ class TurnQuery:
         edited: namespace and name of the schedules that queued operations edit.
         enabled: whether to list the IDs of the next `MAX_LISTED` enabled schedules after `enabled_after`.
         schedules: IDs of the schedules to load.
+        paced: by namespace, the due ones among them that are loaded only as far as slots are free (`pacing`).
         available_workers: latest polls of workers that may have free slots or reserve. Without any, no claimable runs are read.
         poll_s: the workers' poll interval.
         scan_cursors: cursors of the scans for claimable runs.
@@ -102,6 +104,7 @@ class TurnQuery:
     awaits_workers: bool = False
     refusals: tuple[ReportOp, ...] = ()
     survey: StrandedWatch | None = None
+    paced: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,6 +167,7 @@ class TurnView:
     jobs: DueJobs = field(default_factory=DueJobs)
     drafts: Mapping[str, Draft] = field(default_factory=dict)
     rejections: Mapping[AttemptKey, str] = field(default_factory=dict)
+    paced: tuple[str, ...] = ()
 
 
 def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache) -> TurnView:
@@ -179,16 +183,22 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     claimable = _merge_scans(notifications, found)
     if query.survey is not None:
         query.survey.advance(db, Fleet(query.connected, queries.drained_workers(db)), query.now_ms, query.served_s)
+    planned = scopes_with_work(db) if with_slots else ()
+    held_back = {
+        schedule_id
+        for namespace, due in query.paced.items()
+        for schedule_id in due[slots_for_new_runs(namespace, planned, with_slots, pools, found) :]
+    }
     edited = {name: queries.schedule_named(db, *name) for name in sorted(query.edited)}
     return TurnView(
         head=head,
         edited={name: row for name, row in edited.items() if row is not None},
         attested_runs={run_id: queries.attempts(db, run_id) for run_id in sorted(query.attested_runs)},
         enabled=queries.enabled_ids(db, query.enabled_after, MAX_LISTED) if query.enabled else {},
-        schedules=_load_schedules(db, query.schedules, memory),
+        schedules=_load_schedules(db, (each for each in query.schedules if each not in held_back), memory),
         attempts=tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values())),
         claimable=claimable,
-        planned=scopes_with_work(db) if with_slots else (),
+        planned=planned,
         scan_cursors=scan_cursors,
         delivery_cursor=delivery_cursor,
         notification_cursors=notification_cursors,
@@ -206,6 +216,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         jobs=find_due_jobs(db, query.now_ms, query.ended_ms),
         expired=_scan_retention(db, query),
         rejections=_history(db, query).rejections(query.refusals),
+        paced=tuple(query.paced),
     )
 
 
@@ -317,7 +328,7 @@ def _scan_retention(db: sqlite3.Connection, query: TurnQuery) -> ScanResult | No
 
 
 def _load_schedules(
-    db: sqlite3.Connection, schedule_ids: tuple[str, ...], memory: CheckpointCache
+    db: sqlite3.Connection, schedule_ids: Iterable[str], memory: CheckpointCache
 ) -> tuple[Schedule, ...]:
     """Return these schedules through the row cache, omitting any that do not exist."""
     rows = (memory.schedule(db, schedule_id) for schedule_id in schedule_ids)

@@ -47,6 +47,7 @@ class NextFireTime(Struct, frozen=True, gc=False):
         next_ms: Unix time; None if it will not fire again.
         error: why it cannot be planned, for example after a change of time zone data.
         exclusive: its runs queue for the overlap slot.
+        catches_up: its catch-up policy runs a misfire.
     """
 
     namespace: str
@@ -55,6 +56,7 @@ class NextFireTime(Struct, frozen=True, gc=False):
     watermark_ms: int
     next_ms: int | None
     error: str | None = None
+    catches_up: bool = True
 
 
 class Planned(NamedTuple):
@@ -71,11 +73,13 @@ class Contention(NamedTuple):
         claims: by namespace, the part of the limit that claims of existing runs will use.
         deferred_since_ms: since when load has delayed planning a schedule; None if it has not.
         version: the cluster version, which decides how deferred plans are encoded.
+        excused_since_ms: for a schedule and the current time, the `behind_ms` of `calendar.plan`.
     """
 
     claims: Mapping[str, int]
     deferred_since_ms: Callable[[Schedule], int | None]
     version: int = FIRST_VERSION
+    excused_since_ms: Callable[[Schedule, int], int | None] = lambda _, __: None
 
 
 UNCONTENDED: Final = Contention({}, lambda _: None)
@@ -118,7 +122,8 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
 def _fire_time(row: Schedule, watermark_ms: int, next_ms: int | None, error: str | None = None) -> NextFireTime:
     """Wrap these times in a `NextFireTime`, with the schedule's namespace, revision and whether runs may overlap."""
     namespace, exclusive = intern(row.spec.namespace), row.spec.overlap != "allow"
-    return NextFireTime(namespace, exclusive, row.definition_revision, watermark_ms, next_ms, error)
+    catches_up = row.spec.catch_up.policy != "none"
+    return NextFireTime(namespace, exclusive, row.definition_revision, watermark_ms, next_ms, error, catches_up)
 
 
 def is_current(fire_time: NextFireTime, row: Schedule) -> bool:
@@ -130,6 +135,8 @@ def zone_pins(schedules: Sequence[Schedule], head: Head, now_ms: int, version: i
     """Return, by schedule ID, the updates of pinned UTC offsets that must commit before the schedule is planned."""
     pins: dict[str, PinZone] = {}
     for row in schedules if Feature.PINNED_OFFSETS.is_in(version) else ():
+        if row.spec.timezone == "UTC":
+            continue
         restored_ms = head.restored_ms or 0
         lost_ms = (row.watermark_ms, restored_ms) if row.watermark_ms < restored_ms else None
         try:
@@ -167,7 +174,8 @@ def plan_due(
             row = queues[name].popleft()
             if not queues[name]:
                 del queues[name]
-            for op, fire_time in _consecutive_plans(row, now_ms, 1, skip_cutoffs)[0]:
+            behind_ms = contention.excused_since_ms(row, now_ms)
+            for op, fire_time in _consecutive_plans(row, now_ms, 1, skip_cutoffs, behind_ms)[0]:
                 parts = split_deferred(row, op, contention.deferred_since_ms(row), contention.version)
                 plans += [Planned(part, fire_time) for part in parts]
                 enumerated += planning_cost(row, parts)
@@ -235,7 +243,9 @@ def planning_cost(row: Schedule, planned: Sequence[Materialise]) -> int:
     return written + sum(op.until_ms - op.after_ms for op in planned) * COST_PER_DAY // DAY_MS
 
 
-def plan_catch_up(row: Schedule, now_ms: int, skip_cutoffs: Sequence[Cutoff] = ()) -> tuple[list[Materialise], bool]:
+def plan_catch_up(
+    row: Schedule, now_ms: int, skip_cutoffs: Sequence[Cutoff] = (), behind_ms: int | None = None
+) -> tuple[list[Materialise], bool]:
     """Plan due occurrences in up to `MAX_CHAINED` operations; return them and whether they reach `now_ms`.
 
     An edit moves the watermark to now, so earlier occurrences must be recorded first or they would be lost. A disabled
@@ -243,17 +253,19 @@ def plan_catch_up(row: Schedule, now_ms: int, skip_cutoffs: Sequence[Cutoff] = (
     """
     if not row.enabled or row.reached_max_runs:
         return [], True
-    planned, reached = _consecutive_plans(row, now_ms, MAX_CHAINED, skip_cutoffs)
+    planned, reached = _consecutive_plans(row, now_ms, MAX_CHAINED, skip_cutoffs, behind_ms)
     return [each.op for each in planned], reached
 
 
-def plan_before_edit(row: Schedule, head: Head, now_ms: int, version: int) -> tuple[list[Materialise], bool]:
+def plan_before_edit(
+    row: Schedule, head: Head, now_ms: int, version: int, behind_ms: int | None = None
+) -> tuple[list[Materialise], bool]:
     """Return the planning operations to commit before an edit, and whether they cover the whole backlog.
 
     A schedule that is disabled in a backup may have been enabled since, so its possible runs count toward `max_runs`.
     """
     if row.enabled:
-        return plan_catch_up(row, now_ms, edit_cutoffs(head, now_ms))
+        return plan_catch_up(row, now_ms, edit_cutoffs(head, now_ms), behind_ms)
     is_counted = row.spec.max_runs is not None and not row.reached_max_runs and row.deleted_ms is None
     restored_ms = 0 if row.spec.is_delivery else head.restored_ms or 0
     if not Feature.RESTORE_COUNTS_RUNS.is_in(version) or not is_counted or restored_ms <= row.watermark_ms:
@@ -268,7 +280,7 @@ def due_after_unfreeze(row: Schedule, head: Head, now_ms: int) -> list[int]:
 
 
 def _consecutive_plans(
-    row: Schedule, now_ms: int, max_plans: int, skip_cutoffs: Sequence[Cutoff]
+    row: Schedule, now_ms: int, max_plans: int, skip_cutoffs: Sequence[Cutoff], behind_ms: int | None = None
 ) -> tuple[list[Planned], bool]:
     """Make up to `max_plans` consecutive plans from the watermark; also return whether they reach `now_ms`.
 
@@ -279,8 +291,14 @@ def _consecutive_plans(
     for _ in range(max_plans):
         try:
             timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
-            step = _plan_once(row, timing, watermark_ms, now_ms, skip_cutoffs)
-            delayed = jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), step.due)
+            step = _forced_plan(row, timing, watermark_ms, now_ms, skip_cutoffs) or plan(
+                timing, row.spec.catch_up, watermark_ms, now_ms, behind_ms
+            )
+            delayed = (
+                jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), step.due)
+                if row.spec.jitter_ms
+                else ()
+            )
         except BadExpression:
             return plans, True  # reported through its fire time; allow the edit that fixes it
         if step.missed or step.due or watermark_ms < step.until_ms < now_ms:
@@ -296,8 +314,10 @@ def _consecutive_plans(
     return plans, False
 
 
-def _plan_once(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, skip_cutoffs: Sequence[Cutoff]) -> Plan:
-    """Make one plan from the watermark: skip up to a pending cutoff, else apply the shadow, webhook or catch-up rule.
+def _forced_plan(
+    row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, skip_cutoffs: Sequence[Cutoff]
+) -> Plan | None:
+    """Plan up to a pending cutoff, or by the rule for shadows or webhooks. None if the catch-up policy applies.
 
     A restore skips no webhooks: receivers deduplicate them, and their deadline restarts at the restore.
     """
@@ -311,4 +331,4 @@ def _plan_once(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, sk
         return plan_shadow(timing, watermark_ms, now_ms)
     if is_webhook:
         return plan_all(timing, max_lateness_ms(row.spec), watermark_ms, now_ms, restored_ms)
-    return plan(timing, row.spec.catch_up, watermark_ms, now_ms)
+    return None

@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.ids import format_timestamp, occurrence_hash
 from fencepost.runner.planning.due_schedules import NextFireTime, is_current, next_fire_time_of
 
 # Fire times computed per turn. Each blocks the loop for about 0.1 ms, and a few milliseconds at worst.
@@ -15,10 +16,16 @@ MAX_COMPUTED: Final = 50
 MAX_DUE: Final = 200
 # Stale entries leave a heap when they reach its top, or all at once when they outnumber the valid ones by so many.
 MAX_STALE_ENTRIES: Final = 1_000
+MANY_TIMERS: Final = 2_000
+"""Beyond this many, a namespace's schedules that fall due together are planned in order of run ID.
+
+Six B-trees are ordered by run ID, so each save then writes a few adjacent pages instead of most of the burst's.
+"""
+_RANK_BITS: Final = 30  # the most that Python stores in its smallest integer
 
 T = TypeVar("T")
-_Entry = tuple[int, str]
-"""When to plan a schedule, and its ID."""
+_Entry = tuple[int, int, str]
+"""When to plan a schedule, its rank among those with the same time, and its ID."""
 
 
 def round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
@@ -35,7 +42,8 @@ def round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
 class _Timers:
     """One namespace's schedules, ordered by when to plan them. The top of the heap is never stale."""
 
-    def __init__(self) -> None:
+    def __init__(self, cluster_id: str) -> None:
+        self._cluster_id = cluster_id
         self.heap: list[_Entry] = []
         self._valid: dict[str, _Entry] = {}
 
@@ -43,13 +51,17 @@ class _Timers:
         """Replace a schedule's timer, or remove it if `at_ms` is None; discard stale heap entries as needed."""
         if at_ms is None:
             self._valid.pop(schedule_id, None)
-        elif self._valid.get(schedule_id) != (at_ms, schedule_id):
-            entry = self._valid[schedule_id] = (at_ms, schedule_id)
+        elif schedule_id not in self._valid or self._valid[schedule_id][0] != at_ms:
+            is_ranked = len(self._valid) >= MANY_TIMERS
+            rank = (
+                occurrence_hash(self._cluster_id, schedule_id, format_timestamp(at_ms), _RANK_BITS) if is_ranked else 0
+            )
+            entry = self._valid[schedule_id] = (at_ms, rank, schedule_id)
             heappush(self.heap, entry)
         if len(self.heap) > 2 * len(self._valid) + MAX_STALE_ENTRIES:
             self.heap = list(self._valid.values())
             heapify(self.heap)
-        while self.heap and self._valid.get(self.heap[0][1]) is not self.heap[0]:
+        while self.heap and self._valid.get(self.heap[0][2]) is not self.heap[0]:
             heappop(self.heap)
 
     def expiring(self, until_ms: int) -> Iterator[_Entry]:
@@ -58,7 +70,7 @@ class _Timers:
         frontier = [(entry, 0) for entry in heap[:1]]
         while frontier and frontier[0][0][0] <= until_ms:
             entry, index = heappop(frontier)
-            if self._valid.get(entry[1]) is entry:
+            if self._valid.get(entry[2]) is entry:
                 yield entry
             for child in range(2 * index + 1, min(2 * index + 3, len(heap))):
                 heappush(frontier, (heap[child], child))
@@ -76,8 +88,10 @@ class NextFireTimes:
         postponed: by namespace, the blocked schedules whose skips are being collected into one batch.
     """
 
-    def __init__(self) -> None:
-        """Start empty, and incomplete until `queue_all` has listed the schedules."""
+    def __init__(self, cluster_id: str = "") -> None:
+        """Start empty, and incomplete until `queue_all` has listed the schedules. `cluster_id` determines run IDs."""
+        self._cluster_id = cluster_id
+        self._without_catch_up: dict[str, _Timers] = {}
         self.known: dict[str, NextFireTime] = {}
         self.listed, self.listed_until = False, ""
         self.postponed: dict[str, set[str]] = {}
@@ -99,11 +113,30 @@ class NextFireTimes:
         """Return the namespaces that need planning by `until_ms`, and from when; least recently served first."""
         return {name: timers.heap[0][0] for name, timers in self._timers.items() if timers.heap[0][0] <= until_ms}
 
+    def has_due_without_catch_up(self, namespace: str, until_ms: int) -> bool:
+        """Return whether a schedule of the namespace that skips its misfires fires by `until_ms`."""
+        timers = self._without_catch_up.get(namespace)
+        return timers is not None and timers.heap[0][0] <= until_ms
+
+    def due_among(self, schedule_ids: Iterable[str], namespaces: Iterable[str], now_ms: int) -> dict[str, list[str]]:
+        """Group those of the schedules that are due and in one of `namespaces` by namespace, keeping their order."""
+        groups: dict[str, list[str]] = {name: [] for name in namespaces}
+        for schedule_id in schedule_ids if groups else ():
+            known = self.known.get(schedule_id)
+            if (
+                known is not None
+                and known.namespace in groups
+                and known.next_ms is not None
+                and known.next_ms <= now_ms
+            ):
+                groups[known.namespace].append(schedule_id)
+        return groups
+
     def soonest(self, until_ms: int, limit: int, namespaces: Collection[str] | None) -> list[str]:
         """Return up to `limit` schedules in `namespaces` (None for all) due by `until_ms`, earliest first."""
         names = [name for name in self.due_namespaces(until_ms) if namespaces is None or name in namespaces]
         entries = merge(*(self._timers[name].expiring(until_ms) for name in names))
-        return [schedule_id for _, schedule_id in islice(entries, limit)]
+        return [schedule_id for _, _, schedule_id in islice(entries, limit)]
 
     def queue_all(self, namespaces: Mapping[str, str], *, has_more: bool = False) -> None:
         """Queue a page of enabled schedules (ID to namespace), advance `listed_until`, and set `listed` if last."""
@@ -124,14 +157,16 @@ class NextFireTimes:
         self._dequeue(schedule_id, fire_time.namespace)
         self._drop(schedule_id)
         self.known[schedule_id] = fire_time
-        self._set_timer(schedule_id, fire_time.namespace, fire_time.next_ms)
+        self._set_timer(self._timers, schedule_id, fire_time.namespace, fire_time.next_ms)
+        if not fire_time.catches_up:
+            self._set_timer(self._without_catch_up, schedule_id, fire_time.namespace, fire_time.next_ms)
 
     def postpone(self, schedule_id: str, until_ms: int) -> None:
         """Leave a known schedule unplanned until `until_ms` or `resume`, if it fires before then."""
         fire_time = self.known[schedule_id]
         if fire_time.next_ms is not None and fire_time.next_ms < until_ms:
             self.postponed.setdefault(fire_time.namespace, set()).add(schedule_id)
-            self._set_timer(schedule_id, fire_time.namespace, until_ms)
+            self._set_timer(self._timers, schedule_id, fire_time.namespace, until_ms)
 
     def resume(self, schedule_id: str) -> None:
         """Make a postponed schedule due at its fire time again. It stays in `postponed` until it is planned."""
@@ -140,7 +175,11 @@ class NextFireTimes:
             self._timers[fire_time.namespace].set(schedule_id, fire_time.next_ms)
 
     def schedules_to_read(
-        self, now_ms: int, is_quarantined: Callable[[str], bool] = lambda _: False, limit: int = MAX_DUE
+        self,
+        now_ms: int,
+        is_quarantined: Callable[[str], bool] = lambda _: False,
+        limit: int = MAX_DUE,
+        quotas: Mapping[str, int] | None = None,
     ) -> tuple[str, ...]:
         """Return this turn's schedules: `limit` due ones (at most `MAX_DUE`), then up to `MAX_COMPUTED` queued ones.
 
@@ -148,8 +187,11 @@ class NextFireTimes:
 
         Args:
             is_quarantined: whether a schedule is quarantined. Those do not count toward the limit.
+            quotas: a further limit on the due schedules of some namespaces.
         """
-        due = round_robin(self._due_in(name, now_ms, is_quarantined) for name in self.due_namespaces(now_ms))
+        quota = (quotas or {}).get
+        names = self.due_namespaces(now_ms)
+        due = round_robin(islice(self._due_in(name, now_ms, is_quarantined), quota(name)) for name in names)
         queued = round_robin(islice(self._queues.values(), MAX_COMPUTED))
         return tuple(dict.fromkeys((*islice(due, min(limit, MAX_DUE)), *islice(queued, MAX_COMPUTED))))
 
@@ -191,21 +233,23 @@ class NextFireTimes:
 
     def _due_in(self, namespace: str, now_ms: int, is_quarantined: Callable[[str], bool]) -> Iterator[str]:
         """Yield a namespace's due schedules, most overdue first, except quarantined ones (`is_quarantined`)."""
-        return (each for _, each in self._timers[namespace].expiring(now_ms) if not is_quarantined(each))
+        return (each for _, _, each in self._timers[namespace].expiring(now_ms) if not is_quarantined(each))
 
-    def _set_timer(self, schedule_id: str, namespace: str, at_ms: int | None) -> None:
+    def _set_timer(self, among: dict[str, _Timers], schedule_id: str, namespace: str, at_ms: int | None) -> None:
         """Set or remove a schedule's timer, and move its namespace to the back of the rotation."""
-        timers = self._timers.pop(namespace, None) or _Timers()
+        timers = among.pop(namespace, None) or _Timers(self._cluster_id)
         timers.set(schedule_id, at_ms)
         if timers.heap:
-            self._timers[namespace] = timers
+            among[namespace] = timers
 
     def _drop(self, schedule_id: str) -> str | None:
         """Remove a schedule's fire time, timer and postponement; return its namespace, or None if it was unknown."""
         known = self.known.pop(schedule_id, None)
         if known is None:
             return None
-        self._set_timer(schedule_id, known.namespace, None)
+        self._set_timer(self._timers, schedule_id, known.namespace, None)
+        if not known.catches_up:
+            self._set_timer(self._without_catch_up, schedule_id, known.namespace, None)
         if (postponed := self.postponed.get(known.namespace)) is not None:
             postponed.discard(schedule_id)
             if not postponed:

@@ -16,7 +16,6 @@ from fencepost.runner.checkpoint.apply.expired import ExpiredRun
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.idempotency import key_time_ms
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
-from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
@@ -24,7 +23,7 @@ from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import deliveries, jobs, payloads, queries
+from fencepost.runner.checkpoint.tables import deliveries, jobs, payloads, queries, routine_events
 from fencepost.runner.checkpoint.tables.jobs import Job
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -136,7 +135,9 @@ def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
     run = replace(planned_run(commit, schedule, at_ms, _CONCURRENT), closes_ms=closes_ms, closing_ms=closes_ms)
     if due_ms > at_ms:
         run = replace(run, not_before_ms=due_ms, triggered_ms=due_ms)
-    insert_run(commit, run, Cause(commit.voter, "materialise"))
+    commit.cache.insert_first_run(run)
+    commit.mark_changed(f"run:{run.run_id}")
+    commit.audit_routine(routine_events.MATERIALISED, commit.voter, run.run_id)
     return True
 
 

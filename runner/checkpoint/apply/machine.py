@@ -158,7 +158,7 @@ class Checkpoint:
         return self._run_counts.read()
 
     def _cache_for_read(self, db: sqlite3.Connection) -> Cache:
-        """Return the cache, cleared if it is full. A new owner reads every schedule, and no flush may follow."""
+        """Return the cache, trimmed if it is full. A new owner reads every schedule, and no flush may follow."""
         cache = self._cache_on(db)
         cache.evict_if_full()
         return cache

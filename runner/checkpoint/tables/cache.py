@@ -3,6 +3,7 @@
 import sqlite3
 from collections import Counter
 from dataclasses import dataclass, field
+from heapq import nsmallest
 from typing import Final, Unpack
 
 from msgspec.structs import replace
@@ -29,11 +30,12 @@ from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount, Run
 from fencepost.runner.checkpoint.tables.slot_queue import QueueCounts
 
 MAX_CACHED: Final = 20_000
-"""The cache is cleared after a flush, or before a read between commands, if it holds more runs and schedules than this."""
+"""The cache is trimmed after a flush, or before a read between commands, if it holds more runs and schedules than this."""
 
 SENDING: Final = frozenset({RunState.ACTIVE, RunState.CANCELLING})
 """States of a delivery with an attempt in flight."""
 
+_PENDING: Final = RunState.PENDING
 _HAS_RUN: Final = "SELECT 1 FROM runs WHERE schedule_id = ? AND scheduled_for_ms = ?"
 
 _EXTEND_SKIP: Final = (
@@ -63,6 +65,18 @@ class _CachedRows:
     def size(self) -> int:
         """The number of cached schedules, runs and retirement lookups."""
         return len(self.schedules) + len(self.runs) + len(self.retired)
+
+    def trimmed(self, max_runs: int) -> "_CachedRows":
+        """Return only the rows that commands need soonest: running runs, the oldest Pending ones, and their schedules."""
+        unfinished = (run for run in self.runs.values() if run.ended_ms is None)
+        kept = _CachedRows(self.head, pools=self.pools)
+        for run in nsmallest(max_runs, unfinished, key=lambda run: (run.state is _PENDING, run.run_id)):
+            kept.runs[run.run_id], kept.attempts[run.run_id] = run, self.attempts[run.run_id]
+            if (schedule := self.schedules.get(run.schedule_id)) is not None:
+                kept.schedules[run.schedule_id] = schedule
+            if (queue := self.queue_counts.get(run.schedule_id)) is not None:
+                kept.queue_counts[run.schedule_id] = queue
+        return kept
 
 
 @dataclass(slots=True)
@@ -135,7 +149,7 @@ class Cache:
         return self.db
 
     def flush(self) -> None:
-        """Write all changes inside the caller's transaction; evict finished runs, or all rows if over the limit."""
+        """Write all changes inside the caller's transaction; evict finished runs, and more if over the limit."""
         db, cached, changes = self.db, self._cached, self._changes
         if not changes:
             return
@@ -159,9 +173,9 @@ class Cache:
         self.evict_if_full()
 
     def evict_if_full(self) -> None:
-        """Clear the cache if it is over the limit and has no unflushed changes."""
+        """Shrink the cache to at most half the limit, if it is over the limit and has no unflushed changes."""
         if self._cached.size > MAX_CACHED and not self._changes:
-            self._cached = _CachedRows()
+            self._cached = self._cached.trimmed(MAX_CACHED // 4)
 
     # Reads. Rows that are not cached are current in the tables.
 
@@ -290,6 +304,11 @@ class Cache:
         self._changes.tallies[run.state] += 1
         self.count_for_metrics(run.schedule_id, run.state)
         self._cache_run(run, ())
+
+    def insert_first_run(self, run: Run) -> None:
+        """Like `insert_run`, for a schedule that has no other run, whose counters therefore need no query."""
+        self._cached.queue_counts[run.schedule_id] = QueueCounts(queued=0, pending=0, beside=0, newest_ms=-1)
+        self.insert_run(run)
 
     def put_run(self, run: Run) -> None:
         """Replace an existing run in the cache and update the counters that depend on it; the next flush writes it."""

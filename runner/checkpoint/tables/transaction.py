@@ -28,6 +28,7 @@ This drains a backlog even with two levels of 32 dependents each.
 """
 MAX_EVIDENCE_CHARS: Final = 5_000
 """Per event; longer than any attestation or report."""
+_COMPACT_SINCE: Final = Feature.COMPACT_EVENTS.since
 
 
 class Cause(Struct, frozen=True, gc=False):
@@ -157,8 +158,9 @@ class Commit:
         return self._ordinal - 1
 
     def audit_routine(self, kind: routine_events.Kind, actor: str, run_id: str, attempt: int | None = None) -> None:
-        """Append the same event as `audit`, without building it first. Requires `Feature.COMPACT_EVENTS`."""
-        if (key := routine_events.run_key(run_id)) is None:
+        """Append the same event as `audit`, but write a compact one without building it first."""
+        key = routine_events.run_key(run_id)
+        if key is None or self.operation is not None or self.version < _COMPACT_SINCE:
             op, from_state, to_state, run_state = kind
             states = {"from_state": from_state, "to_state": to_state, "run_state": run_state}
             self.audit(Cause(actor, op), run_id=run_id, attempt=attempt, **states)

@@ -2,9 +2,10 @@
 
 import sqlite3
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from itertools import islice
 from typing import Final
+
+from msgspec.structs import replace
 
 from fencepost.runner.calendar import Timing, next_occurrence, occurrences, timing_of
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS

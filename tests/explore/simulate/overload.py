@@ -6,11 +6,13 @@ import sys
 from dataclasses import asdict, dataclass
 from random import Random
 from statistics import median
+from unittest.mock import patch
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.ports import Timing
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
+from fencepost.runner.owner import pacing
 from fencepost.runner.schedule_spec import PoolSpec
 from fencepost.worker.protocol import Answers, PermitRequest, PollReply, Reports
 from tests import promises
@@ -39,6 +41,7 @@ class Load:
 
     Attributes:
         large_applies: how many requests of `LARGE_APPLY` schedules another namespace sends at once, at the start.
+        paced: planning keeps pace with free slots at the rate that this slow cluster reaches.
     """
 
     schedules: int = 600
@@ -46,6 +49,7 @@ class Load:
     slots: int = SLOTS
     failover_s: float | None = None
     large_applies: int = 0
+    paced: bool = False
 
     def as_plan(self, seed=0, version=None):
         return Plan(seed, "overload", version, actions=(Action(0, "load", (asdict(self),)),))
@@ -56,7 +60,8 @@ def draw_overload(seed):
     random = Random(f"{seed} overload")
     failover_s = random.choice([None, random.uniform(2, LOAD_S - 2)])
     shape = random.randint(350, 650), random.choice([1, 2, 3]), random.choice([50, SLOTS])
-    return Load(*shape, failover_s, random.choice([0, 0, 5])).as_plan(seed, random.choice([1, None]))
+    large_applies, version = random.choice([0, 0, 5]), random.choice([1, None])
+    return Load(*shape, failover_s, large_applies, random.random() < 0.5).as_plan(seed, version)
 
 
 class OverloadScenario:
@@ -77,7 +82,8 @@ class OverloadScenario:
 
     def run(self):
         """Run the scenario on virtual time, fill `violations` and return itself."""
-        with logs_silenced():
+        min_claims_per_s = RUNS_PER_S // 8 if self.load.paced else pacing.MIN_CLAIMS_PER_S
+        with logs_silenced(), patch.object(pacing, "MIN_CLAIMS_PER_S", min_claims_per_s):
             simulate(self._run)
         return self
 

@@ -26,3 +26,8 @@ def test_the_stall_check_fails_if_operations_are_not_weighed(monkeypatch):
     monkeypatch.setattr(op_queue, "rows_of", lambda _: 1)
     (violation,) = OverloadScenario(Load(schedules=0, large_applies=6).as_plan()).run().violations
     assert violation.startswith("stall:")
+
+
+def test_paced_namespaces_share_the_slots_equally_across_a_failover():
+    load = Load(schedules=400, namespaces=2, slots=50, failover_s=4.0, paced=True)
+    assert OverloadScenario(load.as_plan()).run().violations == []

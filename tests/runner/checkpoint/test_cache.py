@@ -95,3 +95,14 @@ def test_an_uncommitted_claim_is_not_published(tmp_path: Path) -> None:
         db.execute("COMMIT")
         driver.machine.committed()
         assert told() == [first, second]
+
+
+def test_a_full_cache_keeps_running_runs_and_the_oldest_pending_ones(monkeypatch):
+    driver = owned_checkpoint(*(spec(f"s{n}", schedule_id=f"id{n}") for n in range(9)))
+    driver.now_ms = 9_000
+    run_ids = [driver.materialise(1_000 + n, name=f"s{n}").detail["runs"][0] for n in range(9)]
+    monkeypatch.setattr(cache, "MAX_CACHED", 12)
+    driver.claim(run_ids[8])
+    cached = driver.machine._cache._cached
+    assert set(cached.runs) == {run_ids[8], run_ids[0], run_ids[1]}
+    assert set(cached.schedules) == {"id8", "id0", "id1"}

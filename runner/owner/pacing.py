@@ -1,0 +1,71 @@
+"""Plans a burst no faster than its slots come free (docs/design/fair-scheduling.md, Large bursts).
+
+A run that is created and claimed in one command is never stored as Pending, found by a scan and written again.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from fencepost.runner.checkpoint.records import Pool
+from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.checkpoint.tables.planned import WorkScope
+from fencepost.runner.checkpoint.tables.schema import Lane
+from fencepost.runner.workers.assignment import WorkerCapacity
+
+MIN_CLAIMS_PER_S: Final = 250
+"""Below this rate the workers are the limit, and waiting runs are worth showing as Pending."""
+MIN_CREDIT_MS: Final = 200
+MAX_CREDIT_MS: Final = 700
+"""Pacing stops at most `MAX_CREDIT_MS - MIN_CREDIT_MS` after a namespace's last claim."""
+
+
+@dataclass(slots=True, eq=False)
+class Turnover:
+    """The rate of each namespace's claims, as a leaky bucket: the cluster time at which it is empty."""
+
+    _drain_ms: dict[str, int] = field(default_factory=dict)
+
+    def record_claims(self, namespaces: Iterable[str], now_ms: int) -> None:
+        """Count one claim for each item."""
+        drain_ms = self._drain_ms = {name: at_ms for name, at_ms in self._drain_ms.items() if at_ms > now_ms}
+        for name in namespaces:
+            drain_ms[name] = min(drain_ms.get(name, now_ms) + 1000 // MIN_CLAIMS_PER_S, now_ms + MAX_CREDIT_MS)
+
+    def stop_pacing(self, namespaces: Iterable[str]) -> None:
+        """Forget the claims of these namespaces, so that they are planned at full speed."""
+        for name in namespaces:
+            self._drain_ms.pop(name, None)
+
+    def fast_namespaces(self, now_ms: int) -> list[str]:
+        """Return the namespaces whose slots turn over so quickly that their planning is paced."""
+        return [name for name, at_ms in self._drain_ms.items() if at_ms > now_ms + MIN_CREDIT_MS]
+
+
+def slots_for_new_runs(
+    namespace: str,
+    planned: Iterable[WorkScope],
+    capacities: Sequence[WorkerCapacity],
+    pools: Mapping[str, Pool],
+    claimable: Sequence[Claimable],
+) -> int:
+    """Return at least as many slots as new runs of a namespace could take now, after its waiting scheduled runs.
+
+    Other namespaces' runs and one-off jobs are not subtracted, or their backlog would keep its schedules from competing.
+    """
+    used, free = {each.pool for each in planned if each.namespace == namespace}, 0
+    for name in used & pools.keys() or pools:  # `planned` is truncated in a cluster with very many namespaces
+        at_workers = sum(each.free for each in capacities if each.contact.serves_scope(name, namespace))
+        waiting = sum(run.lane == Lane.SCHEDULE and (run.pool, run.namespace) == (name, namespace) for run in claimable)
+        free += max(min(at_workers, pools[name].limit - pools[name].held) - waiting, 0)
+    return free
+
+
+def with_unusable_slots(paced: Collection[str], created: Iterable[Claimable], claims: int) -> set[str]:
+    """Return the paced namespaces whose new runs mostly left the free slots unused, given a turn's number of claims.
+
+    Those slots are for another pool or task. Pacing would fill turns with a few Pending runs each, and delay that work.
+    """
+    counts = Counter(run.namespace for run in created) if paced else {}
+    return {name for name in paced if counts.get(name, 0) > 2 * claims}
