@@ -8,7 +8,8 @@ from fencepost.models.calls import Mutation
 from fencepost.models.common import Name
 from fencepost.models.credentials import Digest
 
-Seed = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
+SEED_PATTERN: Final = r"^[0-9a-f]{64}\Z"
+Seed = Annotated[str, Meta(pattern=SEED_PATTERN)]
 
 
 class InviteVoterBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

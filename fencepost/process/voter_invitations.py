@@ -16,7 +16,7 @@ from fencepost.cluster.http.listener import Reply, Request, Route
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Identity, Status
 from fencepost.config.address import WILDCARDS, is_host
-from fencepost.config.files import NodeConfig
+from fencepost.config.files import NodeConfig, load_node
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import InputError
 from fencepost.models.cluster import REPLACE_VOTER, ReplaceBody
@@ -196,12 +196,14 @@ class VoterInvitations:
     def _render(self, issued: Issued) -> tuple[str, dict[str, str]]:
         """Return the invited voter's configuration and the other files of its directory."""
         prepared = self._config_file.with_name(f"{issued.voter}.toml")
+        path = prepared if not issued.replaces and prepared.exists() else self._config_file
         try:
-            template = TomlFile.read(prepared if not issued.replaces and prepared.exists() else self._config_file)
-            placed = self._placed(issued)
+            if load_node(path).tls is None:  # it may have been edited since this voter started
+                raise _refused(f"{path}: [tls] is missing; add it as in the other voters' files")
+            template, placed = TomlFile.read(path), self._placed(issued)
             text = voter_config.voter_text(template, issued.voter, placed.voters, placed.admission_urls)
             return text, voter_config.shared_files(template)
-        except InputError as error:
+        except (InputError, Unfit) as error:
             raise _refused(str(error)) from error
 
     def _placed(self, issued: Issued) -> NodeConfig:

@@ -6,6 +6,7 @@ until the seed is deleted. A disk that may have voted can therefore never be cre
 
 import hashlib
 import os
+import re
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
@@ -13,14 +14,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
+from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.disk_identity import FolderLock, create_disk, replacement_identity
 from fencepost.cluster.storage.fsync import sync_folder
+from fencepost.config.files import load_node
 from fencepost.config.invitation import Invitation
 from fencepost.config.packaged import start_command
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.values import resolve_path
 from fencepost.errors import Failure, InputError
-from fencepost.models.voter_invitations import VoterFiles
+from fencepost.models.voter_invitations import SEED_PATTERN, VoterFiles
 from fencepost.provisioning import local_worker
 from fencepost.provisioning.atomic_files import replace_file
 from fencepost.provisioning.requirements import require_sqlite
@@ -122,6 +125,9 @@ class VoterJoin:
         """Redeem the invitation, set aside what the host had, and write all files."""
         with ExitStack() as locks:
             old_data = _data_dir(self._read_own(self.config)) if self.config.exists() else None
+            if old_data is not None:
+                with suppress(Unfit):  # missing credentials are about to be replaced
+                    load_node(self.config)
             if old_data is not None and old_data.is_dir():
                 locks.callback(FolderLock.take(old_data).release)
             seed, files = self._redeem()
@@ -152,6 +158,8 @@ class VoterJoin:
                 raise Failure(f"{self.folder}: is not empty and has no {self.config.name}; join overwrites nothing")
             replace_file(path, self.token_hex(SEED_BYTES) + "\n", 0o600)
         seed = path.read_text("ascii", "replace").strip()
+        if re.fullmatch(SEED_PATTERN, seed) is None:
+            raise Failure(f"{path}: is damaged; empty {self.folder} and join with a new invitation")
         try:
             return seed, self.issuer.redeem(seed)
         except (Failure, InputError) as error:

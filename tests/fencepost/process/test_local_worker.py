@@ -2,14 +2,17 @@
 
 import hashlib
 import json
+import shutil
 
 import pytest
 
 from fencepost.client.failover import Response
+from fencepost.config import packaged
 from fencepost.config.files import load_node, load_worker
 from fencepost.main import main
 from fencepost.process import local_worker
 from fencepost.provisioning.local_worker import read_pending
+from tests.support.processes import ROOT
 
 ADD, JOIN = "/v1/credentials/add", "/v1/join"
 
@@ -42,6 +45,22 @@ async def test_the_workers_token_is_registered_once_there_is_an_owner(voter, tmp
     assert sent[-1][1]["digest"] == hashlib.sha256(worker.token).hexdigest()
     assert await register(voter, 200) == []
     assert [each.role for each, _ in voter.principals] == ["operator", "recovery"]
+
+
+def test_init_and_prepare_name_the_packaged_services(tmp_path, monkeypatch, capsys):
+    folder = tmp_path / "fencepost"
+    monkeypatch.setattr(packaged, "STATE_DIRECTORIES", {"runner": folder, "worker": tmp_path / "fencepost-worker"})
+    monkeypatch.setattr(packaged, "UNIT_DIRECTORY", ROOT / "deploy" / "systemd")
+    assert main(["init", str(folder), *(f"--host=node{i}=127.0.0.{i}" for i in (1, 2, 3)), "--local-worker=web"]) == 0
+    assert capsys.readouterr().out.splitlines()[1:] == [
+        "next: systemctl enable --now fencepost-runner@node1; systemctl enable --now fencepost-worker",
+        "then invite the other voters; the first election needs all of them:",
+        f"  fencepost voter invite node2 | ssh 127.0.0.2 fencepost join {folder} --start",
+        f"  fencepost voter invite node3 | ssh 127.0.0.3 fencepost join {folder} --start",
+    ]
+    shutil.rmtree(folder / "data" / "node3")
+    assert main(["voter", "prepare", "--config", str(folder / "node3.toml"), "--generation=1"]) == 0
+    assert "  systemctl enable --now fencepost-runner@node3\n" in capsys.readouterr().out
 
 
 async def test_a_registration_continues_after_a_restart(voter):

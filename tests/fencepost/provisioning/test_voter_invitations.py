@@ -16,7 +16,7 @@ from fencepost.cluster.http.auth import INVITED, Principal
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
 from fencepost.config.client_file import load_client
 from fencepost.config.console_file import load_console
-from fencepost.errors import Failure, Uncertain
+from fencepost.errors import Failure, InputError, Uncertain
 from fencepost.process import voter_invitations
 from fencepost.provisioning.join_voter import VoterJoin
 from tests.support.invitations import Connection, Inviter
@@ -188,11 +188,32 @@ def test_credentials_are_never_sent_without_tls(tmp_path):
         Inviter(tmp_path / "plain", hosts={}, tls_from_ms=None).invite("node2")
 
 
-def test_a_credential_outside_the_directory_is_reported_when_inviting(inviter):
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ('"credentials/ca.key"', '"../first/credentials/ca.key"', "ca.key is not a relative path below"),
+        ('"credentials/ca.key"', '"absent.key"', "absent.key cannot be read"),
+        ("[listen]", "[lissen]", "node2.toml:"),
+    ],
+)
+def test_an_unusable_configuration_is_reported_when_inviting(inviter, old, new, message):
     file = inviter.folder / "node2.toml"
-    file.write_text(file.read_text().replace('"credentials/ca.key"', '"../ca.key"'))
-    with pytest.raises(Failure, match=r"\.\./ca\.key is not a relative path below"):
+    file.write_text(file.read_text().replace(old, new))
+    with pytest.raises(Failure, match=message):
         inviter.invite("node2")
+
+
+def test_damaged_files_on_the_joining_host_are_reported_before_anything_moves(inviter, host):
+    inviter.join(host, inviter.invite("node3"))
+    inviter.elect()
+    file, invitation = host / "node3.toml", inviter.invite("node3")
+    (host / "joining.seed").write_bytes(b"\xff")
+    with pytest.raises(Failure, match=r"joining\.seed: is damaged"):
+        inviter.join(host, invitation)
+    file.write_text(file.read_text().replace("[listen]", "[lissen]"))
+    with pytest.raises(InputError, match="lissen"):
+        inviter.join(host, invitation)
+    assert read_identity(host / "data" / "node3").is_original_disk
 
 
 def test_exactly_the_invited_disk_is_accepted_also_after_a_restart(inviter, host):
