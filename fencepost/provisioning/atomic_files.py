@@ -60,7 +60,8 @@ def replace_file(path: Path, text: str, mode: int) -> None:
     owner = path.parent.stat()
     temporary.unlink(missing_ok=True)
     write_new(temporary, text, mode)
-    os.chown(temporary, owner.st_uid, owner.st_gid)
+    if os.geteuid() == 0:  # the voter's unit forbids the system call altogether
+        os.chown(temporary, owner.st_uid, owner.st_gid)
     temporary.replace(path)
     sync_folder(path.parent)
 
