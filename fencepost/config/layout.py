@@ -16,9 +16,8 @@ VOTERS: Final = (1, 3, 5)
 MAX_WORKERS: Final = 100
 ADMISSION_OFFSET: Final = 100
 MANAGEMENT_OFFSET: Final = 200
-PROBES_OFFSET: Final = 300
-"""Left free for the optional probes listener."""
 CONSOLE_OFFSET: Final = 400
+"""Offset 300 is left free for the probes listener."""
 SLOTS: Final = 8
 MAX_DISPLAY_CHARS: Final = 40
 """Maximum length of a cluster's display name."""

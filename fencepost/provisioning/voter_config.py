@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from fencepost.config.address import WILDCARDS, Address, bracketed, is_loopback, listen_host, parse_listen_address
 from fencepost.config.files import NodeConfig
-from fencepost.config.layout import CONSOLE_OFFSET, LOOPBACK, PROBES_OFFSET
+from fencepost.config.layout import CONSOLE_OFFSET, LOOPBACK
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import InputError
 
@@ -76,7 +76,7 @@ def _moved_listeners(template: TomlFile, url: str) -> dict[str, Address]:
     for key, address in old.items():
         is_local = key == "management" or (is_loopback(address.host) and address.host != old["cluster"].host)
         stays = is_local or address.host in WILDCARDS or url == own_url
-        has_fixed_port = key == "probes" and address.port != old["cluster"].port + PROBES_OFFSET
+        has_fixed_port = key == "probes" and _host(url) != _host(own_url)  # Prometheus scrapes one port on all hosts
         host = address.host if stays else listen_host(_host(url))
         moved[key] = Address(host, address.port if has_fixed_port else address.port + shift)
     return moved

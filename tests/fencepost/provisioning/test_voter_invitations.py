@@ -259,7 +259,7 @@ def test_a_replacement_gets_the_inviters_settings_at_its_own_address_and_ports(i
         "[fd00::9]:7103",
         "[fd00::9]:7203",
         "127.0.0.1:7303",
-        "[fd00::9]:7403",
+        "[fd00::9]:7401",
     ]
     assert (config.voters["node3"], config.admission_urls[2]) == ("https://[fd00::9]:7103", "https://[fd00::9]:7203")
     assert (config.announce, config.timing.drain_s, config.data_dir) == (True, 7, host / "data" / "node3")
