@@ -8,7 +8,8 @@ from pathlib import Path
 from fencepost.cli.parser import Commands, add_command, between
 from fencepost.cli.stdio import report_done
 from fencepost.commands.attest import add_attestation_options
-from fencepost.errors import Exit
+from fencepost.commands.init import host_argument
+from fencepost.errors import Exit, InputError
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 
 
@@ -29,17 +30,50 @@ def register(commands: Commands) -> None:
     )
     description = "start frozen, so that you can repeat cancellations and other lost changes before any work starts"
     restore.add_argument("--freeze", action="store_true", help=description)
+    restore.add_argument(
+        "--host",
+        type=host_argument,
+        action="append",
+        default=[],
+        metavar="NODE=ADDR",
+        help="a voter's new IP address or host name; repeatable (default: the address that this host last knew)",
+    )
+    restore.add_argument("--start", action="store_true", help="enable and start this host's voter (Debian package)")
     restore.set_defaults(main=restore_cluster)
 
 
 def restore_cluster(arguments: Namespace) -> Exit:
     """Rebuild every voter's data directory from a backup, move the old ones aside and print the next steps."""
+    from fencepost.process import systemd
     from fencepost.process.one_machine import is_reachable
     from fencepost.provisioning import restore
 
+    hosts = dict(arguments.host)
+    if len(hosts) < len(arguments.host):
+        raise InputError("--host: a voter is repeated; give each one address")
+    to_start = _startable_files(arguments.folder, hosts) if arguments.start else []
     statement = f"{arguments.statement} ({arguments.evidence})"
     request = restore.RestoreRequest(
-        arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation, arguments.freeze
+        arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation, arguments.freeze, hosts
     )
     restored = restore.restore_backup(request, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
-    return report_done(restore.next_steps(restored), f"restored {arguments.folder} as generation {restored.generation}")
+    started = [systemd.start("runner", file) for file in to_start]
+    summary = f"restored {arguments.folder} as generation {restored.generation}"
+    return report_done(restore.next_steps(restored, started), summary)
+
+
+def _startable_files(folder: Path, hosts: dict[str, str]) -> list[Path]:
+    """Return the configurations of this host's voters; raise InputError if their services could not start."""
+    from fencepost.doctor.host import port_state
+    from fencepost.process import systemd
+    from fencepost.provisioning.restore_placement import plan_placement
+
+    placement = plan_placement(folder, hosts)
+    for file in placement.local_files:
+        systemd.require_startable("runner", file)
+    if port_state(address := placement.listen_address) == "elsewhere":
+        raise InputError(
+            f"{placement.config.name} would listen on {address.host}, which is not an address of this host; give each"
+            f" voter's new address, such as --host {placement.config.name}=ADDR. Nothing was changed"
+        )
+    return placement.local_files

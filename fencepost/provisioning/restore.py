@@ -10,7 +10,7 @@ import sqlite3
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -26,6 +26,7 @@ from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 from fencepost.provisioning.atomic_files import rename_into_place
 from fencepost.provisioning.requirements import require_sqlite
+from fencepost.provisioning.restore_placement import Placement, plan_placement
 from fencepost.provisioning.voter_folders import aside_path, create_disks, load_voters, move_aside
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
@@ -36,6 +37,10 @@ from fencepost.runner.ids import format_timestamp
 
 MAX_SKEW_MS: Final = 3_600_000
 """How far ahead an old voter's clock is still trusted, so that occurrences it ran do not become due again."""
+_RECONNECT_WORKERS: Final = (
+    "  fencepost credential rotate WORKER | ssh HOST fencepost join /etc/fencepost-worker --start"
+    "   # for each worker that knows none of the new addresses"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,7 @@ class RestoreRequest:
         statement: the attestation, for the audit log.
         generation: the new generation; None to derive it from the old data folders.
         freeze: start the new generation frozen.
+        hosts: the new host of each voter that moves.
     """
 
     backup: Path
@@ -56,6 +62,7 @@ class RestoreRequest:
     statement: str
     generation: int | None = None
     freeze: bool = False
+    hosts: Mapping[str, str] = field(default_factory=dict)
 
 
 class OldVoter(NamedTuple):
@@ -95,7 +102,6 @@ class Restored:
         restored_ms: occurrences due after this time will run.
         runs: number of unfinished runs, by their state after the restore.
         data_dirs: each voter's new data folder.
-        elsewhere: voters with no configuration on this host.
         aside: where the old data folders were moved.
         scheduled_jobs: number of one-off jobs that are not due yet.
         frozen: the cluster starts frozen.
@@ -108,7 +114,7 @@ class Restored:
     generation: int
     runs: Mapping[str, int]
     data_dirs: Mapping[str, Path]
-    elsewhere: tuple[str, ...]
+    placement: Placement
     aside: tuple[Path, ...]
     scheduled_jobs: int
     frozen: bool
@@ -128,7 +134,7 @@ def restore_backup(
             nothing was changed, unless the message says that the restore is incomplete.
     """
     require_sqlite()
-    nodes = load_voters(request.folder)
+    nodes, placement = load_voters(request.folder), plan_placement(request.folder, request.hosts)
     any_node = next(iter(nodes.values()))
     data_dirs = {name: any_node.data_dir.parent / name for name in any_node.voters}
     data_dirs |= {name: node.data_dir for name, node in nodes.items()}
@@ -139,7 +145,7 @@ def restore_backup(
         for data_dir in data_dirs.values():
             if (data_dir / RAFT).is_file():
                 cleanup.callback(FolderLock.take(data_dir).release)
-        _require_voters_unreachable(any_node.voters, is_reachable)
+        _require_voters_unreachable(placement, is_reachable)
         for draft in drafts.values():
             cleanup.callback(shutil.rmtree, draft, ignore_errors=True)  # gone by then if it was renamed
         try:
@@ -152,14 +158,14 @@ def restore_backup(
             origin, operation = loaded.origin, loaded.operation
             tables = Tables(Path(scratch) / "tables.db", origin.cluster_version)
             create_disks(drafts, tables, origin.cluster_id, operation.generation, token_hex)
+            placement.write()
             aside = _swap_folders(drafts, data_dirs)
         except OSError as error:
             raise Failure(f"{error.filename or request.folder}: cannot be restored: {error.strerror}") from error
-    elsewhere = tuple(name for name in data_dirs if name not in nodes)
     backup_stats = origin.taken_ms, loaded.changed_ms, loaded.schedules
-    placement = data_dirs, elsewhere, aside
+    folders = data_dirs, placement, aside
     upcoming = loaded.scheduled_jobs, loaded.frozen
-    return Restored(*backup_stats, operation.now_ms, operation.generation, loaded.runs, *placement, *upcoming)
+    return Restored(*backup_stats, operation.now_ms, operation.generation, loaded.runs, *folders, *upcoming)
 
 
 def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> tuple[Path, ...]:
@@ -185,9 +191,11 @@ def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> 
     return moved
 
 
-def _require_voters_unreachable(voters: Mapping[str, str], is_reachable: Callable[[str], bool]) -> None:
-    """Probe every voter's URL, and raise Failure if any accepts a connection."""
-    if reachable := [f"{name} ({url})" for name, url in sorted(voters.items()) if is_reachable(url)]:
+def _require_voters_unreachable(placement: Placement, is_reachable: Callable[[str], bool]) -> None:
+    """Probe every voter's old and new URL, and raise Failure if any accepts a connection."""
+    voters = placement.config.voters
+    urls = sorted({*placement.old_urls.items(), *voters.items()})
+    if reachable := [f"{name} ({url})" for name, url in urls if is_reachable(url)]:
         raise Failure(
             f"voters still reachable: {', '.join(reachable)}. If a majority of the {len(voters)} voters can run, nothing is lost: start"
             " them, and replace the disk of each other one (docs/how-to/replace-a-voter.md). If not, stop these voters and"
@@ -313,7 +321,9 @@ def _inspect_old_checkpoint(checkpoint: Path, origin: image.Origin, newest: Even
     return 0, False
 
 
-def next_steps(restored: Restored) -> str:
+def next_steps(restored: Restored, started: Sequence[str] = ()) -> str:
+    """Report a restore, the units in `started`, and what remains to be done."""
+    placement = restored.placement
     runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
     jobs = f"  scheduled one-off jobs: {restored.scheduled_jobs}; they run even if they were cancelled or postponed after the backup"
     if not restored.frozen:
@@ -325,9 +335,11 @@ def next_steps(restored: Restored) -> str:
         f"  commands due between the backup and {format_timestamp(restored.restored_ms)} may have run, and are skipped",
         *([jobs] if restored.scheduled_jobs else []),
         *(f"  moved aside: {old}" for old in restored.aside),
+        *(f"  updated addresses: {file}" for file in placement.texts),
+        *(f"  started {unit}" for unit in started),
         "next (do not restore on another host: voters from separate restores cannot elect a leader):",
-        *(f"  move {restored.data_dirs[name]} to the host of {name}" for name in restored.elsewhere),
-        "  start all voters: the first election needs each of them",
+        *(f"  {step}" for step in placement.next_steps(restored.data_dirs, is_started=bool(started))),
+        *([_RECONNECT_WORKERS] if placement.config.voters != placement.old_urls else []),
         "  fencepost unknown    # lists the runs that need attention",
         *(["  fencepost unfreeze   # after repeating the changes made since the backup"] if restored.frozen else []),
     ]

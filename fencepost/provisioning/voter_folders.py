@@ -12,7 +12,12 @@ from fencepost.errors import InputError
 
 
 def load_voters(folder: Path) -> dict[str, NodeConfig]:
-    """Return the voters whose configuration is in a folder, by name.
+    """Return the voters of `load_voter_files` by name."""
+    return {node.name: node for node in load_voter_files(folder).values()}
+
+
+def load_voter_files(folder: Path) -> dict[Path, NodeConfig]:
+    """Return the voters whose configuration is in a folder, by file.
 
     Raises:
         InputError: there is none, or they are of several clusters.
@@ -20,7 +25,7 @@ def load_voters(folder: Path) -> dict[str, NodeConfig]:
     if folder.is_file():
         raise InputError(f"{folder}: expected the folder that contains the voter configuration, not a file")
     files = [file for file in sorted(folder.glob("*.toml")) if "voters" in TomlFile.read(file).table]
-    nodes = {node.name: node for node in map(load_node, files)}
+    nodes = {file: load_node(file) for file in files}
     if not nodes:
         raise InputError(
             f"{folder}: no voter configuration found; use the folder that `fencepost init` or `dev` made. If it is lost with"

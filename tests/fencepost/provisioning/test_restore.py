@@ -11,10 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.cluster.membership.addresses import Addresses
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
 from fencepost.config.files import load_node
+from fencepost.config.voter_addresses import open_address_book
 from fencepost.errors import Failure
 from fencepost.main import main
 from fencepost.provisioning import restore as restoring
@@ -24,6 +26,7 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.tables import queries
 from tests.support.checkpoint import CheckpointDriver
 from tests.support.jobs import submit
+from tests.support.processes import free_base_port
 
 pytestmark = pytest.mark.slow
 
@@ -323,3 +326,66 @@ def test_a_failed_move_reports_where_the_old_folders_are(cluster, backup, capsys
         assert f"Input/output error. The old data folders are at {locations}." in capsys.readouterr().err
         assert [generations(cluster)[name] for name in old_names] == [1, 1, 1]
         assert restore(backup, cluster) == 0
+
+
+class TestNewAddresses:
+    """The old voters were at 127.0.0.1 to 127.0.0.3, and only node1's configuration was saved."""
+
+    NEW = ("--host", "node1=127.0.0.4", "--host", "node2=127.0.0.5", "--host", "node3=127.0.0.6")
+
+    @pytest.fixture
+    def base(self):
+        return free_base_port(3)
+
+    @pytest.fixture
+    def cluster(self, tmp_path, base):
+        folder = tmp_path / "cluster"
+        hosts = [f"--host=node{n}=127.0.0.{n}" for n in (1, 2, 3)]
+        assert main(["init", str(folder), "--base-port", str(base), *hosts]) == 0
+        started(folder, "node1")
+        worked(folder, "node1", by="Rita Meyer")
+        for name in NAMES[1:]:
+            (folder / f"{name}.toml").unlink()
+            shutil.rmtree(folder / "data" / name)
+        return folder
+
+    def test_the_configuration_gets_the_new_addresses(self, cluster, backup, base, capsys):
+        assert restore(backup, cluster, *self.NEW) == 0
+        node = load_node(cluster / "node1.toml")
+        assert node.voters == {f"node{n}": f"https://127.0.0.{n + 3}:{base + n}" for n in (1, 2, 3)}
+        assert node.admission_urls == tuple(f"https://127.0.0.{n + 3}:{base + 100 + n}" for n in (1, 2, 3))
+        assert [each.host for each in node.listen.addresses.values()] == ["127.0.0.4", "127.0.0.4", "127.0.0.1"]
+        assert "fencepost credential rotate WORKER" in capsys.readouterr().out
+
+    def test_an_address_learned_from_a_replacement_outlives_the_old_data_directory(self, cluster, backup, base):
+        moved = f"https://127.0.0.9:{base + 3}", f"https://127.0.0.9:{base + 103}"
+        open_address_book(load_node(cluster / "node1.toml")).record("node3", "a" * 32, Addresses(*moved))
+        assert restore(backup, cluster) == 0
+        node = load_node(cluster / "node1.toml")
+        assert (node.voters["node3"], node.admission_urls[2]) == moved
+
+    @pytest.mark.parametrize("host", ["127.0.0.2", "127.0.0.5"])
+    @pytest.mark.usefixtures("unchanged")
+    def test_a_voter_at_its_old_or_new_address_prevents_the_restore(self, backup, cluster, base, host, capsys):
+        with socket.create_server((host, base + 2)):
+            assert restore(backup, cluster, *self.NEW) == 1
+        assert f"voters still reachable: node2 (https://{host}:{base + 2})" in capsys.readouterr().err
+
+    @pytest.mark.parametrize(
+        ("options", "error"),
+        [
+            (["--host", "node9=127.0.0.4"], "unknown voter; expected one of node1, node2, node3"),
+            (["--host", "node1=127.0.0.4", "--host", "node1=127.0.0.5"], "a voter is repeated"),
+            ([*NEW, "--start"], "--start needs systemd and the Debian package"),
+        ],
+    )
+    @pytest.mark.usefixtures("unchanged")
+    def test_bad_options_change_nothing(self, backup, cluster, options, error, capsys):
+        assert restore(backup, cluster, *options) == 2
+        assert error in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("unchanged")
+def test_a_cluster_without_tls_cannot_move(backup, cluster, capsys):
+    assert restore(backup, cluster, "--host", "node1=127.0.0.4") == 2
+    assert "--host needs a cluster with TLS" in capsys.readouterr().err
