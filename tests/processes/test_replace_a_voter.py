@@ -3,42 +3,36 @@
 import re
 import shlex
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.support.processes import ENVIRON, FENCEPOST, ROOT, Cluster, running_cluster, wait_for
+from tests.support.processes import ROOT, Cluster, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 
 
 def steps() -> list[list[str]]:
-    """Return the commands of the page, one a line, as a shell would part them."""
+    """Return the commands of the manual procedure, for a cluster in `cluster/`."""
     page = (ROOT / "docs" / "how-to" / "replace-a-voter.md").read_text()
-    (block,) = re.findall(r"```console\n(.*?)```", page, re.DOTALL)
-    return [shlex.split(line.removeprefix("$ ")) for line in block.splitlines()]
+    section = page.partition("\n## Replace a voter without an invitation\n")[2].replace("/etc/fencepost", "cluster")
+    (block,) = re.findall(r"```console\n(.*?)```", section, re.DOTALL)
+    return [shlex.split(line.removeprefix("$ ").removeprefix("ssh 10.0.0.3 ")) for line in block.splitlines()]
 
 
 def follow(cluster: Cluster, words: list[str]) -> str:
     """Do what one line of the page says; return what it prints."""
     match words:
-        case ["rm", "-r", folder]:
+        case ["systemctl", "stop", _]:
+            return ""  # it is dead
+        case ["rm", "-rf", folder]:
             shutil.rmtree(cluster.folder / folder)
             return ""
-        case ["fencepost", "runner", "--config", config, "&"]:
-            cluster.start(Path(config).stem)
+        case ["systemctl", "enable", "--now", unit]:
+            cluster.start(unit.partition("@")[2])
             return ""
         case ["fencepost", *command]:
-            done = subprocess.run(
-                [*FENCEPOST, *command],
-                capture_output=True,
-                text=True,
-                timeout=60,
-                cwd=cluster.folder,
-                env=ENVIRON,
-                check=False,
-            )
+            done = cluster.call(*command)
             assert done.returncode == 0, done.stderr
             return done.stdout
     raise AssertionError(f"the page says something that this test does not know: {words}")
@@ -54,9 +48,9 @@ def test_the_documented_disk_replacement_restores_fault_tolerance(tmp_path: Path
         else:
             cluster.kill("node3")
         said = [follow(cluster, words) for words in steps()]
-        disk_id = re.findall(r"disk ([0-9a-f]{32})", said[1])[0]
-        assert f"disk_id: {disk_id}" in said[3]
-        assert re.search(rf"node3 .*{disk_id}", said[4])
+        disk_id = re.findall(r"disk ([0-9a-f]{32})", said[2])[0]
+        assert f"disk_id: {disk_id}" in said[4]
+        assert re.search(rf"node3 .*{disk_id}", said[5])
 
         def counts() -> bool:
             voters = {each["name"]: each for each in cluster.json("status")["voters"]}

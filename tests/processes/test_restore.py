@@ -39,7 +39,7 @@ def follow(cluster: Cluster, line: str, backup: Path) -> str:
     if line.startswith(("systemctl stop ", "BACKUP=")):
         return ""  # they are dead, and there is one backup
     match shlex.split(line):
-        case ["systemctl", "start", _]:
+        case ["systemctl", "enable", "--now", _]:
             cluster.start_voters()
             return ""
         case ["fencepost", *words]:
