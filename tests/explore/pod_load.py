@@ -14,6 +14,8 @@ from tests.support.pods import PodNamespace, one_run, pod_cluster
 from tests.support.processes import running_cluster, wait_for
 
 LIMIT_MIB = 256
+MAX_LOG_REQUESTS_PER_S = 10
+MAX_LOG_STREAMS = 64
 
 
 def usage(process):
@@ -29,23 +31,41 @@ def worker_watches(api):
     return sum(map(int, re.findall(pattern, api.request("GET", "/metrics")))) - 1
 
 
+def log_requests(api):
+    """Return the API server's count of finished requests for pod logs, and of open ones."""
+    metrics = api.request("GET", "/metrics")
+    patterns = (
+        rf'apiserver_{name}\{{.*subresource="log".* (\d+)' for name in ("request_total", "longrunning_requests")
+    )
+    return [sum(map(int, re.findall(pattern, metrics))) for pattern in patterns]
+
+
 def measure(folder, count=1000, idle_s=20):
-    """Start `count` pods, print the worker's cost, and fail if it exceeds the memory limit or one watch."""
+    """Start `count` pods, print the worker's cost, and fail if it exceeds the memory limit, one watch or its log budget."""
     kube = PodNamespace(folder)
     with kube.kubelet, running_cluster(folder, made=pod_cluster(kube, 1, count)) as cluster:
         cluster.apply(f'[[pool]]\nname = "default"\nlimit = {count}')
         for first in range(0, count, 250):
-            cluster.apply("".join(one_run(f"job{n}", "exec sleep 900") for n in range(first, min(count, first + 250))))
+            cluster.apply(
+                "".join(
+                    one_run(f"job{n}", "echo started; exec sleep 900") for n in range(first, min(count, first + 250))
+                )
+            )
         wait_for("all pods to start", lambda: len(kube.kubelet.starts) >= count, 600)
         time.sleep(5)
         start_s, _ = usage(cluster.processes["worker"])
+        before, _ = log_requests(kube.api)
         time.sleep(idle_s)
         total_s, peak_mib = usage(cluster.processes["worker"])
+        after, streams = log_requests(kube.api)
         watches = wait_for("the watch", lambda: worker_watches(kube.api))
         assert len(cluster.runs("--state", "Active")) == min(count, 1000)
         cluster.kill("worker")
     print(f"{count} pods: {peak_mib:.0f} MiB peak, watches: {watches}")
     print(f"CPU: {start_s:.1f} s to start, then {(total_s - start_s) / idle_s:.1%} of a core")
+    print(f"logs: {(after - before) / idle_s:.1f} requests per second, {streams} open")
+    assert (after - before) / idle_s < MAX_LOG_REQUESTS_PER_S
+    assert streams <= MAX_LOG_STREAMS
     assert peak_mib < LIMIT_MIB
     assert watches == 1
 

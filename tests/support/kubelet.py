@@ -16,12 +16,11 @@ import threading
 import time
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import ThreadingHTTPServer
 from typing import NamedTuple
-from urllib.parse import parse_qsl, urlsplit
 
 from tests.support.kube_api import UNREACHABLE, ApiError
+from tests.support.kubelet_logs import ContainerLog, LogHandler
 
 STATUS_UNKNOWN = {
     "exitCode": 137,
@@ -43,10 +42,11 @@ class Start(NamedTuple):
 
 @dataclass
 class PodState:
-    """The node's own record of a pod. `processes` and `states` are keyed by container name."""
+    """The node's own record of a pod. `processes`, `logs` and `states` are keyed by container name."""
 
     pod: dict
     processes: dict = field(default_factory=dict)
+    logs: dict = field(default_factory=dict)
     states: dict = field(default_factory=dict)
     earlier: dict = field(default_factory=dict)  # the `restartCount` and `lastState` of each container that has them
     failure: dict = field(default_factory=dict)
@@ -91,7 +91,6 @@ class Kubelet:
         self.api, self.folder, self.node = api, folder, f"node-{namespace}"
         self.path = f"/api/v1/namespaces/{namespace}/pods"
         self.starts = []
-        self.log_stamps = {}
         self.unschedulable = None
         self.missing_images = set()
         self.partitioned = False
@@ -139,9 +138,10 @@ class Kubelet:
         with self._starting:
             return [state for state in self._pods.copy().values() if state.pod["metadata"]["name"] == name][-1]
 
-    def log_file(self, state, container):
-        """Return the path of a container's combined output."""
-        return self.folder / f"{state.pod['metadata']['uid']}-{container}.log"
+    def rotate_logs(self, name):
+        """Rotate a pod's logs, after which only open streams can read the earlier lines."""
+        for log in self.state(name).logs.values():
+            log.rotate()
 
     def oom_kill(self, name):
         """Kill a pod's containers and report them as OOMKilled."""
@@ -222,6 +222,7 @@ class Kubelet:
                 state.failure = {"reason": "DeadlineExceeded", "message": message}
             if state.failure or state.kill_at or "deletionTimestamp" in metadata:
                 terminate(state)
+                discard_logs(state)
             else:
                 self._start_due_containers(state)
             self._report(state, pod_status(state))
@@ -266,8 +267,9 @@ class Kubelet:
         metadata, name, env = state.pod["metadata"], container["name"], container_env(state.pod, container)
         argv = [expand(word, env) for word in container.get("command", []) + container.get("args", [])]
         self.starts.append(Start(metadata["name"], metadata["uid"], name, env))
+        state.logs[name] = ContainerLog(self.folder / f"{metadata['uid']}-{name}.log")
         try:
-            with self.log_file(state, name).open("wb") as log:
+            with state.logs[name].path.open("wb") as log:
                 state.processes[name] = subprocess.Popen(
                     argv or ["true"],
                     env={"PATH": os.defpath, "HOSTNAME": metadata["name"], **env},
@@ -338,6 +340,13 @@ def terminate(state):
         signal_containers(state, signal.SIGKILL)
 
 
+def discard_logs(state):
+    """Remove the logs of a deleted or evicted pod's exited containers. A kubelet may do so before it reports the exit."""
+    if "deletionTimestamp" in state.pod["metadata"] or state.failure.get("reason") == "Evicted":
+        for name, log in state.logs.items():
+            log.is_discarded = "terminated" in state.states[name]
+
+
 def pod_status(state):
     """Return the status to report. The phase is terminal only once no container is running."""
     init, main = state.pod["spec"].get("initContainers", []), state.pod["spec"]["containers"]
@@ -381,37 +390,3 @@ def container_status(state, container, *, final):
     elif final:
         status["state"] = {"terminated": STATUS_UNKNOWN}
     return {**status, **state.earlier.get(name, {}), "ready": "running" in current, "started": "running" in current}
-
-
-class LogHandler(BaseHTTPRequestHandler):
-    """Serves /containerLogs/NAMESPACE/POD/CONTAINER with `timestamps` and `sinceTime`, and rejects other options.
-
-    A line's timestamp is the time when it was first requested.
-    """
-
-    def do_GET(self):
-        url, kubelet = urlsplit(self.path), self.server.kubelet
-        *_, pod, container = url.path.split("/")
-        query = dict(parse_qsl(url.query))
-        path = kubelet.log_file(kubelet.state(pod), container)
-        if kubelet.partitioned:
-            return
-        if query.keys() - {"timestamps", "sinceTime"}:
-            status, body = 501, b"unsupported log option"
-        elif not path.exists():
-            status, body = 400, f'container "{container}" in pod "{pod}" is waiting to start'.encode()
-        else:
-            lines = path.read_bytes().splitlines(keepends=True)
-            stamps = kubelet.log_stamps.setdefault(path, [])
-            stamps += [datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f000Z ") for _ in lines[len(stamps) :]]
-            status, body = 200, b""
-            for stamp, line in zip(stamps, lines, strict=False):
-                if stamp >= query.get("sinceTime", "").removesuffix("Z"):
-                    body += stamp.encode() + line if "timestamps" in query else line
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_):
-        """Discard the access log."""

@@ -128,7 +128,7 @@ class NodeJobs(PodNamespace):
         spec["volumes"] = [{"name": "host", "hostPath": {"path": str(self.host)}}, *spec.get("volumes", ())]
         spec.setdefault("terminationGracePeriodSeconds", 2)
         header = f'[[schedule]]\nnamespace = "demo"\nname = "{name}"\nmanual = true'
-        self.cluster.apply(f"{header}\n{schedule}\npod.spec = {_inline_toml(spec)}\n")
+        self.cluster.apply(f"{header}\n{schedule}\npod.spec = {inline_toml(spec)}\n")
         done = self.cluster.cli("trigger", f"demo/{name}")
         assert done.returncode == 0, done.stderr
         return self.cluster.runs("--schedule", f"demo/{name}")[0]["run_id"]
@@ -172,7 +172,7 @@ def running_jobs(node, folder, slots=32):
                 jobs.cluster.kill("worker")  # on SIGTERM it would wait for unfinished pods
 
 
-def _inline_toml(value):
+def inline_toml(value):
     if isinstance(value, dict):
-        return "{" + ", ".join(f"{json.dumps(key)} = {_inline_toml(each)}" for key, each in value.items()) + "}"
-    return "[" + ", ".join(map(_inline_toml, value)) + "]" if isinstance(value, list | tuple) else json.dumps(value)
+        return "{" + ", ".join(f"{json.dumps(key)} = {inline_toml(each)}" for key, each in value.items()) + "}"
+    return "[" + ", ".join(map(inline_toml, value)) + "]" if isinstance(value, list | tuple) else json.dumps(value)
