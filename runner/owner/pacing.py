@@ -4,11 +4,11 @@ A run that is created and claimed in one command is never stored as Pending, fou
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from fencepost.runner.checkpoint.records import Pool
+from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.planned import WorkScope
 from fencepost.runner.checkpoint.tables.schema import Lane
@@ -43,23 +43,35 @@ class Turnover:
         return [name for name, at_ms in self._drain_ms.items() if at_ms > now_ms + MIN_CREDIT_MS]
 
 
-def slots_for_new_runs(
-    namespace: str,
-    planned: Iterable[WorkScope],
-    capacities: Sequence[WorkerCapacity],
-    pools: Mapping[str, Pool],
-    claimable: Sequence[Claimable],
-) -> int:
-    """Return at least as many slots as new runs of a namespace could take now, after its waiting scheduled runs.
+@dataclass(frozen=True, slots=True)
+class FreeSlots:
+    """The slots of one turn, and the existing runs that are ready to take them."""
 
-    Other namespaces' runs and one-off jobs are not subtracted, or their backlog would keep its schedules from competing.
-    """
-    used, free = {each.pool for each in planned if each.namespace == namespace}, 0
-    for name in used & pools.keys() or pools:  # `planned` is truncated in a cluster with very many namespaces
-        at_workers = sum(each.free for each in capacities if each.contact.serves_scope(name, namespace))
-        waiting = sum(run.lane == Lane.SCHEDULE and (run.pool, run.namespace) == (name, namespace) for run in claimable)
-        free += max(min(at_workers, pools[name].limit - pools[name].held) - waiting, 0)
-    return free
+    planned: Sequence[WorkScope]
+    capacities: Sequence[WorkerCapacity]
+    pools: Mapping[str, Pool]
+    claimable: Sequence[Claimable]
+
+    def for_new_runs(self, namespace: str, lane: Lane) -> int:
+        """Return at least as many slots as a namespace's new runs could take now, after its waiting runs in that lane.
+
+        Other namespaces and lanes are not subtracted, or their backlog would keep this one from competing.
+        """
+        used, free = {each.pool for each in self.planned if each.namespace == namespace}, 0
+        for name in used & self.pools.keys() or self.pools:  # `planned` is truncated if there are very many namespaces
+            at_workers = sum(each.free for each in self.capacities if each.contact.serves_scope(name, namespace))
+            waiting = sum((run.lane, run.pool, run.namespace) == (lane, name, namespace) for run in self.claimable)
+            free += max(min(at_workers, self.pools[name].limit - self.pools[name].held) - waiting, 0)
+        return free
+
+    def jobs_to_start(self, jobs: Iterable[Schedule], paced: Iterable[str]) -> Iterator[Schedule]:
+        """Yield the due one-off jobs, except those of a paced namespace beyond its free slots."""
+        left = {name: self.for_new_runs(name, Lane.JOB) for name in paced}
+        for row in jobs:
+            if (name := row.spec.namespace) in left:
+                left[name] -= 1
+            if left.get(name, 0) >= 0:
+                yield row
 
 
 def with_unusable_slots(paced: Collection[str], created: Iterable[Claimable], claims: int) -> set[str]:

@@ -404,7 +404,7 @@ def _owner_ops(
     if served_s >= owned.prune_keys_at_s:
         yield ForgetOperations(context.now_ms - round(timing.operation_kept_s * 1000), MAX_PRUNED_KEYS)
     if may_start:
-        yield from _claim_ready(batch, view, owned, planned, context)
+        yield from _claim_ready(batch, view, owned, planned, context, starts_jobs=plans)
     if owned.may_prune:
         before_ms = context.now_ms - round(timing.linger_s * 1000)
         yield from owned.retention.due_prunes(
@@ -445,14 +445,21 @@ def _claim_costs(view: TurnView) -> Counter[str]:
 
 
 def _claim_ready(
-    batch: TurnBatch, view: TurnView, owned: OwnedEpoch, planned: Sequence[Materialise], context: TurnContext
+    batch: TurnBatch,
+    view: TurnView,
+    owned: OwnedEpoch,
+    planned: Sequence[Materialise],
+    context: TurnContext,
+    *,
+    starts_jobs: bool,
 ) -> list[ClaimOp]:
     """Return claims for existing and just planned runs; record them and the namespaces left waiting in `batch`.
 
     Quarantined claims are left out. The limit is the budget that planning left, but at least half of it.
     """
     rows, served_s = {row.schedule_id: row for row in view.schedules}, owned.served.served_s
-    created = predict_new_runs(planned, rows, view.head.cluster_id, context.now_ms) if view.capacities else ()
+    created = predict_new_runs(planned, rows, view.head.cluster_id, context.now_ms) if view.capacities else []
+    created += view.jobs.claimable if starts_jobs else ()
     offered = [one for one in (*view.claimable, *created) if not owned.quarantine.contains(claim_key(one), served_s)]
     if not offered:
         return []

@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from itertools import chain
 from typing import Final
 
@@ -27,12 +27,13 @@ from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.owner.health_watch import HealthProblem
-from fencepost.runner.owner.pacing import slots_for_new_runs
+from fencepost.runner.owner.pacing import FreeSlots
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.workers.assignment import (
     WorkerCapacity,
+    predict_job_runs,
     worker_capacities,
 )
 from fencepost.runner.workers.attempt_history import AttemptHistory
@@ -128,11 +129,13 @@ class DueJobs:
 
     Attributes:
         next_ms: the earliest due time of a Scheduled job.
+        claimable: the runs that `start` will create, as far as the same command can claim them.
     """
 
     start: StartJobs | None = None
     prune: PruneJobs | None = None
     next_ms: int | None = None
+    claimable: Sequence[Claimable] = ()
 
     def ops(self, *, may_start: bool, may_prune: bool) -> Iterator[StartJobs | PruneJobs]:
         """Yield the prepared operations to start due one-off jobs and to prune expired ones, each only if allowed."""
@@ -183,11 +186,11 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     claimable = _merge_scans(notifications, found)
     if query.survey is not None:
         query.survey.advance(db, Fleet(query.connected, queries.drained_workers(db)), query.now_ms, query.served_s)
-    planned = scopes_with_work(db) if with_slots else ()
+    slots = FreeSlots(scopes_with_work(db) if with_slots else (), with_slots, pools, found)
     held_back = {
         schedule_id
         for namespace, due in query.paced.items()
-        for schedule_id in due[slots_for_new_runs(namespace, planned, with_slots, pools, found) :]
+        for schedule_id in due[slots.for_new_runs(namespace, Lane.SCHEDULE) :]
     }
     edited = {name: queries.schedule_named(db, *name) for name in sorted(query.edited)}
     return TurnView(
@@ -198,7 +201,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         schedules=_load_schedules(db, (each for each in query.schedules if each not in held_back), memory),
         attempts=tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values())),
         claimable=claimable,
-        planned=planned,
+        planned=tuple(slots.planned),
         scan_cursors=scan_cursors,
         delivery_cursor=delivery_cursor,
         notification_cursors=notification_cursors,
@@ -213,7 +216,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         ),
         resuming=tuple(coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)),
         drafts=drafts(db, [each.run_id for each in claimable if each.lane == Lane.NOTIFICATION]),
-        jobs=find_due_jobs(db, query.now_ms, query.ended_ms),
+        jobs=_find_jobs(db, query, memory, slots, head),
         expired=_scan_retention(db, query),
         rejections=_history(db, query).rejections(query.refusals),
         paced=tuple(query.paced),
@@ -304,6 +307,20 @@ def _worker_capacity(
     incarnations = {(contact.worker, contact.incarnation) for contact in workers}
     excluded = {key for key in incarnations if queries.is_drained_or_retired(db, *key)}
     return tuple(worker_capacities(workers, attempts, excluded, served_s=query.served_s, poll_s=query.poll_s))
+
+
+def _find_jobs(
+    db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache, slots: FreeSlots, head: Head
+) -> DueJobs:
+    """Return the turn's work on one-off jobs, with their starts paced and their runs predicted."""
+    found = find_due_jobs(db, query.now_ms, query.ended_ms)
+    if found.start is None or head.frozen:
+        return found
+    rows = list(slots.jobs_to_start(_load_schedules(db, found.start.schedule_ids, memory), query.paced))
+    first = rows[: sum(each.free for each in slots.capacities)]
+    claimable = predict_job_runs(first, cache(partial(queries.verified_target, db)), head.cluster_id)
+    start = StartJobs(tuple(row.schedule_id for row in rows)) if rows else None
+    return DueJobs(start, found.prune, found.next_ms, claimable)
 
 
 def find_due_jobs(db: sqlite3.Connection, now_ms: int, expired_ms: int) -> DueJobs:

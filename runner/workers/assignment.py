@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.ids import format_timestamp, run_id
 from fencepost.runner.params import default_target
+from fencepost.runner.schedule_spec import at_times
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.run_order import NamespaceQueue, Overtakers
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerSlotHolders, pool_slots
@@ -106,12 +107,23 @@ def acceptance_check(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]
     return lambda run: not (run.call or run.user or run.extensions) or any(can_run(contact, run) for contact in workers)
 
 
-def claimable_with(run_id: str, namespace: str, pool: str, target: Target, schedule_id: str) -> Claimable:
+def claimable_with(
+    run_id: str, namespace: str, pool: str, target: Target, schedule_id: str, lane: Lane = Lane.SCHEDULE
+) -> Claimable:
     """Return the first attempt of a run that is not a webhook delivery."""
     call = target_bytes(target) if isinstance(target, TaskTarget) else None
     needs, extensions = required_capability(target), extensions_of(target)
     return Claimable(
-        run_id, namespace, pool, 1, needs, call, extensions=extensions, schedule_id=schedule_id, user=user_of(target)
+        run_id,
+        namespace,
+        pool,
+        1,
+        needs,
+        call,
+        extensions=extensions,
+        lane=lane,
+        schedule_id=schedule_id,
+        user=user_of(target),
     )
 
 
@@ -135,13 +147,37 @@ def predict_new_runs(
         else:
             first, last = 0, int(row.slot_run_id is None)
         starts, target = op.starts_ms or op.due, default_target(row.spec)
-        if isinstance(target, TaskTarget) and any(isinstance(each, dict | list) for each in target.args.values()):
-            continue  # the next turn chooses a version of the task (`task_versions`)
+        if _has_nested_arguments(target):
+            continue
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
             if start_ms <= now_ms:
                 new_run_id = run_id(cluster_id, op.schedule_id, format_timestamp(at_ms), at_ms)
                 predicted.append(claimable_with(new_run_id, row.spec.namespace, row.spec.pool, target, op.schedule_id))
     return predicted
+
+
+def predict_job_runs(
+    jobs: Iterable[Schedule], target_of: Callable[[str], Target | None], cluster_id: str
+) -> list[Claimable]:
+    """Predict the runs that starting these due one-off jobs will create, like `predict_new_runs`.
+
+    Args:
+        target_of: returns the target with a digest, or None if it is corrupt.
+    """
+    predicted = []
+    for row in jobs:
+        spec, at_ms = row.spec, row.watermark_ms
+        if spec.is_delivery or at_times(spec.trigger) != (at_ms,):
+            continue  # a rescheduled job's ID is older than its place in the queue
+        if (target := target_of(row.digest)) is not None and not _has_nested_arguments(target):
+            new_run_id = run_id(cluster_id, row.schedule_id, format_timestamp(at_ms), at_ms)
+            predicted.append(claimable_with(new_run_id, spec.namespace, spec.pool, target, row.schedule_id, Lane.JOB))
+    return predicted
+
+
+def _has_nested_arguments(target: Target) -> bool:
+    """Return whether the next turn must choose a version of the task (`task_versions`)."""
+    return isinstance(target, TaskTarget) and any(isinstance(each, dict | list) for each in target.args.values())
 
 
 def assign_runs(

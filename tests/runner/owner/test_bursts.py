@@ -4,19 +4,24 @@ import asyncio
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
+from fencepost.models.jobs import JobBody
 from fencepost.runner.calendar import Timing, plan
 from fencepost.runner.calendar.planning import MAX_COUNTED
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
+from fencepost.runner.checkpoint.ops.job_ops import StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp, run_id
+from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.owner import turn
 from fencepost.runner.owner.overload import Backlogs
 from fencepost.runner.planning import next_fire_times
 from fencepost.runner.planning.due_schedules import NextFireTime
 from fencepost.runner.schedule_spec import At, CatchUp, Every, Missed, PoolSpec
-from fencepost.worker.protocol import PermitRequest, Reports
+from fencepost.worker.protocol import PermitRequest, Reports, TaskTarget
+from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.checkpoint import CLUSTER
 from tests.support.clock import simulate
 from tests.support.rows import NOON_MS, schedule, spec
@@ -91,6 +96,32 @@ def test_occurrences_that_a_failover_would_skip_are_stored_once_they_are_overdue
     monkeypatch.setattr(turn, "MAX_DEFERRAL_MS", 50)
     commands = run_burst(5 * SLOTS, 0.1, catch_up=CatchUp(policy=policy))
     assert claims_its_last_runs_at_once(commands) is is_paced
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("job_s", "is_paced"), [(0.01, True), (0.9, False)])
+def test_one_off_jobs_are_claimed_as_they_start_while_slots_turn_over_quickly(job_s, is_paced):
+    async def scenario():
+        one, size = voter(), 5 * SLOTS
+        async with running(one):
+            await one.apply(pools=(PoolSpec("default", SLOTS),))
+            specs = (
+                job_spec(JobBody(namespace="demo", id=f"j{n}", call=TaskTarget("noop", {})), DUE_MS)
+                for n in range(size)
+            )
+            await one.runner.submit_all(
+                [SubmitJob(operation(each.name), replace(each, schedule_id=each.name), None, False) for each in specs]
+            )
+            await asyncio.sleep(9)
+            await execute(one, FakeWorker(one, slots=SLOTS, tasks=[TaskForm("noop")]), size, job_s)
+        *_, last = (each.ops for each in one.log.commands if StartJobs in map(type, each.ops))
+        assert (
+            len(next(op for op in last if type(op) is StartJobs).schedule_ids)
+            == sum(type(op) is ClaimOp for op in last)
+        ) is is_paced
+        assert {result.kind for results in one.log.results for result in results}.isdisjoint({"denied", "refused"})
+
+    simulate(scenario)
 
 
 def with_slow_owner(monkeypatch, during_backlog, *others):
