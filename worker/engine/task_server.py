@@ -39,7 +39,8 @@ except Exception:
     os.execv(sys.executable, {fallback!r} + sys.argv[1:])
 task_server.main()"""
 """A server that cannot preload becomes an ordinary one, whose keepers start a new interpreter for each task."""
-_SPARE: Final = "FENCEPOST_RESERVED"
+_SPARE: Final = "RESERVED_FOR_FENCEPOST"
+"""A variable that makes room for the attempt's variables in the initial environment."""
 _SPARE_BYTES: Final = 4096
 _TITLE: Final = "fencepost-task-server".ljust(256)
 """An argument that a task's process overwrites with its name, for ps."""

@@ -214,13 +214,15 @@ def status_form(
         backup=None if backup_ms is None else format_timestamp(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
         unresolved=totals.unresolved,
-        troubled=[
-            TroubledForm(f"{namespace}/{name}", by)
-            for namespace, name, by in schedule_lists.unhealthy(db, principal.namespaces, MAX_LISTED)
-        ],
+        troubled=_troubled_forms(db, principal),
         held_up=list(islice(_blocked_endpoints(db, principal), MAX_LISTED)),
         uncovered_namespaces=uncovered_namespaces(db, principal.namespaces, MAX_LISTED),
         untold=undelivered_notifications(db, principal),
         trouble=status.trouble,
         certificates=dict(certificates),
     )
+
+
+def _troubled_forms(db: sqlite3.Connection, principal: Principal) -> list[TroubledForm]:
+    unhealthy = schedule_lists.unhealthy(db, principal.namespaces, MAX_LISTED)
+    return [TroubledForm(f"{namespace}/{name}", by) for namespace, name, by in unhealthy]

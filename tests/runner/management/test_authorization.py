@@ -25,7 +25,7 @@ def test_the_authorization_table_matches_the_purpose_of_each_role() -> None:
     may = {role: {path for path, who in MANAGEMENT.items() if role in who.roles} for role in ROLES}
     changes = {(method, path) for method, path in MANAGEMENT if method == "POST"}
     attesting = {("POST", "/v1/attest"), ("POST", "/v1/attest/incarnation")}
-    handing_out = {("POST", f"/v1/credentials/{what}") for what in ("add", "rotate", "revoke")}
+    handing_out = {("POST", f"/v1/credentials/{what}") for what in ("add", "rotate", "revoke", "pools")}
     assert may["recovery"] & changes == attesting | handing_out
     assert may["operator"] & changes == changes - attesting - {("POST", "/v1/join")}
     assert may["invited"] == {("POST", "/v1/join")}, "it is nobody yet"
