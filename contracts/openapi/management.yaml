@@ -5704,8 +5704,7 @@ components:
           - string
           - 'null'
     PodTarget:
-      description: A Kubernetes pod, given as an image or as a full pod spec. Experimental; needs cluster version
-        2.
+      description: A Kubernetes pod, given as an image or as a full pod spec. Needs cluster version 2.
       type: object
       required: []
       additionalProperties: false

@@ -106,7 +106,7 @@ class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="k
 
 
 class PodTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="pod"):
-    """A Kubernetes pod, given as an image or as a full pod spec. Experimental; needs cluster version 2.
+    """A Kubernetes pod, given as an image or as a full pod spec. Needs cluster version 2.
 
     Attributes:
         image: the image of the pod's only container.

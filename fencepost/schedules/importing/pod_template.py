@@ -14,7 +14,7 @@ from fencepost.worker.protocol.pod_rules import probe_warning
 from fencepost.worker.protocol.targets import PodTarget
 
 HEADER: Final = """\
-# Pod targets are experimental. A worker's [[kubernetes.allow]] must list each Kubernetes namespace and service account.
+# A worker's [[kubernetes.allow]] must list each Kubernetes namespace and service account.
 # Kubernetes validates each pod spec at launch. Keep the Secrets, ConfigMaps and volumes that it refers to.
 # Pods lack the Job controller's labels, such as job-name. A lost pod makes its run Unknown and is not replaced.
 # Missed occurrences are caught up for at most 30 days."""

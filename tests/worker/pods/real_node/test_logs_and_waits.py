@@ -105,3 +105,9 @@ def test_without_access_to_events_the_wait_points_to_kubectl(jobs):
     assert len(events(jobs.cluster, "worker", "pod_events_unreadable")) == 1
     jobs.node.kubectl("-n", jobs.name, "create", "secret", "generic", "absent")
     jobs.wait_for_state(run_id, "Succeeded")
+
+
+def test_a_sandbox_that_cannot_be_created_is_explained(jobs):
+    runtime = {"metadata": {"name": "absent"}, "handler": "absent"}
+    jobs.node.request("POST", "/apis/node.k8s.io/v1/runtimeclasses", runtime)
+    jobs.wait_for_text("FailedCreatePodSandBox", "show", jobs.trigger("sandboxed", "true", runtimeClassName="absent"))
