@@ -181,9 +181,9 @@ class FaultProxy:
         return web.Response()
 
 
-def pod_cluster(kube, voters, slots, url=None):
+def pod_cluster(kube, voters, slots, url=None, init_with=None):
     """Return a cluster, not yet started, whose worker runs pods in the namespace `kube`."""
-    cluster = Cluster(kube.folder, voters)
+    cluster = Cluster(kube.folder, voters, init_with=init_with)
     config = cluster.dir / "worker.toml"
     settings = f'slots = {slots}\nserves = ["pod"]\ntiming.prune_every_s = 1'
     config.write_text(re.sub(r"slots = \d+", settings, config.read_text()) + kube.worker_table(url))

@@ -62,3 +62,15 @@ async def test_a_rotation_while_the_worker_is_down_keeps_the_earlier_copy_and_is
     async with kube.engine() as engine:
         assert "rotated" in (await engine.reattach(ref_of(job)).observe()).output_loss
     assert output(kube) == "one\nthree\n"
+
+
+@pytest.mark.parametrize(("last", "log"), [("true", "one\n"), ("echo two", "one\ntwo\n"), ("printf two", "one\ntwo\n")])
+async def test_a_rotation_while_the_pod_is_followed_loses_nothing(kube, last, log):
+    async with kube.engine() as engine:
+        observer = asyncio.ensure_future(
+            (await submit(engine, script(f"echo one; {WAIT.format('a')}; {last}"))).observe()
+        )
+        await until(lambda: output(kube))
+        kube.kubelet.rotate_logs(kube.kubelet.starts[0].pod)
+        (kube.kubelet.folder / "a").touch()
+        assert ((await observer).output_loss, output(kube)) == ("", log)

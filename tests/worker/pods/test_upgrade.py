@@ -13,7 +13,8 @@ pytestmark = MARKS
 def test_the_other_release_reports_the_result_of_a_running_pod(tmp_path, direction):
     first, second = (release_build(), ROOT) if direction == "upgrade" else (ROOT, release_build())
     kube = PodNamespace(tmp_path)
-    with kube.kubelet as node, running_cluster(tmp_path, workers=0, made=pod_cluster(kube, 1, 4)) as cluster:
+    cluster = pod_cluster(kube, 1, 4, init_with=release_build())
+    with kube.kubelet as node, running_cluster(tmp_path, workers=0, made=cluster):
         cluster.start("worker", program=first, options=["--hand-over"])
         cluster.apply(one_run("report", f"until test -e {tmp_path}/finish; do sleep 0.1; done; exit 7"))
         wait_for("the container", lambda: node.starts)

@@ -259,6 +259,7 @@ class _ContainerLog:
                     if is_background and self._is_running and not self.is_stopping:
                         await asyncio.sleep(self._budget.spend_chunk(self._loop.time()))
             if rest and has_exited:
+                cursor.is_continuous |= self._unterminated is not None and self._unterminated[1] == rest
                 self._store(cursor, [rest])
             elif rest := rest.partition(_REMOVED)[0]:
                 _parse(rest)
