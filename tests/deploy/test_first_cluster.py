@@ -62,8 +62,7 @@ def test_the_tutorials_cluster_survives_a_lost_disk_a_restore_and_a_power_cut(si
     site.await_launches()
 
     number = int(site.status(1)["owner"].removeprefix("node"))
-    owner = site.hosts[number]
-    site.lose(number)
+    (owner,) = site.lose(number)
     site.await_launches()
     owner.boot()
     site.hosts[number] = owner
@@ -126,16 +125,27 @@ def recover_worker3_on_host4(site):
     wait_for("the schedule to run again", lambda: "Succeeded" in first.stdout_of(rest[-1]), PATIENCE_S)
 
 
+def check_that_the_lost_host_is_rejected(site, lost):
+    disk, launches = site.status(4)["voters"][2]["disk_id"], [each for each in site.launches() if each.host == 3]
+    lost.boot()
+    journal = "journalctl --unit fencepost-runner@node3"
+    wait_for("the old disk to be rejected", lambda: "was replaced" in lost.stdout_of(journal), PATIENCE_S)
+    site.await_launches()
+    assert site.status(1)["voters"][2]["disk_id"] == disk
+    assert [each for each in site.launches() if each.host == 3] == launches
+    lost.power_off()
+
+
 def test_a_lost_host_is_replaced_at_a_new_address_without_restarting_the_others(site, record_property):
     site.uses_names = True
     site.follow_tutorial()
     for n in (1, 2):
-        probes = rf"sed -i '/^\[listen\]/a probes = \"0.0.0.0:7401\"' /etc/fencepost/node{n}.toml".replace('\\"', '"')
-        site.hosts[n].run(f"{probes} && systemctl restart fencepost-runner@node{n}")
+        site.hosts[n].run(f"""sed -i '/^.listen/a probes = "0.0.0.0:7401"' /etc/fencepost/node{n}.toml""")
+        site.hosts[n].run(f"systemctl restart fencepost-runner@node{n}")
         site.await_voters(n)
     leave_a_job_running_on_host3(site)
     survivors = voter_pids(site)
-    site.lose(3)
+    (lost,) = site.lose(3)
     wait_for("worker3 to be out of contact", lambda: "worker3" in site.hosts[1].stdout_of("fencepost unknown"))
     site.await_launches()
     fourth = site.install(4)
@@ -157,6 +167,7 @@ def test_a_lost_host_is_replaced_at_a_new_address_without_restarting_the_others(
     site.await_launches()
     make_node3_owner(site)
     site.await_launches()
+    check_that_the_lost_host_is_rejected(site, lost)
     assert voter_pids(site) == survivors
 
     site.reboot_all()
@@ -174,7 +185,11 @@ def test_a_cluster_is_restored_on_new_hosts_at_new_addresses(site):
 
     first, *_ = [site.install(number) for number in (4, 5, 6)]
     survivor.run("scp -r fencepost 10.0.0.4:/var/backups && scp fencepost-files.tar.gz 10.0.0.4:")
-    site.follow(4, commands(RESTORE, "Restore on new hosts"))
+    unpack, choose, restore, *rest = commands(RESTORE, "Restore on new hosts")
+    site.follow(4, [unpack])
+    refused = first.run(f"{choose}; {re.sub(r' --host [^ ]+', '', restore)}", check=False)
+    assert "10.0.0.1, which is not an address of this host" in refused.stderr
+    site.follow(4, [choose, restore, *rest])
     site.follow(4, ["fencepost credential rotate worker7 | ssh 10.0.0.7 fencepost join /etc/fencepost-worker --start"])
     site.await_launches()
     assert "restored" in site.follow(4, commands(RESTORE, "After the restore"))

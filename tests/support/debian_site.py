@@ -69,10 +69,12 @@ class Site:
         host.run(f"dpkg --install {self._package.name}")
         return host
 
-    def lose(self, *numbers: int) -> None:
-        """Cut the power of hosts, for good."""
-        for number in numbers:
-            self.hosts.pop(number).power_off()
+    def lose(self, *numbers: int) -> list[Host]:
+        """Cut the power of hosts, stop expecting launches from them, and return them."""
+        lost = [self.hosts.pop(number) for number in numbers]
+        for host in lost:
+            host.power_off()
+        return lost
 
     def follow(self, number: int, lines: list[str], **variables: str) -> str:
         """Run each line on a host, failing if any command of a pipeline does; return all output."""
@@ -86,6 +88,7 @@ class Site:
                 settings += f"{line}; "
             done = self.hosts[number].run(f"set -o pipefail; {settings}{command}")
             output += done.stdout + done.stderr
+            print(f"host{number}# {command}\n{done.stdout}{done.stderr}")  # noqa: T201 -- a transcript for failures
         return output
 
     def follow_tutorial(self) -> str:
