@@ -151,6 +151,16 @@ def check_identity(identity: Identity, data_dir: Path, *, name: str, cluster_id:
             )
 
 
+def lock_holder(folder: Path) -> int | None:
+    """Return the PID that has locked a data directory, or None. Raises OSError.
+
+    Reads /proc/locks, because taking the lock could make a concurrent start fail.
+    """
+    inode = f":{(folder / LOCK_NAME).stat().st_ino} "
+    lines = (line for line in Path("/proc/locks").read_text().splitlines() if "FLOCK" in line and inode in line)
+    return next((int(line.split()[-4]) for line in lines), None)
+
+
 class FolderLock:
     """An exclusive lock on a data folder, held until `release()` or the end of the process."""
 

@@ -7,9 +7,9 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 from fencepost.cluster.errors import Unfit
+from fencepost.cluster.storage.disk_identity import lock_holder
 from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import service_of, service_user
-from fencepost.doctor.host import lock_holder
 from fencepost.process.accounts import check_accounts, root_warnings
 from fencepost.process.task_modules import GROUP
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.storage.disk_identity import LOCK_NAME
+from fencepost.cluster.storage.disk_identity import lock_holder
 from fencepost.config.address import Address
 from fencepost.config.files import WorkerConfig
 from fencepost.doctor.facts import Disk, Port
@@ -23,7 +23,6 @@ _BLOCK: Final = bytes(4096)
 _OTHERS: Final = 0o077
 _FULL_ACCESS: Final = os.R_OK | os.W_OK | os.X_OK
 _CONNECT_TIMEOUT_S: Final = 1.0
-_LOCKS: Final = Path("/proc/locks")
 _ANY: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 -- compared, never bound
 
 
@@ -53,16 +52,6 @@ def has_stopped(folder: Path, marker: str) -> bool:
         return (folder / marker).exists() and lock_holder(folder) is None
     except OSError:
         return False
-
-
-def lock_holder(folder: Path) -> int | None:
-    """Return the PID that has locked a data directory, or None. Raises OSError.
-
-    Reads /proc/locks, because taking the lock could make a concurrent start fail.
-    """
-    inode = f":{(folder / LOCK_NAME).stat().st_ino} "
-    lines = (line for line in _LOCKS.read_text().splitlines() if "FLOCK" in line and inode in line)
-    return next((int(line.split()[-4]) for line in lines), None)
 
 
 def measure_disk(folder: Path, mono_s: Callable[[], float]) -> Disk:

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from fencepost.config.files import load_node
+from fencepost.cluster.storage.disk_identity import LOCK_NAME, lock_holder
+from fencepost.config.files import load_node, load_worker
 from fencepost.config.packaged import Process, service_of
 from fencepost.errors import Failure, InputError
 from fencepost.process.one_machine import is_reachable
@@ -73,7 +74,7 @@ def require_startable(process: Process, config: Path) -> str:
 
 
 def start(process: Process, config: Path) -> str:
-    """Enable and start or restart the service of a configuration file, and return its unit. Waits until a voter listens.
+    """Enable and start or restart the service of a configuration file, wait until it is up, and return its unit.
 
     Raises:
         InputError: see `require_startable`.
@@ -84,13 +85,21 @@ def start(process: Process, config: Path) -> str:
     for verb in ("enable", "restart"):
         if (done := _systemctl(verb, unit)).returncode != 0:
             raise Failure(f"systemctl {verb} {unit} failed: {' '.join(done.stderr.split()).rstrip('.')}. {advice}")
-    if process == "runner":
-        url, deadline_s = f"http://{load_node(config).listen.management}", time.monotonic() + START_TIMEOUT_S
-        while not is_reachable(url):
-            if _properties(unit).get("SubState") != "running" or time.monotonic() > deadline_s:
-                raise Failure(f"{unit} did not start. {advice}")
-            time.sleep(_POLL_S)
+    deadline_s = time.monotonic() + START_TIMEOUT_S
+    while not _is_up(process, config):
+        if _properties(unit).get("SubState") != "running" or time.monotonic() > deadline_s:
+            raise Failure(f"{unit} did not start. {advice}")
+        time.sleep(_POLL_S)
     return unit
+
+
+def _is_up(process: Process, config: Path) -> bool:
+    """Return whether a voter listens, or a worker has opened its data directory."""
+    if process == "runner":
+        return is_reachable(f"http://{load_node(config).listen.management}")
+    worker = load_worker(config)
+    locks = worker.data_dir.glob(f"*/{LOCK_NAME}" if worker.copies else LOCK_NAME)
+    return any(lock_holder(each.parent) is not None for each in locks)
 
 
 def _properties(unit: str) -> dict[str, str]:

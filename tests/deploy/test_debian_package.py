@@ -114,6 +114,17 @@ def test_doctor_notices_a_service_that_would_not_return_after_a_reboot(host):
     assert host.stdout_of("fencepost doctor").count("starts at boot") == 2
 
 
+def test_start_reports_whether_the_service_came_up(host):
+    rejoin = "fencepost credential rotate worker1 | fencepost join /etc/fencepost-worker --start"
+    host.run("systemctl stop fencepost-worker && chmod 0 /etc/fencepost-worker/data")
+    failed = host.run(rejoin, check=False)
+    host.run("chmod 700 /etc/fencepost-worker/data")
+    assert failed.returncode == 1
+    assert "fencepost-worker did not start. Its files are in place: read `journalctl" in failed.stderr
+    assert "started fencepost-worker" in host.run(rejoin).stdout
+    host.run("fencepost trigger demo/who --wait")
+
+
 def test_the_console_service_serves_tls_as_documented(host):
     def responds(scheme):
         trust = "ssl.create_default_context(cafile='/root/console.pem')"
