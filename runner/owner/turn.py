@@ -58,6 +58,7 @@ from fencepost.runner.workers.failure_detector import (
     overdue_attempt_ops,
     update_timers,
 )
+from fencepost.runner.workers.finishing import successes_among
 from fencepost.runner.workers.sharing import slot_demand
 
 MAX_DRAINED: Final = 1_000
@@ -102,6 +103,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         awaits_workers=owned.first_head.epoch > 0 and not owned.has_met_workers(timing),
         survey=owned.stranded if owned.has_met_workers(timing) and served_s >= owned.stranded.next_s else None,
         refusals=refusals_among(entry.op for entry in entries),
+        successes=successes_among(entry.op for entry in entries),
     )
 
 
@@ -464,7 +466,8 @@ def _claim_ready(
     if not offered:
         return []
     limit = max(context.budget - len({op.schedule_id for op in planned}), context.budget // 2)
-    demand = slot_demand(view.planned, view.attempts, owned.workers.get)
+    remaining = [each for each in view.attempts if (each.run_id, each.n) not in view.finishing]
+    demand = slot_demand(view.planned, remaining, owned.workers.get)
     batch.claimed = assign_runs(
         offered, view.capacities, view.pools, owned.last_claims, demand, limit=limit, overtakers=owned.overtakers
     )

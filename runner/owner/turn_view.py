@@ -1,7 +1,7 @@
 """Reads the data for one turn of the owner from the checkpoint."""
 
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
 from itertools import chain
@@ -38,6 +38,7 @@ from fencepost.runner.workers.assignment import (
 )
 from fencepost.runner.workers.attempt_history import AttemptHistory
 from fencepost.runner.workers.claim_filters import delivery_filter, notification_filters, run_filters
+from fencepost.runner.workers.finishing import finishing_attempts, pools_without
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.registry import AttemptKey, Contact
 from fencepost.runner.workers.target_support import TargetSupport
@@ -80,6 +81,7 @@ class TurnQuery:
         connected: latest polls of all workers in contact.
         awaits_workers: others may not have polled this owner yet.
         refusals: queued reports of refused attempts.
+        successes: queued reports of success. They precede the turn's claims, which can use their pools' slots.
         survey: set if its next slice is due, which the read then counts.
     """
 
@@ -104,6 +106,7 @@ class TurnQuery:
     connected: tuple[Contact, ...] = ()
     awaits_workers: bool = False
     refusals: tuple[ReportOp, ...] = ()
+    successes: tuple[ReportOp, ...] = ()
     survey: StrandedWatch | None = None
     paced: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
@@ -147,7 +150,11 @@ class DueJobs:
 
 @dataclass(frozen=True, slots=True)
 class TurnView:
-    """A turn's data, all from one revision. Parts that were not requested are empty."""
+    """A turn's data, all from one revision. Parts that were not requested are empty.
+
+    Attributes:
+        finishing: the attempts whose slots `pools` counts as free, because this turn records their success.
+    """
 
     head: Head
     edited: dict[tuple[str, str], Schedule]
@@ -171,6 +178,7 @@ class TurnView:
     drafts: Mapping[str, Draft] = field(default_factory=dict)
     rejections: Mapping[AttemptKey, str] = field(default_factory=dict)
     paced: tuple[str, ...] = ()
+    finishing: Collection[AttemptKey] = ()
 
 
 def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache) -> TurnView:
@@ -180,7 +188,9 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     notifying = bool(query.available_workers) and has_pending_notifications(db)
     capacities = _worker_capacity(db, query, by_worker, with_reserve=notifying)
     with_slots = tuple(each for each in capacities if each.free > 0)
-    pools = memory.pools(db) if with_slots or notifying else {}
+    # Claims of notifications precede the reports.
+    finishing = finishing_attempts(query.successes, by_worker) if with_slots and not notifying else {}
+    pools = pools_without(finishing.values(), memory.pools(db)) if with_slots or notifying else {}
     found, scan_cursors, delivery_cursor = _find_work(db, query, () if head.frozen else with_slots, pools)
     notifications, notification_cursors = _find_notifications(db, query, capacities if notifying else (), pools)
     claimable = _merge_scans(notifications, found)
@@ -220,6 +230,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         expired=_scan_retention(db, query),
         rejections=_history(db, query).rejections(query.refusals),
         paced=tuple(query.paced),
+        finishing=finishing.keys(),
     )
 
 

@@ -278,3 +278,19 @@ def test_rerun_jobs_wait_with_the_other_jobs():
             assert await work_off(worker, 2) == ["tick", "job"]
 
     simulate(scenario)
+
+
+def test_a_pools_slot_is_claimed_in_the_commit_that_frees_it():
+    async def scenario():
+        async with cluster(limit=1) as one:
+            await submit_jobs(one, 2)
+            worker = worker_of(one)
+            first = await worker.launched()
+            assert await is_idle(worker)
+            await finish(worker, first)
+            (second,) = (await worker.poll(5.0)).claims
+            (finished,), (claimed,) = (queries.attempts(one.log.db, each.binding.run_id) for each in (first, second))
+            assert claimed.revision == finished.revision
+            assert queries.pool(one.log.db, "default").held == 1
+
+    simulate(scenario)

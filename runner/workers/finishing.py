@@ -1,0 +1,35 @@
+"""Finds the pool slots that a turn's own reports free, so that its claims need not wait for another commit. Pure.
+
+The checkpoint validates every claim again, so a wrong prediction costs only a refused claim.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
+from fencepost.runner.workers.registry import AttemptKey
+from fencepost.worker.protocol import Finish
+
+_RUNNING = (AttemptState.ADMITTED, AttemptState.ACCEPTED)
+
+
+def successes_among(ops: Iterable[Op]) -> tuple[ReportOp, ...]:
+    return tuple(op for op in ops if type(op) is ReportOp and type(op.report) is Finish and op.report.succeeded)
+
+
+def finishing_attempts(successes: Iterable[ReportOp], open_attempts: AttemptsByWorker) -> dict[AttemptKey, Attempt]:
+    """Return the running attempts that hold a pool slot and that these reports finish."""
+    keys = ((op.worker, (op.report.run_id, op.report.attempt)) for op in successes)
+    found = ((key, open_attempts.get(worker, {}).get(key)) for worker, key in keys)
+    return {key: each for key, each in found if each is not None and each.state in _RUNNING and not each.exempt}
+
+
+def pools_without(finishing: Iterable[Attempt], pools: Mapping[str, Pool]) -> dict[str, Pool]:
+    """Return the pools as they will be once these attempts have released their slots."""
+    freed = Counter(each.authority for each in finishing)
+    return {**pools, **{name: replace(pools[name], held=pools[name].held - n) for name, n in freed.items()}}
