@@ -101,9 +101,7 @@ class Worker:
             timing=timing,
             handler=self,
         )
-        self._reporter = Reporter(
-            ledger, admission, me, backoff=backoff(), clock=clock, timing=timing, on_answered=self._poller.on_slot_freed
-        )
+        self._reporter = Reporter(ledger, admission, me, self._poller, backoff=backoff(), clock=clock, timing=timing)
         self._lost_work = LostWorkMonitor(ledger, engine, host, changed=self._reporter.wake)
         self._context = InvocationContext(
             me, ledger, engine, self._permits, clock, randomness, timing, self._reporter.wake, host, isolated_tasks
@@ -183,6 +181,7 @@ class Worker:
             return False
         for each in fresh:
             self._occupy_slot(each)
+            self._poller.window.on_claimed(each.key)
             if self._output_log is not None:
                 self._output_log.follow(each.claim)
             self._track_task(self._group.create_task(self._run_and_free_slot(each)))
@@ -266,6 +265,7 @@ class Worker:
             else:
                 self._occupied.add(active.kind, active.pool, -1)
             row = self._ledger.row(*active.key)
+            self._poller.window.on_finished(active.key, row)
             if row is not None and row.state is RowState.LOST:
                 self._poller.on_attempt_lost()
             self._attempt_finished.set()

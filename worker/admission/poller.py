@@ -6,6 +6,7 @@ from typing import Final, NamedTuple, Protocol
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
+from fencepost.worker.admission.batch_window import BatchWindow
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.held_listing import HeldListing
 from fencepost.worker.admission.reports import poll_entry
@@ -85,7 +86,11 @@ class Offer(NamedTuple):
 
 
 class Poller:
-    """Sends long polls, one at a time, until the process exits."""
+    """Sends long polls, one at a time, until the process exits.
+
+    Attributes:
+        window: delays polls and reports while short runs are finishing.
+    """
 
     def __init__(
         self,
@@ -118,6 +123,7 @@ class Poller:
         self._clock = clock
         self._timing = timing
         self._handler = handler
+        self.window = BatchWindow(occupied, clock)
         self._closed = False
         self._in_contact = True
         self._poll_timeout: asyncio.Timeout | None = None
@@ -162,6 +168,7 @@ class Poller:
         """Poll the owner and pass its claims and requests to the handler until cancelled, backing off on failure."""
         empty_replies = 0  # consecutive immediate replies without new work
         while True:
+            await self.window.wait()
             message = self._build_poll()
             sent_mono_s = self._clock.mono_s()
             try:

@@ -1,13 +1,14 @@
 """Sends the ledger's pending reports and retries each until it gets a final answer."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch import BatchSize
 from fencepost.worker.admission.client import Admission, RequestFailed
+from fencepost.worker.admission.poller import Poller
 from fencepost.worker.admission.reports import (
     FINAL,
     PendingReport,
@@ -43,20 +44,20 @@ class Reporter:
         ledger: Ledger,
         admission: Admission,
         incarnation: Incarnation,
+        poller: Poller,
         *,
         backoff: Backoff,
         clock: Clock,
         timing: Timing,
-        on_answered: Callable[[], None],
     ) -> None:
-        """Load the ledger's pending reports and follow its changes. `on_answered` is called once answers are stored."""
+        """Load the ledger's pending reports and follow its changes."""
         self._ledger = ledger
         self._admission = admission
         self._incarnation = incarnation
         self._backoff = backoff
         self._clock = clock
         self._timing = timing
-        self._on_answered = on_answered
+        self._poller = poller
         self._batch = BatchSize()
         self._wakeup = asyncio.Event()
         self._flushed = asyncio.Event()
@@ -111,6 +112,7 @@ class Reporter:
     async def run(self) -> None:
         """Send due reports and store the answers until cancelled, releasing `wait_flushed` when none remain."""
         while True:
+            await self._poller.window.wait()
             self._wakeup.clear()
             await self._ledger.steps([])  # wait for writes in progress, to report them in the same batch
             due, delay_s = self._collect_due_reports()
@@ -173,7 +175,7 @@ class Reporter:
         return 0.0
 
     async def _store_answers(self, due: Sequence[PendingReport], answers: Sequence[Answer]) -> None:
-        """Record the owner's answers in the ledger, delay repeats of denied reports and call `on_answered`."""
+        """Record the owner's answers in the ledger, delay repeats of denied reports and notify the poller."""
         changes: list[tuple[Key, Command]] = []
         for report, answer in zip(due, answers, strict=True):
             key = key_of(report)
@@ -185,4 +187,4 @@ class Reporter:
             elif (change := command_for_answer(report, answer)) is not None:
                 changes.append((key, change))
         await self._ledger.steps(changes)
-        self._on_answered()
+        self._poller.on_slot_freed()

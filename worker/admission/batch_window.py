@@ -1,0 +1,59 @@
+"""Lets a few short runs finish together before the worker contacts the owner.
+
+Each exchange costs a Raft commit, which takes longer than a short command. Slots that report one at a time queue
+behind each other's commits; slots that report together share them.
+"""
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from fencepost.worker.ledger.ledger import Key
+from fencepost.worker.ledger.row import LedgerRow
+from fencepost.worker.ports import Clock
+from fencepost.worker.protocol.slots import Occupancy
+
+BATCH_SLOTS: Final = 8
+"""With this many free slots, an exchange is worth its cost."""
+WINDOW_S: Final = 0.02
+"""The longest wait, and the longest run that counts as short."""
+RECENT_S: Final = 0.1
+"""An attempt that was claimed longer ago is not expected to finish soon."""
+
+
+class BatchWindow:
+    """Opens when a short run finishes, and closes once no other is expected or enough slots are free."""
+
+    def __init__(self, occupied: Occupancy, clock: Clock) -> None:
+        self._occupied, self._clock = occupied, clock
+        self._claimed_mono_s: dict[Key, float] = {}
+        self._until_mono_s = float("-inf")
+        self._closed = asyncio.Event()
+        self._closed.set()
+
+    def on_claimed(self, key: Key) -> None:
+        self._claimed_mono_s[key] = self._clock.mono_s()
+
+    def on_finished(self, key: Key, row: LedgerRow | None) -> None:
+        """Open or close the window, after the attempt's slot has been freed."""
+        self._claimed_mono_s.pop(key, None)
+        now_s = self._clock.mono_s()
+        latest_s = next(reversed(self._claimed_mono_s.values()), float("-inf"))
+        if self._occupied.total_free >= BATCH_SLOTS or now_s - latest_s > RECENT_S:
+            self._closed.set()
+        elif (self._closed.is_set() or now_s >= self._until_mono_s) and _was_short(row):
+            self._until_mono_s = now_s + WINDOW_S
+            self._closed.clear()
+
+    async def wait(self) -> None:
+        """Wait until the window closes, for at most `WINDOW_S`."""
+        if not self._closed.is_set() and (left_s := self._until_mono_s - self._clock.mono_s()) > 0:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(left_s):
+                    await self._closed.wait()
+
+
+def _was_short(row: LedgerRow | None) -> bool:
+    if row is None or row.outcome is None or row.consumed_ms is None:
+        return False
+    return row.outcome.ended_ms - row.consumed_ms <= WINDOW_S * 1000
