@@ -27,6 +27,9 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("import", "--in"): "--into",
         ("import", "--p"): "--pool",
         ("import", "--po"): "--pool",
+        ("restore", "--s"): "--statement",
+        ("restore", "--st"): "--statement",
+        ("restore", "--sta"): "--statement",
         ("runs", "--l"): "--limit",
         ("worker", "--h"): "--help",
     }
