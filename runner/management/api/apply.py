@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.records import Head, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -49,6 +49,7 @@ from fencepost.runner.schedule_spec import (
     OnNews,
     PoolSpec,
     ScheduleSpec,
+    at_times,
     changed_keys,
     max_lateness_ms,
 )
@@ -57,6 +58,7 @@ SLICE: Final = 50
 """Schedules checked against the stored state between yields to the event loop."""
 _MAX_REPEATED: Final = 5
 """More schedules with the same problem share one warning."""
+_EMPTY: Final = Apply(UNSENT, (), ())
 
 
 def check_request(body: ApplyBody, principal: Principal) -> None:
@@ -104,9 +106,52 @@ def prepare(
     return _slice_read(op, 0, (), finish)
 
 
-def empty_op(operation: Operation, _: NewId) -> Apply:
-    """Return an empty operation for a retry, which gets the stored result of its key."""
-    return Apply(operation, (), ())
+def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:
+    """Lead to an empty operation, which gets the key's stored result, and to the warnings, which are not stored."""
+    if stored.kind != "done":
+        return _change(_EMPTY, [])
+    try:
+        op = yield from _validate(body)
+    except Problem:  # another request under this key, or one that only an earlier release accepted
+        return _change(_EMPTY, [])
+    outcomes = stored.detail.get("schedules", ())
+    edited = {(each["namespace"], each["name"]) for each in outcomes if each["outcome"] != "unchanged"}
+    return Read(partial(_repeat_warnings, specs=op.schedules, edited=edited, warnings=()), needs_diagnosis=True)
+
+
+def _repeat_warnings(
+    db: sqlite3.Connection,
+    specs: Sequence[ScheduleSpec],
+    edited: Container[tuple[str, str]],
+    warnings: Sequence[str],
+    diagnose: DiagnoseTarget,
+) -> Steps[Change | Read]:
+    """Collect the warnings of `SLICE` schedules that an earlier try applied, and lead to the next slice."""
+    pairs = [(each, queries.schedule_named(db, each.namespace, each.name)) for each in specs[:SLICE]]
+    found = [*warnings, *_check_targets(pairs, diagnose, may_refuse=False)]
+    for spec, row in pairs:
+        if row is not None and (spec.namespace, spec.name) in edited and _is_unchanged(spec, row):
+            found += _past_warnings(spec, row, _applied_past_times(db, row))
+
+    def steps() -> Steps[Change | Read]:
+        yield
+        rest = partial(_repeat_warnings, specs=specs[SLICE:], edited=edited, warnings=found)
+        return Read(rest, needs_diagnosis=True) if specs[SLICE:] else _change(_EMPTY, found)
+
+    return steps()
+
+
+def _applied_past_times(db: sqlite3.Connection, row: Schedule) -> list[int]:
+    """Return the `at` times that were past when the definition was applied, and that it ran or has yet to plan."""
+
+    def has_run(at_ms: int) -> bool:
+        found = queries.run_or_skip_at(db, row.schedule_id, at_ms)
+        return isinstance(found, Run) and found.schedule_revision == row.definition_revision
+
+    if row.spec.shadow or row.defined_ms is None:
+        return []
+    past = sorted(at_ms for at_ms in at_times(row.spec.trigger) if at_ms <= row.defined_ms)
+    return [at_ms for at_ms in past if at_ms > row.watermark_ms or has_run(at_ms)]
 
 
 def _validate(body: ApplyBody) -> Steps[Apply]:
@@ -155,7 +200,7 @@ def _check_slice(
     """
     specs, head = op.schedules[start : start + SLICE], queries.head(db)
     pairs = [(each, queries.schedule_named(db, each.namespace, each.name)) for each in specs]
-    found = [*warnings, *_check_targets(pairs, diagnose)]
+    found = [*warnings, *_check_targets(pairs, diagnose, may_refuse=True)]
     if not (op.force or commit.has(Feature.ONE_SHOT_RUNS_ONCE)) and any(
         check_repeated_one_shot(db, commit.head, *each, bounded=op.bounded) for each in pairs
     ):
@@ -164,7 +209,7 @@ def _check_slice(
     def steps() -> Steps[Change | Read]:
         for spec, row in pairs:
             _require_future_run(spec, row, head)
-            found.extend(filter(None, [_past_warning(spec, row, commit.head)]))
+            found.extend(_past_warnings(spec, row, first_watermark.new_past_times(spec, row, commit.head)))
             yield
         return _slice_read(op, start + SLICE, found, finish) if op.schedules[start + SLICE :] else finish(op, found)
 
@@ -232,29 +277,31 @@ def _check_listing_names(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
     return replace(result, detail={**result.detail, "defined": ", ".join(sorted(names))})
 
 
-def _past_warning(spec: ScheduleSpec, row: Schedule | None, head: Head) -> str | None:
-    """Return a warning if the schedule has a new `at` in the past."""
-    if not (past := first_watermark.new_past_times(spec, row, head)):
-        return None
+def _past_warnings(spec: ScheduleSpec, row: Schedule | None, past: Sequence[int]) -> list[str]:
+    """Return one warning about a schedule's new `at` times in the past, if it has any."""
+    if not past:
+        return []
     times = format_timestamp(past[0]) + (f" (and {len(past) - 1} more)" if past[1:] else "")
     effect = "so it is due immediately"
     if row is not None and row.deleted_ms is None and not row.enabled:
         effect = "and the schedule is disabled; to run it, use `enable --catch-up`"
-    return f"{_full_name(spec)}: at {times} is in the past, {effect}"
+    return [f"{_full_name(spec)}: at {times} is in the past, {effect}"]
 
 
-def _check_targets(pairs: Sequence[tuple[ScheduleSpec, Schedule | None]], diagnose: DiagnoseTarget) -> list[str]:
+def _check_targets(
+    pairs: Sequence[tuple[ScheduleSpec, Schedule | None]], diagnose: DiagnoseTarget, *, may_refuse: bool
+) -> list[str]:
     """Return warnings about targets that workers cannot run now, and about likely mistakes in them.
 
     Raises:
-        Problem: 422 if every worker with the task rejects the arguments of a new or changed schedule.
+        Problem: with `may_refuse`, 422 if every worker with the task rejects a new or changed schedule's arguments.
     """
     affected = defaultdict[str, list[str]](list)
     for spec, row in pairs:
         problem = diagnose(default_target(spec), spec.pool, spec.namespace)
         if problem is None or (problem.cause == "arguments" and has_required_params(spec)):
             continue
-        if problem.refused and not _is_unchanged(spec, row):
+        if may_refuse and problem.refused and not _is_unchanged(spec, row):
             message = f"call: {problem.message}; first deploy a worker that accepts these arguments"
             raise _invalid(f"schedule {_full_name(spec)}", message)
         affected[describe_problem(problem)].append(_full_name(spec))

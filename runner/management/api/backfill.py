@@ -81,7 +81,7 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
         lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()),
         result_fields=_before_creation_warnings,
     )
-    return DeferredChange(query, retry=empty_change)
+    return DeferredChange(query, retry=lambda _: empty_change)
 
 
 def _read_recorded_times(

@@ -8,6 +8,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.ports import JoinConfig, Voter
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import Target
@@ -82,11 +83,12 @@ class DeferredChange:
 
     Attributes:
         query: returns the change, or the steps to it or to a further query; all of them may raise a Problem.
-        retry: a placeholder for retries, which get the stored result.
+        retry: given a key's stored result, returns a placeholder change or the steps to one. It never raises a Problem,
+            because a retry must get that result.
     """
 
     query: Callable[[sqlite3.Connection], Change | Steps[Change] | Steps[Read]]
-    retry: Change
+    retry: Callable[[OpResult], Change | Steps[Change | Read]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -185,9 +185,9 @@ class Management:
         """
 
         def query(db: sqlite3.Connection) -> object:
-            """Prepare the change, or return `parsed.retry` if its idempotency key already has a stored result."""
+            """Prepare the change, or only a placeholder if its idempotency key already has a stored result."""
             stored = queries.stored_result(db, operation.key)
-            return parsed.query(db) if stored is None else parsed.retry
+            return parsed.query(db) if stored is None else parsed.retry(stored[1])
 
         change = await self.reader(principal).resolve(Read(query))
         assert isinstance(change, Change), "what the owner works out is a change"

@@ -82,7 +82,8 @@ class ResponseChecker:
             mutation.uncertain = mutation.uncertain or document["certainty"] == "unknown"
             return
         document.pop("again", None)
-        document.pop("warnings", None)  # they describe the workers that are connected now, and are not stored
+        if mutation.path in {"/v1/apply", "/v1/jobs"}:
+            document.pop("warnings", None)  # they describe the workers that are connected now, and are not stored
         if mutation.key in self.spent:
             self._world.checker.expect(
                 "status" in document, f"{mutation.key} is done again after a restore: {document}"

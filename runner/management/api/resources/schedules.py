@@ -32,7 +32,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.apply import check_request, empty_op, prepare
+from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.parameters import (
     decode_query,
@@ -85,7 +85,7 @@ def post_apply(request: Request) -> ParsedRequest:
     check_request(body, request.principal)
     force, is_dry_run = options.force, options.dry_run
     query = partial(prepare, body=body, principal=request.principal, force=force, is_dry_run=is_dry_run)
-    return Read(query) if is_dry_run else DeferredChange(query, retry=Change(empty_op))
+    return Read(query) if is_dry_run else DeferredChange(query, retry=partial(prepare_retry, body))
 
 
 @router.post(TRIGGER_SCHEDULE)

@@ -67,8 +67,8 @@ def post_redeliver(request: Request) -> ParsedRequest:
     )
     if body.dry_run:
         return Read(partial(deliveries.preview, request=redelivery, principal=request.principal))
-    retry = Change(deliveries.empty_op)
-    return DeferredChange(partial(deliveries.prepare, request=redelivery, principal=request.principal), retry=retry)
+    query = partial(deliveries.prepare, request=redelivery, principal=request.principal)
+    return DeferredChange(query, retry=lambda _: Change(deliveries.empty_op))
 
 
 @router.get(LIST_RULES)
