@@ -6,7 +6,13 @@ from typing import Final
 from fencepost.cli.output import Bad, Good, Page, Part, Table, Warn
 from fencepost.client import health
 from fencepost.client.formatting import format_slots
-from fencepost.client.problems import abbreviate, cluster_problems, describe_tolerance, job_problems
+from fencepost.client.problems import (
+    abbreviate,
+    cluster_problems,
+    describe_seeking_owner,
+    describe_tolerance,
+    job_problems,
+)
 from fencepost.models.cluster import StatusForm, VoterForm
 
 MAX_INSTANCES: Final = 20
@@ -42,8 +48,8 @@ def headline(view: StatusForm) -> list[Part]:
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
     problems: list[Part] = [Bad(f"- {each.message}") for each in (*cluster_problems(view), *job_problems(view))]
-    if view.owner is None and health.is_joining(view):
-        return [Warn(f"{view.node} is a replacement and has not found the owner yet. {connected}"), *problems]
+    if health.is_seeking_owner(view):
+        return [Warn(f"{describe_seeking_owner(view)}. {connected}"), *problems]
     if view.owner is None:
         return [Bad(f"No owner: no new runs start. {connected}"), *problems]
     style = Good if quorum.available == quorum.total else Warn

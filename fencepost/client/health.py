@@ -80,6 +80,11 @@ def is_joining(status: StatusForm) -> bool:
     return any(each.name == status.node and each.suffrage in {"not_accepted", "catching_up"} for each in status.voters)
 
 
+def is_seeking_owner(status: StatusForm) -> bool:
+    """Return whether the responding voter is a replacement that knows no owner, although there may be one."""
+    return status.owner is None and is_joining(status)
+
+
 def disks_block_work(status: StatusForm) -> bool:
     """Return whether fewer than a majority of voters have the disk space for new work."""
     return sum(not voter.disk_low for voter in status.voters) < quorum(status).required

@@ -93,6 +93,11 @@ def abbreviate(names: Sequence[str]) -> str:
     return ", ".join(names[:MAX_LISTED]) + (f" and {len(names) - MAX_LISTED} more" if len(names) > MAX_LISTED else "")
 
 
+def describe_seeking_owner(status: StatusForm) -> str:
+    """Return the headline for a replacement that knows no owner, without a final period."""
+    return f"{status.node} is a replacement and has not found the owner yet"
+
+
 def describe_tolerance(quorum: health.Quorum) -> str:
     """State how many more voters may fail, without a final period."""
     if quorum.unknown:

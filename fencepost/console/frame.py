@@ -6,12 +6,14 @@ from datetime import datetime
 from typing import Final, Literal
 
 from fencepost.client import health
+from fencepost.client.problems import describe_seeking_owner
 from fencepost.console.account import Fetched
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.ids import format_timestamp
 
 LIVE_S: Final = 3.0
 """Data older than this is marked as not live."""
+ASK_ANOTHER_VOTER: Final = "Only the other voters know whether runs start."
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +43,7 @@ class Frame:
         node: the responding voter; None, like the other optional fields, before the first response.
         unresolved: number of attempts awaiting attestation.
         starts: whether new runs start, as display text.
+        is_joining: the responding voter is a replacement that has not found the owner, so it cannot judge the others.
     """
 
     node: str | None
@@ -52,6 +55,7 @@ class Frame:
     starts: str = "unknown"
     fetched_at: str | None = None
     has_quorum: bool = False
+    is_joining: bool = False
 
     @property
     def live(self) -> bool:
@@ -64,6 +68,8 @@ class Frame:
         unreachable = [each.name for each in self.posts if not each.connected]
         connected = f"{len(self.posts) - len(unreachable)} of {len(self.posts)}"
         owner = next((each.name for each in self.posts if each.is_owner), None)
+        if self.is_joining:
+            return f"{connected} connected to {self.node}, owner: unknown"
         return f"{connected}, owner: {owner or 'none'}" + (
             f", unreachable: {', '.join(unreachable)}" if unreachable else ""
         )
@@ -78,7 +84,7 @@ def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
     posts = [VoterMarker(each.name, each.connected, each.name == view.owner) for each in view.voters]
     age_s = max(0.0, now.timestamp() - status.at_ms / 1_000)
     starts = "no, there is no owner" if view.owner is None else "yes" if view.frozen is None else "no, frozen"
-    starts = starts if age_s < LIVE_S else "unknown"
+    starts = starts if age_s < LIVE_S and not health.is_seeking_owner(view) else "unknown"
     fetched_at = format_timestamp(status.at_ms // 1_000 * 1_000)
     banners = tuple(_banners(view, status, posts, age_s))
     return Frame(
@@ -91,6 +97,7 @@ def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
         starts,
         fetched_at,
         not health.quorum(view).is_lost,
+        health.is_seeking_owner(view),
     )
 
 
@@ -102,6 +109,8 @@ def _banners(
         yield Banner(
             "pending", "Not live.", f"Showing the last response from {view.node}. {status.error or 'Retrying.'}"
         )
+    elif health.is_seeking_owner(view):
+        yield Banner("pending", f"{describe_seeking_owner(view)}.", ASK_ANOTHER_VOTER)
     elif view.owner is None:
         connected = sum(each.connected for each in posts)
         detail = f"{connected} of {len(posts)} voters are connected. No new runs start. Running jobs continue."

@@ -4,7 +4,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from fencepost.client import health
 from fencepost.client.formatting import plural
+from fencepost.client.problems import describe_seeking_owner
+from fencepost.console.frame import ASK_ANOTHER_VOTER
 from fencepost.console.members import WorkerRow, worker_rows
 from fencepost.models.cluster import StatusForm, TroubledForm
 from fencepost.runner.management.api.status import MAX_LISTED
@@ -31,7 +34,9 @@ def findings(status: StatusForm, unknown_runs: int, problems: Sequence[str]) -> 
     `problems` are the messages of the cluster's health problems.
     """
     workers = worker_rows(status)
-    if status.owner is None:
+    if health.is_seeking_owner(status):
+        yield Finding("human", describe_seeking_owner(status), ASK_ANOTHER_VOTER)
+    elif status.owner is None:
         yield Finding("human", "The cluster has no owner", "No new runs start. Running jobs continue.")
     if status.workers is not None and not any(worker.ready for worker in workers):
         yield Finding("human", "No worker is ready", _describe_workers(workers, status.runs.get("Pending", 0)))

@@ -77,7 +77,9 @@ def worker_rows(status: StatusForm) -> list[WorkerRow]:
 def _voter_row(voter: VoterForm, status: StatusForm, lag: int) -> VoterRow:
     """Build the display row of a voter that is `lag` log entries behind, with its role, clock skew and warnings."""
     if not voter.connected:
-        return VoterRow(voter.name, "Unreachable", "unknown", "unknown")
+        return VoterRow(
+            voter.name, "Not connected" if health.is_joining(status) else "Unreachable", "unknown", "unknown"
+        )
     clock = "" if voter.name == status.node else "unknown"
     if (ahead_s := voter.clock_ahead_s) is not None:
         offset = f"{duration(abs(ahead_s))} {'ahead' if ahead_s > 0 else 'behind'}"

@@ -138,6 +138,22 @@ async def test_without_an_owner_workers_and_clocks_are_unavailable(voters: tuple
         assert "Clocks unavailable" in shown(text, "state")
 
 
+async def test_an_unconnected_replacement_reports_no_outage():
+    voters = cluster()
+    for each in voters:
+        each.owner.owned_by = each.node.leader = None
+        own = each.node.status().name
+        peers = [PeerStatus(name, name == own, 0, "d", "not_accepted") for name in ("node1", "node2", "node3")]
+        set_peers(each.node, tuple(peers))
+    async with console(voters) as site:
+        await site.sign_in()
+        for page in ("", "cluster", "runs"):
+            text = (await site.get(page)).lower()
+            assert "is a replacement and has not found the owner yet" in text
+            claims = ("has no owner", "is no owner", "owner: none", "no new runs start", "unreachable")
+            assert [claim for claim in claims if claim in text] == []
+
+
 async def test_a_backup_is_old_after_two_days() -> None:
     incident = payouts.build_payouts(bad=False)
     at_ms = incident.now_ms
