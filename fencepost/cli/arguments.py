@@ -1,5 +1,7 @@
 """Parses the names and times that commands take as arguments."""
 
+import shlex
+
 from fencepost.cli.parser import Parser
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
@@ -13,9 +15,17 @@ from fencepost.runner.ids import NAME, format_timestamp, is_job, job_id, job_nam
 def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:
     """Parse `NAMESPACE/NAME`; raises an InputError that calls the object a `kind`."""
     namespace, _, name = text.partition("/")
+    if kind == "schedule" and NAME.fullmatch(namespace) and is_job(name):
+        raise InputError(not_a_schedule_message(JobName(namespace, job_id(name))))
     if NAME.fullmatch(namespace) is None or NAME.fullmatch(name) is None:
         raise InputError(f"invalid {kind} name {quoted(text)}: expected NAMESPACE/NAME, each {NAME_FORM}")
     return ScheduleName(namespace, name)
+
+
+def not_a_schedule_message(job: JobName) -> str:
+    """Return the error for a job's name in place of a schedule's, with the command that explains its state."""
+    name = f"{job.namespace}/{job.id}"
+    return f"{quoted(name)} is a one-off job, not a schedule; see `fencepost job show {shlex.quote(name)}`"
 
 
 def time_argument(text: str, option: str) -> str:

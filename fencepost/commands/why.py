@@ -6,11 +6,12 @@ from functools import partial
 from msgspec.structs import asdict
 
 from fencepost.cli import schedule_text
-from fencepost.cli.arguments import query_time, schedule_name
+from fencepost.cli.arguments import not_a_schedule_message, parse_job_name, query_time, schedule_name
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
-from fencepost.errors import Exit
+from fencepost.errors import Exit, Failure, InputError
+from fencepost.models.jobs import JobName
 from fencepost.runner.ids import format_timestamp
 
 
@@ -28,9 +29,27 @@ def register(commands: Commands) -> None:
 
 def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
     now_ms = shell.now_ms()
-    call = api.why(
-        **asdict(schedule_name(arguments.schedule)),
-        first=query_time(arguments.first, now_ms, "--from"),
-        last=query_time(arguments.last, now_ms, "--to") or format_timestamp(now_ms),
-    )
-    return shell.show(arguments, shell.client.read(call), partial(schedule_text.why, schedule=arguments.schedule))
+    first = query_time(arguments.first, now_ms, "--from")
+    last = query_time(arguments.last, now_ms, "--to") or format_timestamp(now_ms)
+    try:
+        call = api.why(**asdict(schedule_name(arguments.schedule)), first=first, last=last)
+        result = shell.client.read(call)
+    except InputError as error:
+        if job := _find_job(arguments.schedule, shell):
+            raise InputError(not_a_schedule_message(job)) from error
+        raise
+    except Failure as error:
+        if error.code == "no_such_schedule" and (job := _find_job(arguments.schedule, shell)):
+            raise Failure(not_a_schedule_message(job), code=error.code) from error
+        raise
+    return shell.show(arguments, result, partial(schedule_text.why, schedule=arguments.schedule))
+
+
+def _find_job(text: str, shell: Shell) -> JobName | None:
+    """Return `NAMESPACE/ID` as a job's name if that job is known to exist."""
+    try:
+        job = parse_job_name(text)
+        shell.client.read(api.job(**asdict(job)))
+    except (InputError, Failure, UnicodeEncodeError):
+        return None
+    return job

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.console.pages.now import ROWS
+from fencepost.errors import InputError
 from tests.support import incident
 from tests.support.console import console
 from tests.support.jobs import submit
@@ -26,6 +27,21 @@ def test_cli_finds_jobs_by_the_callers_id():
     )
     assert (fields["task"], json.loads(fields["args"])) == ("charge", {"order": 42, "currency": "EUR"})
     assert "call" not in fields
+
+
+def test_why_of_a_job_points_to_job_show():
+    driver = incident.build_incident()
+    for job_id in ("Order/42 b", "later"):
+        submit(driver, job_id, namespace="ops")
+    owner, _ = incident.voters(driver.db)
+    assert incident.cli_output(owner, ["why", "ops/later"]).endswith("see `fencepost job show ops/later`")
+    for name in ("ops/Order/42 b", "ops/job:Order%2F42%20b"):
+        with pytest.raises(InputError, match="not a schedule; see `fencepost job show 'ops/Order/42 b'`"):
+            incident.cli_output(owner, ["why", name])
+    assert "`fencepost schedules` lists them" in incident.cli_output(owner, ["why", "ops/neither"])
+    for name in ("ops/Neither", "ops/\udcff", "ops"):
+        with pytest.raises(InputError, match="invalid schedule name"):
+            incident.cli_output(owner, ["why", name])
 
 
 @pytest.mark.slow
