@@ -312,6 +312,7 @@ async def _run_components(
     """
     stopping = asyncio.Event()
     on_signal(stopping.set)
+    guarded = partial(exit_on, fatal=FailStop, data_dir=config.data_dir)
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
         running = {
             "the voter": node.run(),
@@ -321,14 +322,14 @@ async def _run_components(
             "the credential cache": shared.run(),
             "the invitations": invitations.run(),
         }
-        tasks = [group.create_task(exit_on(run_forever(name, part), FailStop)) for name, part in running.items()]
+        tasks = [group.create_task(guarded(run_forever(name, part))) for name, part in running.items()]
         await shared.loaded.wait()  # before that, valid credentials would be rejected
         for each in listeners:
             await each.start()
             stack.push_async_callback(each.close)
-        tasks += [group.create_task(exit_on(run_forever("a listener", each.watch()), FailStop)) for each in listeners]
+        tasks += [group.create_task(guarded(run_forever("a listener", each.watch()))) for each in listeners]
         if stdin is not None:
-            tasks.append(group.create_task(exit_on(stdin.run(), FailStop)))
+            tasks.append(group.create_task(guarded(stdin.run())))
         if tls is not None:
             tasks.append(group.create_task(tls.renewal.run()))
         _log.info("listening", **_addresses(config))

@@ -5,10 +5,13 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Coroutine
+from pathlib import Path
 from types import FrameType
 from typing import Final, NoReturn
 
 import structlog
+
+from fencepost.full_disk import full_disk_advice
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
@@ -42,12 +45,20 @@ def _exit_on_second_signal(number: int, _: FrameType | None) -> NoReturn:
     os._exit(1)
 
 
-async def exit_on(coroutine: Coroutine[object, object, object], *fatal: type[BaseException]) -> None:
-    """Await a coroutine. If it raises a `fatal` type, log it and exit the process at once, with status 1."""
+async def exit_on(
+    coroutine: Coroutine[object, object, object], fatal: type[BaseException], data_dir: Path | None = None
+) -> None:
+    """Await a coroutine. If it raises `fatal`, log it and exit the process at once, with status 1.
+
+    Args:
+        data_dir: if its disk is full, the message begins with that.
+    """
     try:
         await coroutine
     except fatal as error:
-        exit_now(f"{type(error).__name__}: {error}")
+        reason = f"{type(error).__name__}: {error}"
+        advice = None if data_dir is None else full_disk_advice(data_dir)
+        exit_now(reason if advice is None else f"{advice} ({reason})")
 
 
 async def run_forever(name: str, coroutine: Coroutine[object, object, object]) -> NoReturn:

@@ -8,8 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from fencepost.cluster.errors import FailStop, fail_stop_on_error
 from fencepost.cluster.storage.sqlite import unusable_file_error
 from fencepost.full_disk import full_disk_advice
+from fencepost.process import shutdown
 from fencepost.process.system import SystemClock
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Ledger
@@ -44,3 +46,18 @@ def test_a_running_worker_names_a_full_disk_when_a_write_fails(monkeypatch, tmp_
         pretend_disk(monkeypatch, f_bavail=0)
         with pytest.raises(LedgerBroken, match=f"disk full: 0 KiB free on the file system of {tmp_path};"):
             ledger.adopt_lineage(Lineage("cluster", 1), "")
+
+
+@pytest.mark.parametrize(("blocks", "start"), [(0, "disk full: 0 KiB free on the"), (10**5, "FailStop: writing")])
+async def test_a_running_voter_names_a_full_disk_when_a_write_fails(monkeypatch, tmp_path, blocks, start):
+    async def write():
+        with fail_stop_on_error("writing raft.db"):
+            raise sqlite3.OperationalError("disk I/O error")
+
+    reasons = []
+    monkeypatch.setattr(shutdown, "exit_now", reasons.append)
+    pretend_disk(monkeypatch, f_bavail=blocks)
+    await shutdown.exit_on(write(), FailStop, tmp_path)
+    (reason,) = reasons
+    assert reason.startswith(start)
+    assert "disk I/O error" in reason
