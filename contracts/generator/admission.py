@@ -186,7 +186,8 @@ def _credential_paths() -> dict[str, Any]:
     }
     pools = {"description": "The allowed pools; null for all.", "type": ["array", "null"], "items": {"type": "string"}}
     urls = {"description": "The current admission URLs of all voters.", "type": "array", "items": {"type": "string"}}
-    properties = {"pools": pools, "urls": urls}
+    defined = urls | {"description": "The pools that this voter knows; only if `pools` is null."}
+    properties = {"pools": pools, "urls": urls, "defined_pools": defined}
     as_json = {"application/json": {"schema": {"type": "object", "properties": properties, "required": ["pools"]}}}
     as_pem = {"application/x-pem-file": {"schema": {"type": "string"}}}
     scope = {

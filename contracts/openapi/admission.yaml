@@ -325,6 +325,11 @@ paths:
                     type: array
                     items:
                       type: string
+                  defined_pools:
+                    description: The pools that this voter knows; only if `pools` is null.
+                    type: array
+                    items:
+                      type: string
                 required:
                 - pools
         '400':

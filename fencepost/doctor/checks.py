@@ -32,7 +32,9 @@ from fencepost.doctor.host_checks import (
 )
 from fencepost.doctor.kubernetes import check_kubernetes
 from fencepost.doctor.listeners import loopback_problems, refused_peer_text
-from fencepost.models.cluster import ALLOW_POOL_HINT, UNLIST_POOLS_HINT, StatusForm, WorkersForm
+from fencepost.doctor.local_worker import check_local_worker, is_unregistered
+from fencepost.doctor.pools import check_pools
+from fencepost.models.cluster import StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
 
 WORKER_LOW_BYTES: Final = 80 << 20
@@ -115,6 +117,7 @@ def _check_voter(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
         yield from check_disk(facts.disk, LOW_BYTES)
     yield check_open_file_limit(facts.connections)
     yield from check_certificates(facts.certificates)
+    yield from check_local_worker(facts)
     if reports_cluster:
         yield from _check_peers(facts)
         yield _check_quorum(facts)
@@ -304,7 +307,11 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
     yield "configuration", "good", f"{config.name}, {config.slots.total} slots, pools {pools}"
     if facts.stopped:
         yield "process", "wrong", f"{config.name} is not running: start it with {_start_command('worker', facts.file)}"
-    yield from _credential_mismatches(config.token, nodes, facts.voters, config.name)
+    voters = facts.voters
+    if is_unregistered(config.token, nodes):
+        voters = {url: probe for url, probe in voters.items() if probe.status != HTTPStatus.UNAUTHORIZED}
+    else:
+        yield from _credential_mismatches(config.token, nodes, voters, config.name)
     others = [holder for holder in facts.certificates if holder != config.name]
     if others:
         yield (
@@ -314,8 +321,9 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
         )
     else:
         yield from check_certificates(facts.certificates)
-    yield from _check_admission(facts.voters)
-    yield from _check_pools(facts, nodes)
+    if voters:
+        yield from _check_admission(voters)
+    yield from check_pools(facts, nodes)
     if facts.kubernetes is not None:
         yield from check_kubernetes(facts.kubernetes)
     if facts.accounts_error is not None:
@@ -340,24 +348,6 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
         if facts.limits_error
         else ("limits", "good", f"file and process limits allow {config.slots.total} slots")
     )
-
-
-def _check_pools(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
-    """Yield a failed check for each listed pool that the credential does not allow, and a note for the reverse.
-
-    The allowed pools come from the running voters' responses and from local voter files.
-    """
-    allowed = {url: scope.pools for url, probe in facts.voters.items() if (scope := probe.decode(CredentialScope))}
-    for node in nodes:
-        for principal, token in node.config.principals:
-            if hmac.compare_digest(token, facts.config.token):
-                allowed[node.file.name] = principal.pools
-    for pool in sorted(facts.config.pools or ()):
-        if sources := ", ".join(name for name, pools in allowed.items() if pools is not None and pool not in pools):
-            yield "pools", "wrong", f"its credential does not allow pool {pool} ({sources}): {ALLOW_POOL_HINT}"
-    named = {pool for pools in allowed.values() for pool in pools or ()}
-    if facts.config.pools is not None and (omitted := ", ".join(sorted(named - facts.config.pools))):
-        yield "pools", "note", f"its credential allows {omitted}, which it does not list: {UNLIST_POOLS_HINT}"
 
 
 def _credential_mismatches(

@@ -35,6 +35,7 @@ from fencepost.doctor.facts import (
 )
 from fencepost.doctor.kubernetes import collect_kubernetes_facts
 from fencepost.doctor.listeners import address_on_other_host, names_bound_to_loopback
+from fencepost.doctor.local_worker import find_local_worker
 from fencepost.doctor.probes import probe_all
 from fencepost.errors import InputError
 from fencepost.process.host_limits import reserve_listener_connections
@@ -205,6 +206,7 @@ def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
         sqlite_problem=sqlite_problem(),
         connections=reserve_listener_connections(),
         loopback_names=names_bound_to_loopback(config),
+        local_worker=find_local_worker(file, config),
         certificates=certificates,
     )
 

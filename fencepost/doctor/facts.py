@@ -12,6 +12,7 @@ from fencepost.config.address import Address
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.files import NodeConfig, WorkerConfig
 from fencepost.process.systemd import Unit
+from fencepost.provisioning.local_worker import PendingWorker
 
 T = TypeVar("T")
 
@@ -40,10 +41,11 @@ class ClusterView(Struct, frozen=True):
 
 
 class CredentialScope(Struct, frozen=True):
-    """The response of `/v1/scope`; `pools` is None if all are allowed, and older voters omit `urls`."""
+    """The response of `/v1/scope`; `pools` is None if all are allowed, and older voters omit the rest."""
 
     pools: frozenset[str] | None = None
     urls: tuple[str, ...] = ()
+    defined_pools: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,6 +106,7 @@ class NodeFacts:
         connections: capacity per listener under this process's open file limit.
         loopback_names: the host names under `[listen]` that resolve to loopback here, with those addresses.
         certificates: days until expiry, by holder.
+        local_worker: the worker beside it that it has not registered, or why the request cannot be read.
     """
 
     file: Path
@@ -118,6 +121,7 @@ class NodeFacts:
     connections: int = 0
     loopback_names: Mapping[str, str] = field(default_factory=dict)
     certificates: Mapping[str, int] = field(default_factory=dict)
+    local_worker: PendingWorker | str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import Final
 
 import structlog
+from msgspec.structs import replace
 
 from fencepost.client.failover import Response
 from fencepost.cluster.errors import Unfit
@@ -14,7 +15,7 @@ from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig
 from fencepost.models.calls import Change
 from fencepost.models.credentials import ADD_CREDENTIAL, JOIN_CLUSTER, AddCredentialBody, JoinBody
-from fencepost.provisioning.local_worker import FILE_NAME, POOLS, PendingWorker, read_pending
+from fencepost.provisioning.local_worker import FILE_NAME, POOLS, PendingWorker, read_pending, write_request
 
 RETRY_S: Final = 0.2
 SETTLE_TRIES: Final = 50
@@ -35,11 +36,12 @@ async def register_local_worker(config: NodeConfig, send: SendChange) -> None:
         why = await _register(worker, config, send)
         if why is None:
             _log.info("worker registered", worker=worker.name)
+            (config.data_dir / FILE_NAME).unlink()
+            sync_folder(config.data_dir)
         else:
             fix = "empty its directory, then run `fencepost worker add NAME | fencepost join DIR`"
             _log.error("worker not registered", worker=worker.name, why=why, fix=fix)
-        (config.data_dir / FILE_NAME).unlink()
-        sync_folder(config.data_dir)
+            write_request(config.data_dir, replace(worker, error=why))
     except (Unfit, OSError) as error:
         _log.error("worker registration failed", why=str(error))
 

@@ -240,7 +240,7 @@ def _served_routes(
             [
                 *admission_routes(admission),
                 renewal_route,
-                scope_route(management.join_config.admission_urls),
+                scope_route(management.join_config.admission_urls, node.read),
                 join_route(management),
                 *invitations.admission_routes(),
             ],

@@ -24,18 +24,20 @@ FILE_NAME: Final = "worker-to-register.json"
 POOLS: Final = ("default",)
 
 
-class PendingWorker(msgspec.Struct, frozen=True):
+class PendingWorker(msgspec.Struct, frozen=True, omit_defaults=True):
     """A worker whose files exist, but whose credential the cluster may not know yet.
 
     Attributes:
         secret: the invitation that the voter creates and redeems for it.
         digest: hex SHA-256 of its token.
+        error: why the voter gave up; kept for `doctor`.
     """
 
     name: Name
     secret: Digest
     digest: Digest
     host: str
+    error: str | None = None
 
     def __repr__(self) -> str:
         """Omit the secret."""
@@ -53,11 +55,10 @@ def create_worker(folder: Path, name: str, voter: NodeConfig, now_ms: int, token
     secret = token_hex(join.SEED_BYTES)
 
     def register(digest: str) -> str | None:
-        pending, path = PendingWorker(name, secret, digest, socket.gethostname()), voter.data_dir / FILE_NAME
         try:
-            replace_file(path, msgspec.json.encode(pending).decode() + "\n", 0o600)
+            write_request(voter.data_dir, PendingWorker(name, secret, digest, socket.gethostname()))
         except OSError as error:
-            raise Failure(f"{path}: cannot be written: {error.strerror}") from error
+            raise Failure(f"{voter.data_dir / FILE_NAME}: cannot be written: {error.strerror}") from error
         if voter.tls is None:
             return None
         from fencepost.tls.authority import Authority, new_key_and_csr  # noqa: PLC0415 - slow, and only for TLS
@@ -79,6 +80,17 @@ def create_worker(folder: Path, name: str, voter: NodeConfig, now_ms: int, token
 
 def read_pending(data_dir: Path) -> PendingWorker | None:
     """Return the worker that a voter has yet to register, if any. Raises Unfit if the file is unusable."""
+    worker = read_request(data_dir)
+    return worker if worker is not None and worker.error is None else None
+
+
+def write_request(data_dir: Path, worker: PendingWorker) -> None:
+    """Store a request durably, readable only by its owner. Raises OSError."""
+    replace_file(data_dir / FILE_NAME, msgspec.json.encode(worker).decode() + "\n", 0o600)
+
+
+def read_request(data_dir: Path) -> PendingWorker | None:
+    """Return the pending or failed request, if any. Raises Unfit if the file is unusable."""
     path = data_dir / FILE_NAME
     try:
         return msgspec.json.decode(path.read_bytes(), type=PendingWorker)

@@ -2,6 +2,7 @@
 
 import errno
 import json
+import re
 import signal
 
 import pytest
@@ -62,5 +63,10 @@ def test_a_pool_that_only_the_worker_lists_is_diagnosed_and_the_advice_works(tmp
         assert "does not allow" not in cli("status")
         worker.write_text('pools = ["default"]\n' + unrestricted)
         assert pool_verdicts(worker) == ["note"], "the file omits a pool of the credential"
+        worker.write_text(re.sub(r"(?m)^slots = .*", "slots = {other = 8, pool = {gpu = 1, gup = 1}}", unrestricted))
+        assert pool_verdicts(worker) == ["wrong"], "the credential does not allow gup"
+        voter.write_text(voter.read_text().replace('pools = ["default", "gpu"]', ""))
+        cluster.processes["node1"].send_signal(signal.SIGHUP)
+        wait_for("a note that gup is not defined", lambda: pool_verdicts(worker) == ["note"])
     finally:
         cluster.stop()

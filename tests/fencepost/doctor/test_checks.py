@@ -5,6 +5,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from fencepost.cli.output import plain
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Timing as RaftTiming
@@ -318,3 +320,25 @@ def test_a_voter_that_a_worker_cannot_learn_is_named_unless_it_is_behind_a_proxy
     assert f"a voter is at {moved}, but the worker cannot learn it" in told(worker(direct, SILENT))
     proxied = Probe(outcome="answered", status=200, body={"urls": [moved]})
     assert moved not in told(worker(proxied, proxied))
+
+
+@pytest.mark.parametrize(
+    ("scope", "expected"),
+    [
+        ({"pools": ["default", "gpu"]}, [("wrong", "does not allow: correct the name (allowed: default, gpu)")]),
+        ({"pools": None, "defined_pools": ["default", "gpu"]}, [("note", "not defined: correct the name")]),
+        ({"pools": ["gpu", "gup"]}, []),
+        ({"pools": None, "defined_pools": ["gpu", "gup"]}, []),
+        ({"pools": None}, []),
+    ],
+)
+def test_slots_for_a_pool_that_the_worker_cannot_serve_are_reported(scope, expected):
+    config = replace(WORKER, pools=None, slots=Places(8, {}, {"gpu": 1, "gup": 2}))
+    probe = Probe(outcome="answered", status=200, body=scope)
+    found = [each for each in evaluate([worker(probe, probe, config=config)]) if each.check == "pools"]
+    for finding, (verdict, text) in zip(found, expected, strict=True):
+        assert (finding.verdict, finding.says.startswith("slots.pool.gup "), text in finding.says) == (
+            verdict,
+            True,
+            True,
+        )

@@ -1,17 +1,22 @@
 """A worker that is set up beside a voter, and registered by it later."""
 
+import asyncio
 import hashlib
 import json
 import shutil
+import time
 
 import pytest
 
 from fencepost.client.failover import Response
 from fencepost.config import packaged
 from fencepost.config.files import load_node, load_worker
+from fencepost.doctor import collect
+from fencepost.doctor.checks import evaluate
+from fencepost.doctor.facts import Probe
 from fencepost.main import main
 from fencepost.process import local_worker
-from fencepost.provisioning.local_worker import read_pending
+from fencepost.provisioning.local_worker import FILE_NAME, read_pending
 from tests.support.processes import ROOT
 
 ADD, JOIN = "/v1/credentials/add", "/v1/join"
@@ -70,6 +75,43 @@ async def test_a_registration_continues_after_a_restart(voter):
 async def test_another_credential_of_that_name_is_left_alone(voter):
     assert {path for path, _ in (await register(voter, 409, 401))[1:]} == {JOIN}
     assert read_pending(voter.data_dir) is None
+    assert await register(voter, 200) == []
+
+
+@pytest.fixture
+def doctor(tmp_path, monkeypatch):
+    """Return a function that lists the findings about registration and credentials while all voters answer 401."""
+    monkeypatch.setattr(
+        collect, "probe_all", lambda urls, *_: dict.fromkeys(urls, Probe(outcome="answered", status=401))
+    )
+
+    def run():
+        paths = [tmp_path / "c" / "node1.toml", tmp_path / "c-worker"]
+        found = evaluate(collect.collect_facts(paths, collect.Clocks(time.time, time.monotonic)))
+        return [
+            (each.verdict, each.says)
+            for each in found
+            if each.check == "local_worker" or (each.about == "worker.toml" and each.check in {"credentials", "voters"})
+        ]
+
+    return run
+
+
+def test_doctor_explains_an_unregistered_worker_until_it_is_replaced(voter, doctor, tmp_path):
+    ((verdict, text),) = doctor()
+    assert (verdict, text.partition(":")[0]) == ("note", "the worker web is not registered yet")
+    asyncio.run(register(voter, 409, 401))
+    ((verdict, text),) = doctor()
+    assert verdict == "wrong"
+    assert "web could not be registered (another credential has its name)" in text
+    assert f"`fencepost worker add NAME | fencepost join {tmp_path}/c-worker`" in text
+    load_worker(tmp_path / "c-worker" / "worker.toml").credential.write_text("a" * 64 + "\n")
+    assert not any("registered" in text for _, text in doctor())
+
+
+def test_doctor_reports_an_unreadable_request(voter, doctor):
+    (voter.data_dir / FILE_NAME).write_text("{")
+    assert f"{FILE_NAME}: cannot be read; delete it" in doctor()[0][1]
 
 
 @pytest.mark.parametrize(
