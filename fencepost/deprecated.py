@@ -27,6 +27,7 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("import", "--in"): "--into",
         ("import", "--p"): "--pool",
         ("import", "--po"): "--pool",
+        ("restore", "--h"): "--help",
         ("restore", "--s"): "--statement",
         ("restore", "--st"): "--statement",
         ("restore", "--sta"): "--statement",
