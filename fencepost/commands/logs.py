@@ -177,7 +177,7 @@ def _logs(arguments: Namespace, shell: Shell) -> Exit:
         streams = _both_streams(attempt)
     try:
         if arguments.follow and shell.sleep is not None:
-            _follow([*streams], shell.sleep)
+            _follow_across_outages(attempt, [*streams], shell.sleep)
         else:
             for each in streams:
                 each.fetch_written()
@@ -305,6 +305,30 @@ def _follow(open_streams: list[_Stream], sleep: Callable[[float], None]) -> None
             sleep(POLL_S)
 
 
+def _follow_across_outages(attempt: _Attempt, open_streams: list[_Stream], sleep: Callable[[float], None]) -> None:
+    """Follow streams, resuming after a worker restart or a failover for as long as the attempt is in progress.
+
+    Raises Failure if the first request fails, or one that was sent after the attempt finished or became Unknown.
+    """
+    is_in_progress, warned_at = True, None
+    while open_streams:
+        try:
+            _follow(open_streams, sleep)
+        except (Forbidden, Unauthenticated):
+            raise
+        except Failure:
+            if attempt.worker is None or not is_in_progress:
+                raise
+            run = _fetch_from_owner(attempt.run_id, attempt.shell, sleep)
+            unfinished = [each.n for each in run.attempts if each.ended_at is None]
+            is_in_progress = run.state in IN_PROGRESS and attempt.n in unfinished
+            offsets = [each.offset for each in open_streams]
+            if is_in_progress and offsets != warned_at:
+                attempt.shell.warn(f"output from worker {cell(attempt.worker)} is unavailable; still trying")
+                warned_at = offsets
+            sleep(POLL_S)
+
+
 def _has_output(streams: Sequence[_Stream]) -> bool:
     """Return whether any stream has been read past offset 0, even if its buffer is now empty."""
     return any(each.offset for each in streams)
@@ -351,7 +375,7 @@ def _not_started_reason(attempt: _Attempt, run: ShowForm | None) -> str:
     """Explain why an attempt was not launched; empty if it was."""
     for each in run.attempts if run is not None else ():
         if each.n == attempt.n and each.reason in NOT_STARTED:
-            return f"was not started: {cell(each.tail)}"
+            return f"was not started: {cell(each.tail)}" if each.tail else "was not started"
     return ""
 
 

@@ -13,6 +13,7 @@ from fencepost.worker.protocol import OutputPiece, OutputWanted, StreamName
 
 MAX_PENDING: Final = 100
 RESPONSE_TIMEOUT_S: Final = 5.0
+_SENDS: Final = 2
 
 
 class OutputUnavailable(Exception):
@@ -47,6 +48,8 @@ class OutputRequests:
     ) -> OutputPiece:
         """Fetch a chunk of an attempt's output from its worker.
 
+        The request is repeated once, because the worker may have abandoned the poll whose response carried it.
+
         Args:
             epoch: part of the request ID, so that responses to earlier owners never match.
             attempt_key: run ID and attempt number.
@@ -61,12 +64,14 @@ class OutputRequests:
         wanted = OutputWanted(f"{epoch}.{next(self._numbers)}", *attempt_key, stream, offset, back)
         request = _PendingRequest(worker, wanted, asyncio.get_running_loop().create_future())
         self._pending[wanted.id] = request
-        wake(worker)
         try:
-            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
-                return await request.answer
-        except TimeoutError:
-            raise OutputUnavailable(f"worker {worker} did not respond within {RESPONSE_TIMEOUT_S:.0f} s") from None
+            for _ in range(_SENDS):
+                request.is_sent = False
+                wake(worker)
+                await asyncio.wait([request.answer], timeout=RESPONSE_TIMEOUT_S / _SENDS)
+                if request.answer.done():
+                    return request.answer.result()
+            raise OutputUnavailable(f"worker {worker} did not respond within {RESPONSE_TIMEOUT_S:.0f} s")
         finally:
             del self._pending[wanted.id]
 

@@ -126,6 +126,7 @@ REFUSED: dict[str, Any] = {
     [
         ({"n": 2, "reason": None, "tail": ""}, "wrote nothing"),
         (REFUSED, "was not started: df -h: No such file or directory"),
+        ({"n": 2, "reason": "not_started", "tail": ""}, "was not started"),
     ],
 )
 def test_an_empty_output_says_why(
@@ -228,6 +229,21 @@ def test_output_written_during_an_owner_outage_is_shown_afterwards(
         "one\ntwo\n",
         "done\nrun_id: r1\nfencepost: Failed, exit code 1; see `fencepost show r1`\n",
     )
+
+
+@pytest.mark.parametrize("state", ["Active", "Succeeded", "Unknown"])
+def test_follow_resumes_after_a_worker_restart_unless_the_run_becomes_unknown(tmp_path, capsys, monkeypatch, state):
+    monkeypatch.setattr(remote.time, "sleep", lambda _: None)
+    attempts = [{"n": 2, "tail": "", "ended_at": None}]
+    active, later = (responds(ShowForm, {"state": each, "attempts": attempts}) for each in ("Active", state))
+    down = problem(503, "not_done", "worker w1 did not respond")
+    rest = [down] if state == "Unknown" else [piece(b"two\n", 4), piece(b"", 8)]
+    with ScriptedVoter(piece(b"one\n", may_grow=True), down, active, down, later, *rest, later) as voter:
+        code = main(["logs", "r1", "-f", "--stdout", "--config", write_operator_config(tmp_path, voter.url)])
+    out, err = capsys.readouterr()
+    assert (code, out) == ((1, "one\n") if state == "Unknown" else (0, "one\ntwo\n"))
+    assert err.count("output from worker w1 is unavailable; still trying") == 1
+    assert ("did not respond" in err) == (state == "Unknown")
 
 
 def test_wait_reports_an_owner_outage_and_its_end_once(

@@ -55,6 +55,21 @@ def test_an_unreachable_or_unresponsive_worker_is_reported() -> None:
     simulate(scenario)
 
 
+def test_a_request_is_repeated_if_the_poll_response_that_carried_it_was_lost() -> None:
+    async def scenario() -> None:
+        one = voter()
+        async with running(one):
+            worker = FakeWorker(one)
+            await worker.poll()
+            reading = asyncio.ensure_future(one.runner.read_output("w1", ("r1", 1), "out", 0))
+            (lost,) = (await worker.poll(5.0)).wanted
+            assert (await worker.poll(5.0)).wanted == [lost]
+            await one.admission.outputs(worker.principal, Outputs(VERSION, worker.next_number(), [piece(lost)]))
+            assert await reading == piece(lost)
+
+    simulate(scenario)
+
+
 def test_concurrent_readers_are_bounded() -> None:
     async def scenario() -> None:
         requests = OutputRequests()
