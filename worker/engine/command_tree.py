@@ -64,6 +64,7 @@ class CommandTree:
         self._next_scan_mono_s = 0.0
         self._scan_delay_s = _MIN_SCAN_S
         self._signalled: set[host.Key] = set()
+        self._not_leftovers: set[host.Key] = set()
 
     def drain(self, source: int) -> bool:
         """Store the output available on one pipe; at EOF, stop tracking the pipe and return False."""
@@ -144,6 +145,9 @@ class CommandTree:
         has_exited, limits = self._record.cause == "exited", self._limits
         past_grace_s = now_s - self._stop_mono_s - (limits.leftover_grace_s if has_exited else limits.stop_grace_s)
         alive = host.descendants(self._record.keeper)
+        if has_exited and not self._signalled:
+            orphans = (each for each in alive if each.parent == self._record.keeper[0])
+            self._not_leftovers = {each.key for each in orphans if host.exits_by_itself(each.pid)}
         unsignalled = [each for each in alive if each.key not in self._signalled]
         if past_grace_s >= 0:
             for each in alive:
@@ -155,7 +159,7 @@ class CommandTree:
             unsignalled = [each for each in unsignalled if host.send_signal(each.key, signal.SIGTERM)]
         self._signalled.update(each.key for each in unsignalled)
         if has_exited:
-            self._record.ended = len(self._signalled)
+            self._record.ended = len(self._signalled - self._not_leftovers)
         if past_grace_s >= limits.kill_s and not self._record.trouble:
             self._report_unconfirmed(
                 f"still running {limits.kill_s:.0f} s after SIGKILL; alive: process(es) {host.format_pids(alive)}",

@@ -23,6 +23,12 @@ _STOPPED: Final = "T"
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 _MAX_LISTED: Final = 20
 _HOST_NAMESPACE: Final = "pid:[4026531836]"  # the kernel's fixed ID for the host's namespace
+_PF_EXITING: Final = 0x4
+_MULTIPROCESSING_HELPERS: Final = (
+    b"from multiprocessing.resource_tracker import main",
+    b"from multiprocessing.forkserver import main",
+    b"import sys; from multiprocessing.forkserver import main",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -291,6 +297,19 @@ def initial_environment(pid: int) -> list[bytes]:
         if is_exhausted(fault):
             raise
         return []
+
+
+def exits_by_itself(pid: int) -> bool:
+    """Return whether a process is exiting, or is a helper that `multiprocessing` keeps until its program has exited.
+
+    The children of that module's fork server have its command line, so the caller must tell them apart by their parent.
+    """
+    try:
+        arguments = (_PROC / str(pid) / "cmdline").read_bytes().split(b"\0")  # empty once it is exiting
+        flags = int((_PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()[6])
+    except OSError as fault:
+        return fault.errno in {errno.ENOENT, errno.ESRCH}
+    return bool(flags & _PF_EXITING) or any(each.startswith(_MULTIPROCESSING_HELPERS) for each in arguments)
 
 
 def _has_attempt_variables(pid: int, run_id: str, attempt: int) -> bool:

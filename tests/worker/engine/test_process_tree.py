@@ -229,6 +229,20 @@ async def test_c52a_a_grandchild_that_holds_stdout_does_not_hang_it(folder: Path
     assert live_processes(folder) == []
 
 
+@pytest.mark.parametrize("method", ["spawn", "forkserver"])
+@pytest.mark.parametrize("is_joined", [True, False], ids=["joined", "abandoned"])
+async def test_the_helpers_of_multiprocessing_are_not_reported_as_leftovers(folder, method, is_joined):
+    program = (
+        f"import multiprocessing, os, time; context = multiprocessing.get_context({method!r});"
+        f"child = context.Process(target=time.sleep, args=({0 if is_joined else 300},)); child.start();"
+        f"{'child.join()' if is_joined else 'os._exit(0)'}"
+    )
+    outcome = await end_of(await start(folder, sys.executable, "-c", program))
+    assert outcome.succeeded
+    assert outcome.evidence.partition(" background")[0] == ("" if is_joined else "killed 1")
+    assert live_processes(folder) == []
+
+
 async def test_c52b_a_timeout_kills_the_tree(folder: Path) -> None:
     outcome = await shell(folder, "sleep 300 & wait", timeout_ms=100)
     assert (outcome.succeeded, outcome.reason) == (False, "timeout")
