@@ -44,10 +44,13 @@ def allow_users(users: Collection[str]) -> str:
     allowed, default_user = sorted({*config.users, *users}), config.default_user or packaged.WORKER_ACCOUNT
     text = with_accounts(TomlFile.read(path), allowed, default_user)
     state = _run("systemctl", "show", "--value", "--property=ActiveState", packaged.WORKER_UNIT)
+    becomes_root = packaged.service_user(packaged.WORKER_UNIT) != "root"
+    if becomes_root:
+        _require_idle(config)  # so that a refusal does not restart the worker
     _run("systemctl", "stop", packaged.WORKER_UNIT)
     try:
-        if packaged.service_user(packaged.WORKER_UNIT) != "root":
-            _require_idle(config)
+        if becomes_root:
+            _require_idle(config)  # a job may have started meanwhile
         notes = _move_home_out_of(path.parent)
         replace_file(path, text, 0o644)
         DROP_IN.parent.mkdir(parents=True, exist_ok=True)

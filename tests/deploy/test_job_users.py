@@ -149,7 +149,10 @@ def test_allowing_users_waits_for_jobs_and_repairs_an_unsafe_root_worker(hosts):
     first.run("fencepost worker pools worker1 default && fencepost worker pools worker2 pinned")
     first.run("fencepost trigger demo/long")
     wait_for("the job", lambda: second.run("test -e /var/tmp/started", check=False).returncode == 0)
+    main_pid = "systemctl show --value --property=MainPID fencepost-worker"
+    before = second.stdout_of(main_pid)
     refused = second.run("fencepost worker allow-users www-data", check=False)
+    assert second.stdout_of(main_pid) == before != "0"
     assert (refused.returncode, "fencepost drain worker2" in refused.stderr) == (1, True)
     second.run("! grep users /etc/fencepost-worker/worker.toml && touch /var/tmp/enough")
     wait_for("the job's result", lambda: "Succeeded" in first.stdout_of("fencepost runs --schedule demo/long"))
