@@ -80,9 +80,14 @@ def is_joining(status: StatusForm) -> bool:
     return any(each.name == status.node and each.suffrage in {"not_accepted", "catching_up"} for each in status.voters)
 
 
+def is_replaced(status: StatusForm) -> bool:
+    """Return whether the others reject the responding voter because its disk was replaced."""
+    return f"this disk of {status.node} was replaced" in (status.trouble or "")
+
+
 def is_seeking_owner(status: StatusForm) -> bool:
-    """Return whether the responding voter is a replacement that knows no owner, although there may be one."""
-    return status.owner is None and is_joining(status)
+    """Return whether the responding voter is a replacement, or replaced, and knows no owner where there may be one."""
+    return status.owner is None and (is_joining(status) or is_replaced(status))
 
 
 def disks_block_work(status: StatusForm) -> bool:

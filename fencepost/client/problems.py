@@ -94,7 +94,9 @@ def abbreviate(names: Sequence[str]) -> str:
 
 
 def describe_seeking_owner(status: StatusForm) -> str:
-    """Return the headline for a replacement that knows no owner, without a final period."""
+    """Return the headline for a replacement or replaced voter that knows no owner, without a final period."""
+    if health.is_replaced(status):
+        return f"This {status.node} was replaced and cannot see the cluster"
     return f"{status.node} is a replacement and has not found the owner yet"
 
 
@@ -124,7 +126,7 @@ def _rejected_disks(status: StatusForm) -> Iterator[HealthProblem]:
 
 def _unreachable_voters(status: StatusForm) -> Iterator[HealthProblem]:
     names = ", ".join(voter.name for voter in status.voters if not voter.connected)
-    if not names:
+    if not names or health.is_replaced(status):
         return
     if health.is_joining(status):
         yield HealthProblem(

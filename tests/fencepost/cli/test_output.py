@@ -179,6 +179,16 @@ def test_status_on_an_unconnected_replacement_blames_no_other_voter():
     assert not any(claim in text for claim in ("no new runs start", "unreachable", "different restore"))
 
 
+def test_status_on_a_replaced_host_that_returns_blames_no_other_voter():
+    voters = [{"name": "node1", "connected": False}, {"name": "node2", "connected": True, "suffrage": "voter"}]
+    trouble = "node1 rejects this voter: this disk of node2 was replaced by disk 26d8 (entry 1103) and cannot be reused"
+    view = STATUS | {"node": "node2", "owner": None, "voters": voters, "trouble": trouble}
+    text = plain(status_text.status(build(StatusForm, view)))
+    assert text.startswith("This node2 was replaced and cannot see the cluster.")
+    assert trouble in text
+    assert not any(claim in text for claim in ("no new runs start", "unreachable"))
+
+
 def test_status_says_that_an_upgrade_is_under_way_until_all_voters_run_the_new_program() -> None:
     voters = [{"name": f"node{n}", "connected": True, "applied_index": 11, "version": 2} for n in (1, 2, 3)]
     answer = STATUS | {"owner": "node1", "cluster_version": 1, "voters": [*voters[:2], voters[2] | {"version": None}]}
