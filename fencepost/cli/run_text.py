@@ -133,17 +133,27 @@ def _attest_command_hint(selector: str, recovery_config: str | None) -> ShellCom
     )
 
 
-def run(details: ShowForm, recovery_config: str | None = None) -> Page:
-    """Format a run's state, any uncertainty, and its attempts with their evidence, output and `attest` commands."""
-    page: list[Part] = [Table((), list(_properties(details)))]
-    if details.waits_for:
-        page += ["", f"Waiting for: {details.waits_for}"]
+def _duplicate_warnings(details: ShowForm) -> list[Part]:
+    """Return a paragraph for each reason why the work may be done although the run's state does not show it."""
+    page: list[Part] = []
     if details.restored:
         page += ["", "This result comes from a backup; the job may have run between that backup and the restore."]
     if details.maybe_delivered:
         page += ["", "This webhook may have been delivered. Check the receiver for its idempotency key."]
     if details.reported_result == "succeeded" and not details.endpoint:
         page += ["", "The work may be complete. Check its effects before `fencepost rerun --succeeded` repeats it."]
+    is_unreported = details.state == "Cancelled" and details.started is not False and not details.reported_result
+    if is_unreported and not details.endpoint and not details.maybe_delivered:
+        page += ["", "No result was reported, so the work may be complete. Check its effects before a rerun."]
+    return page
+
+
+def run(details: ShowForm, recovery_config: str | None = None) -> Page:
+    """Format a run's state, any uncertainty, and its attempts with their evidence, output and `attest` commands."""
+    page: list[Part] = [Table((), list(_properties(details)))]
+    if details.waits_for:
+        page += ["", f"Waiting for: {details.waits_for}"]
+    page += _duplicate_warnings(details)
     if details.unknown_because:
         first, *more = details.uncertainty or [details.unknown_because]
         page += ["", Bad(f"Unknown because: {first}") if details.state == "Unknown" else f"Unconfirmed: {first}", *more]

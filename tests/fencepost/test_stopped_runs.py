@@ -69,7 +69,9 @@ async def test_every_interface_shows_how_far_cancelled_work_got(
     for form in (decoded(job), decoded(run), *listed):
         assert (form["state"], form["started"], form["reported_result"]) == ("Cancelled", started, result)
     assert msgspec.convert(decoded(job), JobForm).started is started
-    assert in_cli in printed(["show", run_id], run, tmp_path, capsys)
+    shown = printed(["show", run_id], run, tmp_path, capsys)
+    assert in_cli in shown
+    assert ("may be complete" in shown) is (started is not False and result != "failed")
     assert ("started" in printed(["job", "show", "demo/42"], job, tmp_path, capsys)) is (started is not None)
     table = printed(["jobs"], await owner.ask("GET", "/v1/jobs"), tmp_path, capsys)
     assert ("possibly_complete" in table) is (result == "succeeded")
