@@ -23,7 +23,10 @@ _NO_BACKUP: Final = "No backup recorded. See docs/how-to/backup.md to schedule o
 
 def status(view: StatusForm) -> Page:
     """Format a status response: owner, problems, version warnings, voters, workers, run counts and last backup."""
-    voters = [(each.name, each.connected, _voting_cell(each), each.applied_index, each.disk_id) for each in view.voters]
+    voters = [
+        (each.name, each.connected, _voting_cell(each), each.applied_index if each.connected else None, each.disk_id)
+        for each in view.voters
+    ]
     runs = ", ".join(f"{count} {state}" for state, count in sorted(view.runs.items()) if count)
     details = (
         f"cluster id {view.cluster_id}, generation {view.generation}, cluster version {view.cluster_version},"

@@ -269,3 +269,15 @@ def test_status_reports_mixed_tzdata():
 
     assert "different tzdata versions (node1 2025.2, node3 2026.6)" in text("2025.2", None, "2026.6")
     assert "different tzdata" not in text("2026.6", None, "2026.6")
+
+
+def test_status_shows_no_applied_index_for_a_disconnected_voter():
+    voter = {"suffrage": None, "disk_id": None}
+    voters = [
+        voter | {"name": "node1", "connected": False, "applied_index": 1},
+        voter | {"name": "node2", "connected": True, "applied_index": 900},
+    ]
+    text = plain(status_text.status(build(StatusForm, STATUS | {"node": "node2", "voters": voters})))
+    rows = [line.split() for line in text.split("\n")]
+    assert ["node1", "no", "-", "-", "-"] in rows
+    assert ["node2", "yes", "-", "900", "-"] in rows
