@@ -159,7 +159,9 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
             f"Set `on_unknown` in {'new jobs' if run.is_job else 'the schedule'} to release future runs automatically."
         )
         return f"{later} Verify that any external work started by the task has stopped."
-    if all(map(_is_stopped_pod, uncertain)):
+    if all(map(_is_proved_stopped, uncertain)):
+        if run.kind != "pod":
+            return "Its host proved that the job has stopped. Check its effects and any external work that it started."
         return "The kubelet confirmed the stop, so cancelling the run resolves it. Otherwise, check the job's effects."
     verification = "verify on the worker's host that the job has stopped."
     if run.kind == "pod":
@@ -180,10 +182,10 @@ def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
     return is_call and attempt.last_word == GONE and attempt.reason != RESTORED
 
 
-def _is_stopped_pod(attempt: Attempt) -> bool:
-    """Return whether the attempt's own worker has proved that its pod stopped."""
+def _is_proved_stopped(attempt: Attempt) -> bool:
+    """Return whether the attempt's own worker has proved its stop, by a reboot, an empty cgroup or a pod's status."""
     proofs = (each for each in reports_of(attempt) if each.code == "quiet" and each.same_ledger is not False)
-    return attempt.kind == "pod" and attempt.reason != RESTORED and any(proofs)
+    return attempt.reason != RESTORED and any(proofs)
 
 
 def _may_be_recovered(run: Run, attempt: Attempt) -> bool:
@@ -241,12 +243,15 @@ def _describe_permit(attempt: Attempt) -> str:
 
 def _describe_launch(attempt: Attempt, *, has_ended: bool) -> list[str]:
     """Return sentences on whether the engine accepted an uncertain attempt, and on what remains unknown."""
+    is_stopped = _is_proved_stopped(attempt)
     if attempt.execution_id is None:
+        if is_stopped:
+            return ["Not known: whether it was launched, and how far it got."]
         return ["Not known: whether it was launched, whether it is alive, and how it ended."]
     since = f", started at {format_timestamp(attempt.started_ms)}" if attempt.started_ms is not None else ""
     accepted = f"The engine accepted it as {attempt.execution_id}{since}."
-    if _is_stopped_pod(attempt):
+    if is_stopped and attempt.kind == "pod":
         return [accepted, "Not known: how far it got."]
-    if has_ended:
+    if is_stopped or has_ended:
         return [accepted, "Not known: how far it got, and whether external work that it started is still running."]
     return [accepted, "Not known: whether it is alive, and how it ended."]

@@ -159,3 +159,14 @@ def test_no_report_resolves_an_attempt_left_open_by_a_restore() -> None:
     restored = unknown_because(run, [replace(attempt, reason="restored", worker="", incarnation="")]) or ""
     assert "Attempt 1 is unknown: the cluster was restored from a backup" in restored
     assert "kept as evidence but cannot resolve the run: verify on the worker's host" in restored
+
+
+@pytest.mark.parametrize("execution_id", [None, "3b0c5a52-6f0e-4c1d-9a57-0e2f6d1c8b44/71/905"])
+@pytest.mark.parametrize(("fields", "is_proof"), [("{}", True), ('{"same_ledger":false}', False)])
+def test_a_command_whose_host_rebooted_is_known_to_have_stopped(execution_id, fields, is_proof) -> None:
+    run, attempt = unknown()
+    attempt = replace(attempt, execution_id=execution_id, evidence=f'[1,"quiet","the host has rebooted",{fields}]')
+    text = unknown_because(run, [attempt]) or ""
+    assert ("Its host proved that the job has stopped" in text) is is_proof
+    for doubt in ("whether it is alive", "can still resolve this", "verify on the worker's host"):
+        assert (doubt in text) is not is_proof
