@@ -6,6 +6,7 @@ import time
 import uuid
 from argparse import Namespace
 from contextlib import suppress
+from itertools import count
 from pathlib import Path
 
 from fencepost.cli.parser import Commands, add_command, between
@@ -123,8 +124,11 @@ def _next_steps(arguments: Namespace, layout: Layout, host: HostSetup) -> str:
     if others := [name for name in layout.hosts if folder / f"{name}.toml" not in host.voters]:
         config = "" if is_packaged else f" --config {folder / 'operator.toml'}"
         lines.append("then invite the other voters; the first election needs all of them:")
+        taken = {arguments.worker, *layout.credentials()}
+        workers = (f"worker{i}" for i in count(2) if f"worker{i}" not in taken)
         lines += [
             f"  fencepost voter invite {name}{config} | ssh {layout.hosts[name]} fencepost join {folder}"
+            + (f" --local-worker {next(workers)}" if arguments.worker else "")
             + (" --start" if is_packaged else "")
             for name in others
         ]

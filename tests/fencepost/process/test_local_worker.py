@@ -60,8 +60,8 @@ def test_init_and_prepare_name_the_packaged_services(tmp_path, monkeypatch, caps
     assert capsys.readouterr().out.splitlines()[1:] == [
         "next: systemctl enable --now fencepost-runner@node1; systemctl enable --now fencepost-worker",
         "then invite the other voters; the first election needs all of them:",
-        f"  fencepost voter invite node2 | ssh 127.0.0.2 fencepost join {folder} --start",
-        f"  fencepost voter invite node3 | ssh 127.0.0.3 fencepost join {folder} --start",
+        f"  fencepost voter invite node2 | ssh 127.0.0.2 fencepost join {folder} --local-worker worker2 --start",
+        f"  fencepost voter invite node3 | ssh 127.0.0.3 fencepost join {folder} --local-worker worker3 --start",
     ]
     shutil.rmtree(folder / "data" / "node3")
     assert main(["voter", "prepare", "--config", str(folder / "node3.toml"), "--generation=1"]) == 0
@@ -141,3 +141,17 @@ def test_init_advertises_a_host_name_without_binding_it(tmp_path, options, bound
     nodes = [load_node(tmp_path / "c" / f"node{i}.toml") for i in (1, 2)]
     assert [each.listen.cluster.host for each in nodes] == [each.listen.admission.host for each in nodes] == bound
     assert nodes[1].voters["node1"] == "https://one.example:7101"
+
+
+@pytest.mark.parametrize(
+    ("options", "endings"),
+    [
+        ([], ["", ""]),
+        (["--local-worker=worker3"], [" --local-worker worker2", " --local-worker worker4"]),
+        (["--local-worker=web", "--workers=2"], [" --local-worker worker3", " --local-worker worker4"]),
+    ],
+)
+def test_init_suggests_unused_worker_names_for_the_other_hosts(tmp_path, capsys, options, endings):
+    folder = tmp_path / "c"
+    assert main(["init", str(folder), *(f"--host=node{i}=127.0.0.{i}" for i in (1, 2, 3)), *options]) == 0
+    assert [line.partition(f"join {folder}")[2] for line in capsys.readouterr().out.splitlines()[-2:]] == endings
