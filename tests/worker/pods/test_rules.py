@@ -342,3 +342,24 @@ def test_a_stop_during_submission_precedes_observation(loop, world, monkeypatch)
 
     loop.run_until_complete(cancel_while_submitting())
     assert [name for name, *_ in calls.mock_calls] == ["stop", "observe"]
+
+
+@pytest.mark.parametrize(
+    ("statuses", "loss"),
+    [
+        ([exited(128, "StartError")], "could not be started, so there is no log"),
+        ([exited(128, "StartError", restartCount=1)], "either the job printed nothing, or"),
+        ([exited(128, "StartError"), exited(0)], "either the job printed nothing, or"),
+        ([exited(128)], "either the job printed nothing, or"),
+    ],
+)
+async def test_only_a_container_that_never_started_is_known_to_have_no_log(engine, statuses, loss):
+    async def chunks(_):
+        yield b""
+
+    job = await submit(engine, TARGET)
+    engine.api.get.return_value = bound("Failed", *statuses)
+    engine.api.open_log = lambda *_, **__: nullcontext(Mock(iter_chunked=chunks))
+    with suppress(OutcomeUnknown):
+        await job.observe()
+    assert loss in await job.refresh_log()

@@ -76,11 +76,14 @@ class PodLog:
             return f"the pod's log could not be downloaded completely: {self._failure}"
         if self._copy.progress.has_gap:
             return "the node rotated the pod's log between downloads, so lines may be missing"
-        if self.size:
-            return ""
+        return "" if self.size else self._explain_empty_log()
+
+    def _explain_empty_log(self) -> str:
         if not self._containers:
             return "Kubernetes reports no container with a log"
-        return "Kubernetes returned no log lines; the node may have rotated or lost them"
+        if all(each.has_failed_to_start for each in self._containers.values()):
+            return "the container's command could not be started, so there is no log; `fencepost show` has the cause"
+        return "Kubernetes returned no log lines: either the job printed nothing, or the node no longer had its log"
 
     @property
     def tail(self) -> str:
@@ -152,6 +155,10 @@ class _ContainerLog:
         self._lock = asyncio.Lock()
         self.failure: str | None = None
         self.is_stopping = False
+
+    @property
+    def has_failed_to_start(self) -> bool:
+        return self._status.has_failed_to_start
 
     @property
     def _is_running(self) -> bool:

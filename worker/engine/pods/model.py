@@ -89,6 +89,12 @@ class ContainerStatus(Resource, frozen=True):
         return self.restart_count > 0 or self.last_state.terminated is not None
 
     @property
+    def has_failed_to_start(self) -> bool:
+        """Whether the runtime reported that it could not execute the container's command, which never ran before."""
+        terminated = self.state.terminated
+        return terminated is not None and terminated.reason == "StartError" and not self.has_earlier_start
+
+    @property
     def observed_exit_code(self) -> int | None:
         """The exit code, only if the container runtime observed it."""
         terminated = self.state.terminated
