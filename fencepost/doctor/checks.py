@@ -31,7 +31,7 @@ from fencepost.doctor.host_checks import (
     check_service,
 )
 from fencepost.doctor.kubernetes import check_kubernetes
-from fencepost.doctor.listeners import loopback_problems, refused_peer_text
+from fencepost.doctor.listeners import loopback_problems, refused_peer_text, wrong_address_text
 from fencepost.doctor.local_worker import check_local_worker, is_unregistered
 from fencepost.doctor.pools import check_pools
 from fencepost.models.cluster import StatusForm, WorkersForm
@@ -150,9 +150,12 @@ def _start_command(role: Literal["runner", "worker"], file: Path) -> str:
 def _check_ports(facts: NodeFacts) -> Check:
     """Return the `ports` check: good if the voter is ready, or if its ports are free and it is not expected to run.
 
-    It fails if the voter is not ready, has stopped after running before, or another process holds one of its ports.
+    It fails if the voter is not ready, does not respond at its advertised address or has stopped after running before,
+    or if another process holds one of its ports.
     """
     name = facts.config.name
+    if facts.answers_only_locally:
+        return "ports", "wrong", wrong_address_text(facts.file, facts.config)
     if _is_running(facts):
         own = facts.voters[name].cluster
         if own.trouble:

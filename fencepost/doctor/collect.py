@@ -36,7 +36,7 @@ from fencepost.doctor.facts import (
 from fencepost.doctor.kubernetes import collect_kubernetes_facts
 from fencepost.doctor.listeners import address_on_other_host, names_bound_to_loopback
 from fencepost.doctor.local_worker import find_local_worker
-from fencepost.doctor.probes import probe_all
+from fencepost.doctor.probes import probe_all, probe_own_listener
 from fencepost.errors import InputError
 from fencepost.process.host_limits import reserve_listener_connections
 from fencepost.process.systemd import CONSOLE_UNIT, read_unit
@@ -193,12 +193,17 @@ def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
         return NodeFacts(file=file, config=config, ports=ports)
     tls, certificates = voter_tls(config, clocks.wall_ms)
     voters = probe_all(config.voters, "/cluster/status", config.cluster_tokens[0], clocks.wall_s, tls)
-    is_running = voters[config.name].cluster.name == config.name
+    is_running = is_advertised = voters[config.name].cluster.name == config.name
+    if not is_running and tls is not None and ports[config.listen.cluster] == "taken":
+        own = probe_own_listener(config.listen.cluster, config.name, config.cluster_tokens[0], tls)
+        if is_running := own.cluster.name == config.name:
+            voters[config.name] = own
     return NodeFacts(
         file=file,
         config=config,
         ports=ports,
         voters=voters,
+        answers_only_locally=is_running and not is_advertised,
         disk=host.measure_disk(config.data_dir, clocks.mono_s),
         identity_error=None if is_running or sqlite_problem() else _identity_error(config),
         stopped=not is_running and host.has_stopped(config.data_dir, checkpoint_db_schema.FILE_NAME),

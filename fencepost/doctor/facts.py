@@ -99,6 +99,7 @@ class NodeFacts:
     Attributes:
         ports: the state of each listen address.
         voters: probes of all cluster listeners, including its own.
+        answers_only_locally: it responds at its listen address, but not at its advertised one.
         identity_error: why the data directory does not match the file; None if it does or the voter is running.
         stopped: it has run before and is not running now.
         program: the version of this command.
@@ -113,6 +114,7 @@ class NodeFacts:
     config: NodeConfig
     ports: Mapping[Address, Port]
     voters: Mapping[str, Probe] = field(default_factory=dict)
+    answers_only_locally: bool = False
     disk: Disk | None = None
     identity_error: str | None = None
     stopped: bool = False

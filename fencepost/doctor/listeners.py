@@ -45,6 +45,15 @@ def refused_peer_text(config: NodeConfig, name: str) -> str | None:
     )
 
 
+def wrong_address_text(file: Path, config: NodeConfig) -> str:
+    """Explain a voter that responds at its listen address but not at its advertised one."""
+    return (
+        f"{config.name} responds on {config.listen.cluster}, but not at its advertised address"
+        f" {config.voters[config.name]}. If that is mistyped, correct it under [voters] and [admission] in {file} and"
+        " restart the voter; otherwise check DNS, the firewall and any NAT"
+    )
+
+
 def _bound_names(config: NodeConfig) -> list[str]:
     hosts = {config.listen.cluster.host, config.listen.admission.host}
     return sorted(host for host in hosts if listen_host(host) != host)

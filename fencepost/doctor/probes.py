@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from fencepost.client.failover import Request, ResponseLost
 from fencepost.client.sync import new_connection, send_request
+from fencepost.config.address import ANY_IPV4, Address
 from fencepost.doctor.facts import Probe
 from fencepost.tls.faults import describe_tls_error
 
@@ -41,6 +42,22 @@ def probe_all(
             for name, url in urls.items()
         }
         return {name: each.result() for name, each in futures.items()}
+
+
+def probe_own_listener(listen: Address, name: str, token: bytes, tls: ssl.SSLContext) -> Probe:
+    """GET a voter's status from the address that it binds on this host. The certificate must have the voter's name."""
+    address = Address({ANY_IPV4: "127.0.0.1", "::": "::1"}.get(listen.host, listen.host), listen.port)
+    url = f"https://{address}"
+    try:
+        with (
+            socket.create_connection((address.host, address.port), TIMEOUT_S) as plain,
+            closing(new_connection(url, tls, TIMEOUT_S)) as connection,
+        ):
+            connection.sock = tls.wrap_socket(plain, server_hostname=name)
+            response = send_request(connection, token, Request(url, "GET", "/cluster/status", {}, b""))
+    except (OSError, ResponseLost) as error:
+        return _classify_failure(error.__cause__ or error, uses_tls=True, cluster_ca=True)
+    return Probe(outcome="answered", status=response.status, body=_json_object(response.body))
 
 
 def _probe(

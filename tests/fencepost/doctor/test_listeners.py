@@ -1,9 +1,12 @@
 """Host names on stock Debian, where /etc/hosts maps a host's own name to 127.0.1.1."""
 
+import asyncio
 import socket
+import time
 from dataclasses import replace
 
 import pytest
+from aiohttp import web
 
 from fencepost.config.files import load_node
 from fencepost.doctor import collect, host
@@ -11,6 +14,7 @@ from fencepost.doctor.checks import evaluate
 from fencepost.doctor.facts import Probe
 from fencepost.main import main
 from fencepost.process import one_machine
+from fencepost.process.certificates import load_voter_tls
 
 
 @pytest.fixture
@@ -55,3 +59,32 @@ def test_a_voter_behind_nat_is_local(folder):
         (folder / f"{name}.toml").unlink()
     assert "not an address of this host" not in report(folder / "node2.toml")
     assert one_machine._local_voter_names(folder) == ["node2"]
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+async def test_doctor_distinguishes_a_wrong_advertised_address_from_a_taken_port(tmp_path, monkeypatch, is_own):
+    async def status(_):
+        return web.json_response({"name": "node1"})
+
+    monkeypatch.setattr(host, "port_state", lambda _: "taken")
+    monkeypatch.setattr(collect, "probe_all", lambda urls, *_: dict.fromkeys(urls, Probe(outcome="silent")))
+    listener = socket.create_server(("127.0.0.1", 0))
+    port = listener.getsockname()[1]
+    for name in ("own", "other"):
+        options = ["--voters=1", "--host=node1=127.0.0.9", "--listen=0.0.0.0"]
+        assert await asyncio.to_thread(main, ["init", str(tmp_path / name), *options]) == 0
+    file = tmp_path / "own" / "node1.toml"
+    file.write_text(file.read_text().replace(":7101", f":{port}"))
+    served = load_node(file if is_own else tmp_path / "other" / "node1.toml")
+    tls = await load_voter_tls(served, lambda: int(time.time() * 1000))
+    server = web.ServerRunner(web.Server(status))
+    await server.setup()
+    try:
+        await web.SockSite(server, listener, ssl_context=tls.contexts.for_voters).start()
+        facts = await asyncio.to_thread(collect.collect_facts, [file], collect.Clocks(time.time, lambda: 0))
+    finally:
+        await server.cleanup()
+    (finding,) = (each for each in evaluate(facts) if each.check == "ports")
+    wrong_address = f"responds on 0.0.0.0:{port}, but not at its advertised address https://127.0.0.9:{port}"
+    assert finding.verdict == "wrong"
+    assert (wrong_address in finding.says, "is in use" in finding.says) == (is_own, not is_own)
