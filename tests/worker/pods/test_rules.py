@@ -1,6 +1,7 @@
 """The pod engine's safety rules, without an API server. Statuses have the shapes that Kubernetes components write."""
 
 import asyncio
+import dataclasses
 import re
 from contextlib import nullcontext, suppress
 from unittest.mock import AsyncMock, Mock
@@ -363,3 +364,23 @@ async def test_only_a_container_that_never_started_is_known_to_have_no_log(engin
     with suppress(OutcomeUnknown):
         await job.observe()
     assert loss in await job.refresh_log()
+
+
+async def test_a_forbidden_deletion_is_reported_at_once_and_still_retried(engine):
+    job = await submit(engine, TARGET)
+    delete = engine.api.delete_if_unchanged
+    engine.api.get.return_value = bound("Running", {"state": {"running": {}}})
+    job.stop()
+    delete.side_effect = ApiError("the pod has changed", 409)
+    assert await observe_one_step(job) is None
+    delete.side_effect = ApiError("pods is forbidden", 403)
+    with pytest.raises(OutcomeUnknown, match=r"check its `delete` permission \(pods is forbidden\)") as raised:
+        await observe_one_step(job)
+    assert raised.value.alive
+    job.release()
+    delete.reset_mock()
+    engine.cache.pods[KEY] = engine.api.get.return_value
+    assert engine.late_outcome(dataclasses.replace(ref_of(job), stop_requested=True)) is None
+    await asyncio.sleep(0)
+    assert delete.called
+    assert engine._lost[KEY].cancel(), "it is still waiting to retry"

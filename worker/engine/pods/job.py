@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from http import HTTPStatus
 from math import inf
 from typing import Final
 
@@ -19,6 +20,7 @@ from fencepost.worker.engine.pods.evidence import (
     Stopped,
     Unproven,
     assess,
+    is_running,
     was_deleted_before_finishing,
     was_stopped_by_kubelet,
 )
@@ -32,6 +34,14 @@ from fencepost.worker.timing import Timing
 _RECHECK_S: Final = 10.0
 _FINAL_LOG_S: Final = 20.0
 _LIVE_LOG_S: Final = 2.0
+
+
+class _DeletionForbidden(ApiError):
+    """The worker cannot stop the pod until an operator grants the permission."""
+
+    def __init__(self, pod: Pod, cause: ApiError) -> None:
+        super().__init__(f"the worker may not delete the pod; check its `delete` permission ({cause})", cause.status)
+        self.is_running = is_running(pod)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,8 +126,10 @@ class PodJob:
                 await self._lift_or_delete(pod)
             except ApiError as error:
                 failing_since_s = min(failing_since_s, self._now_s())
-                if not is_lost and self._now_s() - failing_since_s >= self._context.timing.engine_silent_s:
-                    raise self._outcome_unknown_error(str(error)) from None
+                is_overdue = self._now_s() - failing_since_s >= self._context.timing.engine_silent_s
+                if not is_lost and (is_overdue or isinstance(error, _DeletionForbidden)):
+                    is_alive = isinstance(error, _DeletionForbidden) and error.is_running
+                    raise self._outcome_unknown_error(str(error), alive=is_alive) from None
                 await self._wait_for_change(next(delays))
                 continue
             if not is_lost:
@@ -158,7 +170,12 @@ class PodJob:
         permit_left_s = self._lift_until_s - self._now_s()
         if self._stop_requested or self._time_left_s(pod) <= 0 or (pod.is_gated and permit_left_s <= 0):
             await self._log.save_before_deletion(pod)
-            await self._context.api.delete_if_unchanged(pod)
+            try:
+                await self._context.api.delete_if_unchanged(pod)
+            except ApiError as error:
+                if error.status == HTTPStatus.FORBIDDEN:
+                    raise _DeletionForbidden(pod, error) from None
+                raise
         elif pod.is_gated:
             try:
                 with suppress(TimeoutError):
@@ -236,10 +253,10 @@ class PodJob:
             return StopCause.TIMEOUT
         return StopCause.SHUTDOWN if was_deleted_before_finishing(pod) or was_stopped_by_kubelet(pod) else None
 
-    def _outcome_unknown_error(self, why: str) -> OutcomeUnknown:
+    def _outcome_unknown_error(self, why: str, *, alive: bool = False) -> OutcomeUnknown:
         """Return the error for an unknown outcome, with the pod's last known state. Marks an empty log as missing."""
         self._log.warn_if_empty()
-        return OutcomeUnknown(why if self._last_seen is None else f"{why}; {describe(self._last_seen)}")
+        return OutcomeUnknown(why if self._last_seen is None else f"{why}; {describe(self._last_seen)}", alive=alive)
 
     def _time_left_s(self, pod: Pod) -> float:
         """Return the seconds until the timeout in the pod's annotation; infinity without one."""
