@@ -16,37 +16,48 @@ from fencepost.worker.protocol.slots import Occupancy
 BATCH_SLOTS: Final = 8
 """With this many free slots, an exchange is worth its cost."""
 WINDOW_S: Final = 0.02
-"""The longest wait, and the longest run that counts as short."""
+"""The wait for running attempts, and the longest run that counts as short."""
+PERMIT_S: Final = 0.02
+"""The further wait for attempts that still need their permits."""
 RECENT_S: Final = 0.1
 """An attempt that was claimed longer ago is not expected to finish soon."""
 
 
 class BatchWindow:
-    """Opens when a short run finishes, and closes once no other is expected or enough slots are free."""
+    """Opens while runs are short and slots are scarce, and closes once no other result is expected soon."""
 
     def __init__(self, occupied: Occupancy, clock: Clock) -> None:
         self._occupied, self._clock = occupied, clock
         self._claimed_mono_s: dict[Key, float] = {}
         self._until_mono_s = float("-inf")
+        self._runs_are_short = False
         self._closed = asyncio.Event()
         self._closed.set()
 
     def on_claimed(self, key: Key) -> None:
-        self._claimed_mono_s[key] = self._clock.mono_s()
+        """Record an attempt that has taken a slot. If that was the last one, a poll sent now would be aborted."""
+        now_s = self._claimed_mono_s[key] = self._clock.mono_s()
+        if self._runs_are_short and self._occupied.total_free == 0:
+            self._open(now_s + PERMIT_S)
 
     def on_finished(self, key: Key, row: LedgerRow | None) -> None:
         """Open or close the window, after the attempt's slot has been freed."""
         self._claimed_mono_s.pop(key, None)
-        now_s = self._clock.mono_s()
+        self._runs_are_short, now_s = _was_short(row), self._clock.mono_s()
         latest_s = next(reversed(self._claimed_mono_s.values()), float("-inf"))
         if self._occupied.total_free >= BATCH_SLOTS or now_s - latest_s > RECENT_S:
             self._closed.set()
-        elif (self._closed.is_set() or now_s >= self._until_mono_s) and _was_short(row):
-            self._until_mono_s = now_s + WINDOW_S
+        elif self._runs_are_short:
+            self._open(now_s)
+
+    def _open(self, from_mono_s: float) -> None:
+        """Open the window until `WINDOW_S` after a time. An open one is never extended."""
+        if self._closed.is_set() or self._clock.mono_s() >= self._until_mono_s:
+            self._until_mono_s = from_mono_s + WINDOW_S
             self._closed.clear()
 
     async def wait(self) -> None:
-        """Wait until the window closes, for at most `WINDOW_S`."""
+        """Wait until the window closes, for at most `WINDOW_S` plus `PERMIT_S`."""
         if not self._closed.is_set() and (left_s := self._until_mono_s - self._clock.mono_s()) > 0:
             with suppress(TimeoutError):
                 async with asyncio.timeout(left_s):

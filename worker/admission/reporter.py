@@ -112,9 +112,9 @@ class Reporter:
     async def run(self) -> None:
         """Send due reports and store the answers until cancelled, releasing `wait_flushed` when none remain."""
         while True:
-            await self._poller.window.wait()
             self._wakeup.clear()
             await self._ledger.steps([])  # wait for writes in progress, to report them in the same batch
+            await self._poller.window.wait()
             due, delay_s = self._collect_due_reports()
             if due:
                 delay_s = await self._send_reports(due)

@@ -54,3 +54,12 @@ def test_it_does_not_wait_for_long_running_jobs(loop):
     loop.run_until_complete(asyncio.sleep(1))
     worker.finish(0)
     assert worker.waited_ms() == 0
+
+
+@pytest.mark.parametrize(("took_ms", "waited_ms"), [(1, 40), (500, 0)])
+def test_a_full_worker_holds_its_poll_only_while_runs_are_short(loop, took_ms, waited_ms):
+    worker = Worker(loop, slots=1, running=1)
+    worker.finish(0, took_ms)
+    worker.occupied.add("command", "default")
+    worker.window.on_claimed(("next", 1))
+    assert worker.waited_ms() == waited_ms
