@@ -153,6 +153,7 @@ def test_hosts_join_a_restored_cluster(new_host, tmp_path):
     join(third, first)
     wait_until_all_vote(first)
     first.apply(HELLO)
+    wait_for("a follower to apply the schedule", lambda: first.json("schedules"))
     first.run("backup", "--into", tmp_path / "backups")
     for host in (first, second, third):
         host.kill(*host.processes)

@@ -71,7 +71,8 @@ def engine(folder):
     return IsolatedTaskEngine(signatures(registry.registered()), commands.engine(folder), commands.HostClock(), folder)
 
 
-async def inspect(isolated, folder, run_id):
+async def inspect(isolated, folder, name):
+    run_id = f"{folder.name}-{name}"  # the cleanup of a concurrent test kills processes by run ID
     work = await submit(isolated, "inspect", run_id, into=str(folder / run_id))
     outcome = await work.observe()
     work.release()
@@ -132,7 +133,7 @@ async def test_commands_do_not_share_the_keepers_of_tasks(folder):
     keepers = commands.engine(folder)
     isolated = IsolatedTaskEngine(signatures(registry.registered()), keepers, commands.HostClock(), folder)
     task_keeper = (await inspect(isolated, folder, "a"))["keeper"]
-    work = await commands.submit(keepers, "b", "sleep", "60")
+    work = await commands.submit(keepers, folder.name, "sleep", "60")
     assert host.read_process(int(work.receipt.execution_id.split("/")[1])).parent != task_keeper
     work.stop()
     await work.observe()
