@@ -9,6 +9,7 @@ from fencepost.client.formatting import format_slots
 from fencepost.client.problems import (
     abbreviate,
     cluster_problems,
+    describe_no_owner,
     describe_seeking_owner,
     describe_tolerance,
     job_problems,
@@ -54,7 +55,7 @@ def headline(view: StatusForm) -> list[Part]:
     if health.is_seeking_owner(view):
         return [Warn(f"{describe_seeking_owner(view)}. {connected}"), *problems]
     if view.owner is None:
-        return [Bad(f"No owner: no new runs start. {connected}"), *problems]
+        return [Bad(f"{view.node} sees no owner. {connected} {describe_no_owner(view)}"), *problems]
     style = Good if quorum.available == quorum.total else Warn
     summary = style(f"Owner: {view.owner}. {connected} {describe_tolerance(quorum)}.")
     return [summary, *(problems or [Good("No action needed.")])]
@@ -88,7 +89,7 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
     Instances of one credential beyond `MAX_INSTANCES` are only counted. Without worker data, it yields one note.
     """
     if view.workers is None:
-        yield "Workers: unknown, because no owner is reachable."
+        yield f"Workers: unknown, because {view.node} cannot reach an owner."
         return
     rows: list[tuple[str | None, ...]] = []
     for credential, workers in health.workers_by_credential(view).items():

@@ -90,6 +90,11 @@ def is_seeking_owner(status: StatusForm) -> bool:
     return status.owner is None and (is_joining(status) or is_replaced(status))
 
 
+def may_have_unseen_owner(status: StatusForm) -> bool:
+    """Return whether the responding voter knows no owner, and cannot reach a voter that may be one."""
+    return status.owner is None and not all(voter.connected for voter in status.voters)
+
+
 def disks_block_work(status: StatusForm) -> bool:
     """Return whether fewer than a majority of voters have the disk space for new work."""
     return sum(not voter.disk_low for voter in status.voters) < quorum(status).required

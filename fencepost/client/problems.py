@@ -100,6 +100,13 @@ def describe_seeking_owner(status: StatusForm) -> str:
     return f"{status.node} is a replacement and has not found the owner yet"
 
 
+def describe_no_owner(status: StatusForm) -> str:
+    """State what follows from the responding voter seeing no owner. Voters that it cannot reach may have one."""
+    if health.may_have_unseen_owner(status):
+        return "No new runs start, unless the voters that it cannot reach have an owner."
+    return "No new runs start."
+
+
 def describe_tolerance(quorum: health.Quorum) -> str:
     """State how many more voters may fail, without a final period."""
     if quorum.unknown:

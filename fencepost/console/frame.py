@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import Final, Literal
 
 from fencepost.client import health
-from fencepost.client.problems import describe_seeking_owner
+from fencepost.client.problems import describe_no_owner, describe_seeking_owner
 from fencepost.console.account import Fetched
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.ids import format_timestamp
@@ -84,7 +84,8 @@ def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
     posts = [VoterMarker(each.name, each.connected, each.name == view.owner) for each in view.voters]
     age_s = max(0.0, now.timestamp() - status.at_ms / 1_000)
     starts = "no, there is no owner" if view.owner is None else "yes" if view.frozen is None else "no, frozen"
-    starts = starts if age_s < LIVE_S and not health.is_seeking_owner(view) else "unknown"
+    if age_s >= LIVE_S or health.is_seeking_owner(view) or health.may_have_unseen_owner(view):
+        starts = "unknown"
     fetched_at = format_timestamp(status.at_ms // 1_000 * 1_000)
     banners = tuple(_banners(view, status, posts, age_s))
     return Frame(
@@ -113,7 +114,7 @@ def _banners(
         yield Banner("pending", f"{describe_seeking_owner(view)}.", ASK_ANOTHER_VOTER)
     elif view.owner is None:
         connected = sum(each.connected for each in posts)
-        detail = f"{connected} of {len(posts)} voters are connected. No new runs start. Running jobs continue."
-        yield Banner("unknown", "The cluster has no owner.", detail)
+        detail = f"{connected} of {len(posts)} voters are connected. {describe_no_owner(view)} Running jobs continue."
+        yield Banner("unknown", f"{view.node} sees no owner.", detail)
     if (frozen := view.frozen) is not None:
         yield Banner("cancelled", "Frozen.", f"No new runs start. Frozen by {frozen.by},", frozen.since)

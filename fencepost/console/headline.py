@@ -6,7 +6,7 @@ from typing import Final, Literal
 
 from fencepost.client import health
 from fencepost.client.formatting import plural
-from fencepost.client.problems import describe_seeking_owner
+from fencepost.client.problems import describe_no_owner, describe_seeking_owner
 from fencepost.console.frame import ASK_ANOTHER_VOTER
 from fencepost.console.members import WorkerRow, worker_rows
 from fencepost.models.cluster import StatusForm, TroubledForm
@@ -37,7 +37,7 @@ def findings(status: StatusForm, unknown_runs: int, problems: Sequence[str]) -> 
     if health.is_seeking_owner(status):
         yield Finding("human", describe_seeking_owner(status), ASK_ANOTHER_VOTER)
     elif status.owner is None:
-        yield Finding("human", "The cluster has no owner", "No new runs start. Running jobs continue.")
+        yield Finding("human", f"{status.node} sees no owner", f"{describe_no_owner(status)} Running jobs continue.")
     if status.workers is not None and not any(worker.ready for worker in workers):
         yield Finding("human", "No worker is ready", _describe_workers(workers, status.runs.get("Pending", 0)))
     if status.frozen is not None:

@@ -170,6 +170,15 @@ def test_status_lists_voting_rights_and_unseen_workers():
     assert "Recorded runs: 10 Skipped, 5 Succeeded." in text
 
 
+def test_status_on_an_isolated_voter_does_not_claim_that_the_cluster_has_no_owner():
+    voters = [{"name": name, "connected": name == "node2", "suffrage": "voter"} for name in ("node1", "node2", "node3")]
+    text = plain(status_text.status(build(StatusForm, STATUS | {"node": "node2", "owner": None, "voters": voters})))
+    assert text.splitlines()[0] == (
+        "node2 sees no owner. Voters connected to node2: 1/3."
+        " No new runs start, unless the voters that it cannot reach have an owner."
+    )
+
+
 def test_status_on_an_unconnected_replacement_blames_no_other_voter():
     voters = [{"name": "node1", "connected": False}, {"name": "node2", "connected": True, "suffrage": "not_accepted"}]
     view = STATUS | {"node": "node2", "owner": None, "voters": voters, "generation": 2}

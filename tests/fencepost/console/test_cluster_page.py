@@ -133,7 +133,7 @@ async def test_without_an_owner_workers_and_clocks_are_unavailable(voters: tuple
     async with console(voters) as site:
         await site.sign_in()
         text = await site.get("cluster")
-        assert shown(text, "verdict").startswith("The cluster has no owner")
+        assert shown(text, "verdict").split()[1:4] == ["sees", "no", "owner"]
         assert "Unavailable." in shown(text, "workers")
         assert "Clocks unavailable" in shown(text, "state")
 

@@ -58,7 +58,7 @@ async def test_an_open_page_stays_accurate_while_voters_die(tmp_path: Path) -> N
             assert other in left
 
             cluster.kill(other)
-            await shows(window, "#bands", "The cluster has no owner")
+            await shows(window, "#bands", "sees no owner")
 
             cluster.kill(*(name for name in left if name != other))
             await shows(window, "#bands", "Not live")
