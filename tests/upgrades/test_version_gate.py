@@ -1,5 +1,6 @@
 """Every change to commands and tables since a release follows the rules under "Versions" in cluster/DESIGN.md."""
 
+import hashlib
 import json
 from typing import Annotated, Literal
 
@@ -7,6 +8,7 @@ import pytest
 from msgspec import UNSET, Meta, UnsetType, defstruct
 
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, SINCE, required_version
 from fencepost.runner.checkpoint.tables import schema
 from fencepost.runner.schedule_spec import OnNews
@@ -76,6 +78,13 @@ def test_everything_new_in_a_command_is_gated(release):
 @pytest.mark.parametrize("release", FORMATS)
 def test_tables_only_gain_what_the_release_can_ignore(release):
     assert list(table_violations(FORMATS[release]["sql"], describe_sql(schema.STATEMENTS))) == []
+
+
+def test_no_feature_is_added_to_a_released_version():
+    released = sorted((feature.since, feature.name) for feature in Feature if feature.since <= ops.RELEASED_VERSION)
+    digest = hashlib.sha256(repr(released).encode()).hexdigest()[:16]
+    assert digest == "6863188e327aad5a", f"a new feature needs a version above {ops.RELEASED_VERSION}"
+    assert max(feature.since for feature in Feature) <= ops.VERSION
 
 
 COUNT, MODE = ("count", int, 0), ("mode", Literal["a"], "a")
