@@ -64,6 +64,7 @@ class Worker:
         isolated_tasks: Collection[str] = (),
         users: Collection[str] = (),
         code_version: str = "",
+        host_id: str | None = None,
         hands_over: bool = False,
         host: Host | None = None,
         output_log: OutputLog | None = None,
@@ -92,7 +93,7 @@ class Worker:
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing) if pods else None
         self._poller = Poller(
             occupied=self._occupied,
-            offer=Offer(pools, serves, tasks, users, code_version),
+            offer=Offer(pools, serves, tasks, users, code_version, host_id),
             ledger=ledger,
             admission=admission,
             incarnation=me,

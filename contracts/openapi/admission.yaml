@@ -1620,6 +1620,14 @@ components:
           type: string
           maxLength: 64
           default: ''
+        host:
+          description: the name or instance ID of its host; None if it is too old to report one.
+          anyOf:
+          - type: string
+            maxLength: 253
+            pattern: ^[A-Za-z0-9][A-Za-z0-9._:/@-]{0,252}$(?!\n)
+          - type: 'null'
+          default: null
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'

@@ -3553,6 +3553,7 @@ components:
       - ended_at
       - exit_code
       - http_status
+      - host
       properties:
         n:
           type: integer
@@ -3591,6 +3592,12 @@ components:
           type:
           - integer
           - 'null'
+        host:
+          description: 'where the work runs: the worker''s host, or a pod''s node. Null for a remote job, and if
+            it is not recorded.'
+          type:
+          - string
+          - 'null'
     AttemptInFull:
       description: Details of an attempt.
       type: object
@@ -3606,6 +3613,7 @@ components:
       - ended_at
       - exit_code
       - http_status
+      - host
       - reason
       - unresolved
       - released
@@ -3653,6 +3661,12 @@ components:
           description: response status of a delivery.
           type:
           - integer
+          - 'null'
+        host:
+          description: 'where the work runs: the worker''s host, or a pod''s node. Null for a remote job, and if
+            it is not recorded.'
+          type:
+          - string
           - 'null'
         reason:
           description: reason code for its state.
@@ -7458,6 +7472,8 @@ components:
       - evidence
       - row_revision
       - reports
+      - host
+      - kind
       properties:
         namespace:
           type: string
@@ -7519,6 +7535,18 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Fact'
+        host:
+          description: 'where the work runs: the worker''s host, or a pod''s node. Null for a remote job, and if
+            it is not recorded.'
+          type:
+          - string
+          - 'null'
+        kind:
+          description: 'of the target: `command`, `task`, `pod` or `remote`. The last two do not stop with their
+            worker''s host.'
+          type:
+          - string
+          - 'null'
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.

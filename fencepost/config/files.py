@@ -4,6 +4,8 @@ Paths are relative to the file that contains them. Credentials are read here, an
 """
 
 import hashlib
+import os
+import socket
 import uuid
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -18,6 +20,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.cluster.token_file import load_token, load_tokens
 from fencepost.config.address import Address, BadAddress, is_host, is_loopback, parse_listen_address
+from fencepost.config.host_id import resolve_host_id
 from fencepost.config.kubernetes import KubernetesForm, load_kubernetes, served_kinds
 from fencepost.config.nearest import quoted
 from fencepost.config.proxy import ProxyForm, load_proxy
@@ -111,6 +114,7 @@ class WorkerConfig:
         default_user: the OS user of commands that name none; None for the worker's own.
         serves: the kinds of work that it takes; None for all.
         copies: several processes use this file, each as a separate worker instance.
+        host_id: the host that is recorded with its attempts; None if the machine has no usable name.
         secrets: the folder of secret files, as NAMESPACE/NAME.
         networks: private networks that webhooks and remote jobs may connect to.
         credential: the file that `token` was read from.
@@ -129,6 +133,7 @@ class WorkerConfig:
     default_user: str | None = None
     serves: tuple[Kind, ...] | None = None
     copies: bool = False
+    host_id: str | None = None
     log_output: bool = False
     networks: tuple[Network, ...] = ()
     proxy: Proxy | None = None
@@ -196,6 +201,7 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     default_user: str | None = None
     serves: list[Kind] | None = None
     copies: bool = False
+    host_id: str | None = None
     log_output: bool = False
     secrets: str = "secrets"
     networks: list[str] = []
@@ -289,6 +295,7 @@ def load_worker(path: Path) -> WorkerConfig:
         default_user=form.default_user,
         serves=serves,
         copies=form.copies,
+        host_id=resolve_host_id(file, form.host_id, os.environ, socket.gethostname()),
         log_output=form.log_output,
         secrets=resolve_path(file, ("secrets",), form.secrets),
         networks=tuple(_parse_network(file, ("networks", i), text) for i, text in enumerate(form.networks)),

@@ -20,6 +20,7 @@ class AttemptForm(Struct, frozen=True, kw_only=True):
         permit: the fencing token, or null without a permit.
         exit_code: exit code of a command.
         http_status: response status of a delivery.
+        host: where the work runs: the worker's host, or a pod's node. Null for a remote job, and if it is not recorded.
     """
 
     n: int
@@ -33,6 +34,7 @@ class AttemptForm(Struct, frozen=True, kw_only=True):
     ended_at: str | None
     exit_code: int | None
     http_status: int | None
+    host: str | None = None
 
 
 class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
@@ -173,6 +175,8 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         why: explanation of the uncertainty.
         reports: `evidence` as codes and fields, oldest first.
         row_revision: revision that an attestation must match.
+        host: where the work runs: the worker's host, or a pod's node. Null for a remote job, and if it is not recorded.
+        kind: of the target: `command`, `task`, `pod` or `remote`. The last two do not stop with their worker's host.
     """
 
     namespace: str
@@ -194,6 +198,8 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     evidence: str
     row_revision: int
     reports: list[Fact] = []
+    host: str | None = None
+    kind: str | None = None
 
 
 class WaitingForm(Struct, frozen=True):

@@ -4,7 +4,7 @@ import asyncio
 import logging
 import os
 import platform
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -81,12 +81,11 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
                 tasks=[each.form for each in tasks.values()],
                 isolated_tasks=isolated_names(tasks),
                 code_version=code_version(),
+                host_id=settings.host_id,
                 host=Host(host.machine(), host.boot_id()),
                 output_log=OutputLog(folder, ledger, clock) if settings.log_output else None,
             )
-            _log.info(
-                "serving tasks", worker=ledger.worker, tasks=sorted(tasks), cluster=" ".join(settings.admission_urls)
-            )
+            _log_start(settings, ledger.worker, tasks)
             worker_task = asyncio.get_running_loop().create_task(worker.run())
             stop_requested = asyncio.Event()
             worker_task.add_done_callback(partial(_report_failure, stop_requested, on_failure))
@@ -100,6 +99,11 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
         if engine.calls:
             _log.warning("tasks_still_run", worker=ledger.worker, attempts=sorted(map(str, engine.calls)))
         ledger.close(keep_lock=bool(engine.calls))  # while they run, no other incarnation may report them stopped
+
+
+def _log_start(settings: WorkerConfig, worker: str, tasks: Iterable[str]) -> None:
+    cluster = " ".join(settings.admission_urls)
+    _log.info("serving tasks", worker=worker, host=settings.host_id, tasks=sorted(tasks), cluster=cluster)
 
 
 def _load_settings(path: Path) -> WorkerConfig:

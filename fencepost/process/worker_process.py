@@ -142,10 +142,7 @@ async def _run_worker(
     *,
     hands_over: bool,
 ) -> None:
-    """Assemble and run the worker until drained. Exit the process if the ledger breaks or tasks do not stop.
-
-    Installs SIGTERM and SIGINT handlers that start the drain.
-    """
+    """Run the worker until SIGTERM or SIGINT drains it. Exit the process if the ledger breaks or tasks do not stop."""
     secrets = SecretFiles(config.secrets)
     poll_settings = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
     task_engine = TaskEngine(tasks, clock, folder)
@@ -181,13 +178,14 @@ async def _run_worker(
                 isolated_tasks=isolated.names,
                 users=config.users,
                 code_version=code_version() if tasks else "",
+                host_id=config.host_id,
                 hands_over=hands_over,
                 host=this_host,
                 pods=pods,
                 output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
             )
             on_signal(lambda: drain_for_signal(worker, os.environ, config.timing))
-            _log.info("working", incarnation=worker.incarnation, slots=config.slots.total)
+            _log.info("working", incarnation=worker.incarnation, host=config.host_id, slots=config.slots.total)
             await exit_on(worker.run(), LedgerBroken)
     if task_engine.calls:  # the loop would wait for their threads, possibly forever
         exit_now(f"killing tasks that did not stop: {', '.join(sorted(map(str, task_engine.calls)))}")

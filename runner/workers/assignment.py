@@ -4,7 +4,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.apply.overlap import ALLOW
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
@@ -22,7 +22,7 @@ from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerS
 from fencepost.runner.workers.task_fit import accepts_arguments
 from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.frozen_target import target_bytes
-from fencepost.worker.protocol.kinds import Kind, required_capability, user_of
+from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind, required_capability, user_of
 from fencepost.worker.protocol.slots import Occupancy
 from fencepost.worker.protocol.targets import extensions_of
 
@@ -304,4 +304,5 @@ def _claim_op(candidate: Claimable, contact: Contact) -> ClaimOp:
         ledger=contact.ledger,
         authorities=tuple(sorted(pools)),
         namespaces=None if contact.namespaces is None else tuple(sorted(contact.namespaces)),
+        host=UNSET if contact.host is None or TARGET_KINDS[candidate.kind].runs_elsewhere else contact.host,
     )

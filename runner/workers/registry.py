@@ -88,6 +88,7 @@ class Contact:
         omitted_pools: pools that its credential names but that restriction excludes.
         users: the users that it allows; None if it does not list them.
         code_version: as in its poll, or else its incarnation.
+        host: as in its poll.
     """
 
     worker: str
@@ -118,6 +119,7 @@ class Contact:
     omitted_pools: frozenset[str] = frozenset()
     users: frozenset[str] | None = None
     code_version: str = ""
+    host: str | None = None
 
     def occupancy(self) -> Occupancy | None:
         """Return slot use by kind and pool; None if the worker has only an overall limit."""
@@ -225,9 +227,9 @@ class WorkerRegistry:
         mono_s: float,
         contact_s: float,
     ) -> Contact | None:
-        """Record a poll and return the new contact, or None if out of order. May evict a lost instance to make room.
+        """Record a poll and return the new contact, or None if out of order.
 
-        A worker counts as alive for `contact_s` of served time after a poll.
+        A worker counts as alive for `contact_s` of served time after a poll. A lost instance may be evicted for room.
 
         Raises:
             IncarnationRefused: another process holds the name, and this is not a later start of its ledger.
@@ -240,8 +242,7 @@ class WorkerRegistry:
             return None
         if previous is not None and same is None and not previous.revoked and served_s - previous.served_s < contact_s:
             _refuse_unless_later(previous, poll)
-        held, is_known = self._checked_held(worker, same, poll)
-        tasks = self._intern_tasks(worker, poll.tasks)
+        (held, is_known), tasks = self._checked_held(worker, same, poll), self._intern_tasks(worker, poll.tasks)
         if same is None:
             self._forget_process(worker)
         contact = self._contacts[worker] = Contact(
@@ -272,6 +273,7 @@ class WorkerRegistry:
             leaves=poll.leaves,
             users=None if poll.users is None else frozenset(poll.users),
             code_version=poll.code_version or poll.incarnation,
+            host=poll.host,
         )
         return contact
 

@@ -147,6 +147,7 @@ class FakeWorker:
     extensions: frozenset[str] = field(default_factory=supported_extensions)
     users: list[str] | None = None
     code_version: str = ""
+    host: str | None = None
 
     @property
     def principal(self) -> Principal:
@@ -176,6 +177,7 @@ class FakeWorker:
             extensions=sorted(self.extensions),
             users=self.users,
             code_version=self.code_version,
+            host=self.host,
         )
 
     async def poll(self, wait_s: float = 0.0) -> PollReply:

@@ -83,6 +83,7 @@ class Offer(NamedTuple):
     tasks: Collection[TaskForm]
     users: Collection[str]
     code_version: str
+    host: str | None = None
 
 
 class Poller:
@@ -106,7 +107,7 @@ class Poller:
         handler: ClaimHandler,
     ) -> None:
         """Subscribe to ledger changes; polling starts with `run`."""
-        pools, serves, tasks, users, code_version = offer
+        pools, serves, tasks, users, code_version, self._host = offer
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
@@ -227,6 +228,7 @@ class Poller:
             extensions=sorted(supported_extensions()),
             users=self._users,
             code_version=self._code_version,
+            host=self._host,
         )
 
     def _max_offered(self) -> int:

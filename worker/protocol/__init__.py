@@ -48,6 +48,8 @@ RESOLVED: Final = "resolved"
 COPY_HEADER: Final = "Fencepost-Copy"
 """Identifies an instance among workers that share a credential. Each is a separate worker, `CREDENTIAL/COPY`."""
 COPY_PATTERN: Final = r"[0-9a-f]{8}"
+HOST_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9._:/@-]{0,252}"
+"""A host name, Kubernetes node name or instance ID. It needs no quoting in the commands that are printed with it."""
 
 Count = Annotated[int, Meta(ge=0, le=LARGEST)]
 Instant = Annotated[int, Meta(ge=-LARGEST, le=LARGEST)]
@@ -55,6 +57,7 @@ ExitCode = Annotated[int, Meta(ge=-(1 << 31), lt=1 << 32)]
 Id = Annotated[str, Meta(max_length=64)]
 Word = Annotated[str, Meta(max_length=64)]  # an enumeration that newer releases may extend
 Text = Annotated[str, Meta(max_length=1024)]
+HostName = Annotated[str, Meta(max_length=253, pattern=rf"^{HOST_PATTERN}$(?!\n)")]
 
 
 class Binding(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -151,6 +154,7 @@ class Poll(Struct, frozen=True):
         reserve: number of notifications that it can accept beyond `slots`.
         users: the users that its commands may name; None if it is too old to list them.
         code_version: equal for workers that have loaded the same code; "" if unknown.
+        host: the name or instance ID of its host; None if it is too old to report one.
     """
 
     version: Count
@@ -175,6 +179,7 @@ class Poll(Struct, frozen=True):
     reserve: Annotated[int, Meta(ge=0, le=MAX_SLOTS)] = 0
     users: Annotated[list[Id], Meta(max_length=MAX_ITEMS)] | None = None
     code_version: Id = ""
+    host: HostName | None = None
 
 
 class Stop(Struct, frozen=True):

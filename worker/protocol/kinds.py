@@ -20,6 +20,7 @@ class TargetKind(Struct, frozen=True):
         is_delivery: it is sent at least once, ends with the worker process and is never Unknown.
         outlives_worker: the worker's next incarnation can reattach to it.
         runs_on_host: it cannot survive a reboot of the worker's host.
+        runs_elsewhere: it continues when the worker's host is destroyed.
         by_default: a worker serves it without being configured to.
         open_files: the worker's file descriptors per attempt.
         processes: the least number of processes per attempt.
@@ -31,6 +32,7 @@ class TargetKind(Struct, frozen=True):
     has_exit_code: bool = False
     outlives_worker: bool = False
     runs_on_host: bool = False
+    runs_elsewhere: bool = False
     by_default: bool = True
     open_files: int = 2  # a keeper connection, or a request's IPv4 and IPv6 sockets
     processes: int = 0
@@ -40,8 +42,10 @@ TARGET_KINDS: Final[Mapping[Kind, TargetKind]] = {
     "command": TargetKind("command", has_exit_code=True, outlives_worker=True, runs_on_host=True, processes=2),
     "webhook": TargetKind("webhook", is_delivery=True),
     "task": TargetKind("call", runs_on_host=True, open_files=0),
-    "remote": TargetKind("remote", "@remote", outlives_worker=True),
-    "pod": TargetKind("pod", "@pod", has_exit_code=True, outlives_worker=True, by_default=False, open_files=1),
+    "remote": TargetKind("remote", "@remote", outlives_worker=True, runs_elsewhere=True),
+    "pod": TargetKind(
+        "pod", "@pod", has_exit_code=True, outlives_worker=True, runs_elsewhere=True, by_default=False, open_files=1
+    ),
 }
 DEFAULT_KINDS: Final = tuple(kind for kind, row in TARGET_KINDS.items() if row.by_default)
 TARGET_KEYS: Final = tuple(row.file_key for row in TARGET_KINDS.values())

@@ -80,6 +80,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         timeout_ms=None if endpoint is None else endpoint.spec.timeout_ms,
         kind=run.kind,
         exempt=_is_exempt(commit, run),
+        host=op.host or None,
     )
     existing = find_attempt(history.attempts, op.attempt)
     facts = _claim_facts(commit, run, history, op, endpoint)

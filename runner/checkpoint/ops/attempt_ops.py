@@ -24,6 +24,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
         authorities: the pools that the worker's credential is for.
         namespaces: the credential's namespaces; None for all.
         notification: required for the first claim of a notification, from cluster version 2.
+        host: the worker's host, if the work will run there.
     """
 
     run_id: str
@@ -34,6 +35,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
     authorities: tuple[str, ...]
     namespaces: tuple[str, ...] | None = None
     notification: RenderedNotification | UnsetType = UNSET
+    host: str | UnsetType = UNSET
 
 
 class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):

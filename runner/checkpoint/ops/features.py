@@ -111,3 +111,5 @@ class Feature(Enum):
     """A one-off job can be postponed until it is due."""
     WORKER_POOLS = 3
     """The pools of a worker's credential can be changed."""
+    HOSTS = 4
+    """An attempt records the host on which its work runs, and one attestation covers a host."""

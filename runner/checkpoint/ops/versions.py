@@ -70,6 +70,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Finish, "permanent"): Feature.PERMANENT_FAILURES,
     (SetEnabled, "hold"): Feature.HELD_RUNS,
     (CancelOp, "only_pending"): Feature.CANCEL_IF_PENDING,
+    (ClaimOp, "host"): Feature.HOSTS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK}
@@ -89,6 +90,8 @@ def downgrade(op: Op, version: int) -> Op:
         op = replace(op, rejected_by=UNSET)
     if type(op) is ReportOp and type(op.report) is Finish and not Feature.PERMANENT_FAILURES.is_in(version):
         op = replace(op, report=replace(op.report, permanent=UNSET))
+    if type(op) is ClaimOp and not Feature.HOSTS.is_in(version):
+        op = replace(op, host=UNSET)
     match None if Feature.STORED_FACTS.is_in(version) else op:
         case ClaimOp():
             return replace(op, notification=UNSET)

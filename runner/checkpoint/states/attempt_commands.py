@@ -59,6 +59,7 @@ class Claim(Struct, frozen=True, gc=False):
     timeout_ms: int | None = None
     kind: Kind = "command"
     exempt: bool = False
+    host: str | None = None
 
 
 class Admit(Struct, frozen=True, gc=False):

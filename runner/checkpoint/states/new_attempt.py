@@ -27,6 +27,7 @@ def claimed_attempt(claim: Claim, now_ms: int) -> Attempt:
         timeout_ms=claim.timeout_ms,
         kind=claim.kind,
         exempt=claim.exempt or None,
+        host=claim.host,
     )
 
 

@@ -61,6 +61,7 @@ class _AttemptFields(TypedDict):
     ended_at: str | None
     exit_code: int | None
     http_status: int | None
+    host: str | None
 
 
 def run_form(run: Run, attempts: Sequence[Attempt], timezone: str) -> RunForm:
@@ -128,6 +129,8 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         evidence=evidence_lines(attempt),
         reports=describe_reports(attempt),
         row_revision=attempt.revision,
+        host=attempt.host,
+        kind=run.kind,
     )
 
 
@@ -194,6 +197,7 @@ def _attempt_fields(attempt: Attempt) -> _AttemptFields:
         "ended_at": _optional_timestamp(attempt.ended_ms),
         "exit_code": attempt.exit_code,
         "http_status": attempt.http_status,
+        "host": attempt.host,
     }
 
 

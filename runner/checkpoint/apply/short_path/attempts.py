@@ -43,6 +43,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult | None:
         owner=head.owner,
         epoch=head.epoch,
         kind=run.kind,
+        host=op.host or None,
         revision=commit.revision,
     )
     cache.put_attempt(attempt)
