@@ -28,7 +28,7 @@ class InputError(Exception):
         return (str(self),)
 
 
-Mistake = InputError  # release 3f39708 documents that `fencepost.serving` raises it under this name
+Mistake = InputError  # release 0.1.0 documents that `fencepost.serving` raises it under this name
 
 
 class InputErrors(InputError):

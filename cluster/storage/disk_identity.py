@@ -126,8 +126,8 @@ def read_identity(data_dir: Path) -> Identity:
             (found,) = db.execute("SELECT format FROM identity").fetchone() or (None,)
             if found == raft_db_schema.LEGACY_FORMAT:
                 raise Unfit(
-                    f"{path}: written by release 052dd86; stop all voters and run `fencepost migrate DIR`"
-                    " (docs/how-to/upgrade-from-052dd86.md)"
+                    f"{path}: written by release 0.0.1; stop all voters and run `fencepost migrate DIR`"
+                    " (docs/how-to/upgrade-from-0.0.1.md)"
                 )
             if found != raft_db_schema.FORMAT:
                 raise Unfit(

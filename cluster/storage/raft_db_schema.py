@@ -12,7 +12,7 @@ from fencepost.cluster.storage import high_water_mark
 from fencepost.cluster.storage.sqlite import UNREADABLE, open_writer, unusable_file_error
 
 FORMAT: Final = 4
-LEGACY_FORMAT: Final = 2  # release 052dd86; `fencepost migrate` converts it
+LEGACY_FORMAT: Final = 2  # release 0.0.1; `fencepost migrate` converts it
 FILE_NAME: Final = "raft.db"
 
 _SCHEMA: Final = """

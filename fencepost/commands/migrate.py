@@ -12,8 +12,8 @@ from fencepost.errors import Exit
 
 def register(commands: Commands) -> None:
     description = (
-        "Convert the data of a stopped cluster from release 052dd86. Needs the data directory of every voter and keeps"
-        " the old ones. Safe to repeat if interrupted. See docs/how-to/upgrade-from-052dd86.md."
+        "Convert the data of a stopped cluster from release 0.0.1. Needs the data directory of every voter and keeps"
+        " the old ones. Safe to repeat if interrupted. See docs/how-to/upgrade-from-0.0.1.md."
     )
     where = "cluster directory, with the configuration of at least one voter"
     command = add_command(commands, "migrate", description)

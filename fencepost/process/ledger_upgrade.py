@@ -1,4 +1,4 @@
-"""Delays the conversion of a 052dd86 ledger until the voters are known to be migrated. Conversion cannot be undone."""
+"""Delays the conversion of a 0.0.1 ledger until the voters are known to be migrated. Conversion cannot be undone."""
 
 import asyncio
 from contextlib import suppress
@@ -24,10 +24,10 @@ async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: C
     Installs handlers for both signals and leaves them in place.
 
     Both releases call their protocol version 1. The probe is an empty `POST /v1/outputs`, which changes nothing and
-    which release 052dd86 has no route for.
+    which release 0.0.1 has no route for.
 
     Raises:
-        Unfit: a voter runs release 052dd86.
+        Unfit: a voter runs release 0.0.1.
     """
     stopped = asyncio.Event()
     on_signal(stopped.set)
@@ -41,9 +41,9 @@ async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: C
             except RequestFailed as error:
                 if error.status == HTTPStatus.NOT_FOUND:
                     raise Unfit(
-                        "the voters run release 052dd86 (HTTP 404 for /v1/outputs): run `fencepost migrate DIR` on them"
+                        "the voters run release 0.0.1 (HTTP 404 for /v1/outputs): run `fencepost migrate DIR` on them"
                         f" first. The ledger in {config.data_dir} is unchanged, so the old worker can still use it"
-                        " (docs/how-to/upgrade-from-052dd86.md)"
+                        " (docs/how-to/upgrade-from-0.0.1.md)"
                     ) from error
                 _log.warning("waiting for an owner before converting the ledger", why=str(error))
             with suppress(TimeoutError):

@@ -1,4 +1,4 @@
-"""Reads the data folders of release 052dd86 without changing them, and selects the history to migrate."""
+"""Reads the data folders of release 0.0.1 without changing them, and selects the history to migrate."""
 
 import sqlite3
 from collections.abc import Iterator, Sequence
@@ -19,9 +19,9 @@ from fencepost.errors import Failure
 
 CHECKPOINT_FORMAT: Final = 5
 CATCH_UP: Final = (
-    "start all voters with release 052dd86, wait until `fencepost status` shows an owner, stop them, and migrate again"
+    "start all voters with release 0.0.1, wait until `fencepost status` shows an owner, stop them, and migrate again"
 )
-REPAIR: Final = "copy the whole folder again, or replace this voter's disk with release 052dd86 first"
+REPAIR: Final = "copy the whole folder again, or replace this voter's disk with release 0.0.1 first"
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ def open_legacy(path: Path) -> Iterator[sqlite3.Connection]:
 
 
 def is_legacy(folder: Path) -> bool:
-    """Return whether the folder holds a raft.db in the format of release 052dd86."""
+    """Return whether the folder holds a raft.db in the format of release 0.0.1."""
     path = folder / raft_db_schema.FILE_NAME
     if not path.is_file():
         return False

@@ -1,4 +1,4 @@
-"""Applies log entries of release 052dd86 that no voter's checkpoint contains yet.
+"""Applies log entries of release 0.0.1 that no voter's checkpoint contains yet.
 
 Each command is translated and applied by the current state machine at cluster version 1. That machine has more checks
 than the old one. If it rejects an operation that the old one may have accepted, the migration stops.
@@ -47,7 +47,7 @@ def replay(
         keys: principal and key of each request so far; updated in place.
 
     Raises:
-        Failure: an entry cannot be read, or may have had another result in release 052dd86.
+        Failure: an entry cannot be read, or may have had another result in release 0.0.1.
     """
     for entry in entries:
         if not entry.command.startswith(REGULAR):

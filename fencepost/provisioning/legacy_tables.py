@@ -1,4 +1,4 @@
-"""Converts the checkpoint tables of release 052dd86 to the current schema, at cluster version 1.
+"""Converts the checkpoint tables of release 0.0.1 to the current schema, at cluster version 1.
 
 Columns are copied by name, so nullable columns and tables that later versions add need no change here. The text that
 is parsed below was written by that release and cannot change any more.
@@ -42,7 +42,7 @@ class TargetDigests:
         self._digests = {NO_DIGEST: NO_DIGEST}
 
     def add(self, target: CommandTarget) -> None:
-        """Register a target under the digest that release 052dd86 computed for it."""
+        """Register a target under the digest that release 0.0.1 computed for it."""
         fields = {
             "argv": target.argv,
             "env": dict(sorted(target.env.items())),
@@ -65,7 +65,7 @@ def convert_spec(spec: Row) -> Row:
 
 
 def convert_tables(old: sqlite3.Connection, new: sqlite3.Connection, digests: TargetDigests) -> None:
-    """Convert the rows of release 052dd86 into newly created tables, inside the caller's transaction.
+    """Convert the rows of release 0.0.1 into newly created tables, inside the caller's transaction.
 
     Every stored target is also added to `digests`.
 

@@ -1,4 +1,4 @@
-"""`fencepost migrate`: converts the data folders of a stopped 052dd86 cluster.
+"""`fencepost migrate`: converts the data folders of a stopped 0.0.1 cluster.
 
 The cluster keeps its generation and all of its state. Each voter gets a new disk with the same tables and an empty log.
 The folder names record the progress, so an interrupted migration is resumed by running it again:
@@ -46,7 +46,7 @@ from fencepost.provisioning.requirements import require_sqlite
 from fencepost.provisioning.voter_folders import create_disks, load_voters
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 
-GUIDE: Final = "docs/how-to/upgrade-from-052dd86.md"
+GUIDE: Final = "docs/how-to/upgrade-from-0.0.1.md"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ class _Voter:
 def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], is_reachable: Callable[[str], bool]) -> str:
     """Migrate the cluster whose configuration is in a folder, and return a report for the operator. Idempotent.
 
-    It converts every voter's data from release 052dd86, and keeps each old folder as `NAME.052dd86`.
+    It converts every voter's data from release 0.0.1, and keeps each old folder as `NAME.052dd86`.
 
     Args:
         now_ms: time of the audit event, milliseconds since the epoch.
@@ -159,7 +159,7 @@ def _source_folder(voter: _Voter) -> Path:
         )
     if not is_legacy(voter.data_dir):
         raise Failure(
-            f"{voter.data_dir}: not a data folder of release 052dd86, unlike another voter's. If this cluster is"
+            f"{voter.data_dir}: not a data folder of release 0.0.1, unlike another voter's. If this cluster is"
             f" migrated already, give every voter its folder from that migration ({GUIDE})"
         )
     if voter.archive.exists():
@@ -227,7 +227,7 @@ def _write_converted_db(disks: Sequence[LegacyDisk], path: Path, now_ms: int) ->
             db.execute(
                 "INSERT INTO events (revision, ordinal, at_ms, actor, op, why)"
                 " SELECT revision, 0, MAX(now_ms, ?), 'local', 'migrate', ? FROM head",
-                (now_ms, f"from release 052dd86 at log entry {base.index + len(tail)}"),
+                (now_ms, f"from release 0.0.1 at log entry {base.index + len(tail)}"),
             )
             db.execute("COMMIT")
             (schedules,) = db.execute("SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL").fetchone()
@@ -265,7 +265,7 @@ def _rename_durably(source: Path, target: Path) -> None:
 def _success_message(folder: Path, voters: Sequence[_Voter], summary: str) -> str:
     """Return the text printed after a migration: the summary, the archive paths and the next steps."""
     lines = [
-        f"migrated {folder} from release 052dd86",
+        f"migrated {folder} from release 0.0.1",
         f"  {summary}",
         *(f"  old data of {voter.name}: {voter.archive}" for voter in voters),
         "next:",

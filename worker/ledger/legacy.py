@@ -1,4 +1,4 @@
-"""Support for ledgers and reports written by release 052dd86."""
+"""Support for ledgers and reports written by release 0.0.1."""
 
 import re
 import sqlite3

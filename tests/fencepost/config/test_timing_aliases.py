@@ -1,4 +1,4 @@
-"""`[timing]` keys of release 052dd86."""
+"""`[timing]` keys of release 0.0.1."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Migration of folders that release 052dd86 wrote (tests/upgrades/record_052dd86.py). Its tables are the reference."""
+"""Migration of folders that release 0.0.1 wrote (tests/upgrades/record_052dd86.py). Its tables are the reference."""
 
 import errno
 import fcntl
@@ -230,7 +230,7 @@ REFUSALS = {
     "the logs in .* differ": lambda data: execute(data, "raft.db", APPEND.format("randomblob(16)"), VOTERS[1:]),
     "log entry .* cannot be converted": lambda data: execute(data, "raft.db", APPEND.format("x'00c1'"), VOTERS[1:]),
     "no stored target matches": lambda data: execute(data, "checkpoint.db", CHANGE_TARGET),
-    "would reject it .still_alive.; start all voters with release 052dd86": rewind_checkpoints,
+    "would reject it .still_alive.; start all voters with release 0.0.1": rewind_checkpoints,
     "already exists": lambda data: (data / "node3.052dd86").mkdir(),
     "migrated already": mix_with_migrated,
 }

@@ -1,4 +1,4 @@
-"""Lines in the form of release 052dd86 on a runner's standard input."""
+"""Lines in the form of release 0.0.1 on a runner's standard input."""
 
 import shlex
 from pathlib import Path
