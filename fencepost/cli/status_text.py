@@ -4,17 +4,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from fencepost.cli.output import Bad, Good, Page, Part, Table, Warn
-from fencepost.client import health
 from fencepost.client.formatting import format_slots
-from fencepost.client.problems import (
-    abbreviate,
-    cluster_problems,
-    describe_no_owner,
-    describe_seeking_owner,
-    describe_tolerance,
-    job_problems,
-)
+from fencepost.conditions import find_conditions, health, summarize
 from fencepost.models.cluster import StatusForm, VoterForm
+from fencepost.models.wording import abbreviate
 
 MAX_INSTANCES: Final = 20
 """Workers listed per credential; the rest are counted."""
@@ -23,7 +16,7 @@ _NO_BACKUP: Final = "No backup recorded. See docs/how-to/backup.md to schedule o
 
 
 def status(view: StatusForm) -> Page:
-    """Format a status response: owner, problems, version warnings, voters, workers, run counts and last backup."""
+    """Format a status response: owner, conditions, voters, workers, run counts and last backup."""
     voters = [
         (each.name, each.connected, _voting_cell(each), each.applied_index if each.connected else None, each.disk_id)
         for each in view.voters
@@ -36,7 +29,6 @@ def status(view: StatusForm) -> Page:
     )
     return [
         *headline(view),
-        *_version_warnings(view),
         "",
         Table(("VOTER", "CONNECTED", "VOTING", "APPLIED INDEX", "DISK"), voters, droppable=("DISK",)),
         "",
@@ -49,38 +41,24 @@ def status(view: StatusForm) -> Page:
 
 
 def headline(view: StatusForm) -> list[Part]:
+    """Format the owner and the quorum, then the conditions."""
     quorum = health.quorum(view)
     connected = f"Voters connected to {view.node}: {sum(voter.connected for voter in view.voters)}/{quorum.total}."
-    problems: list[Part] = [Bad(f"- {each.message}") for each in (*cluster_problems(view), *job_problems(view))]
+    lines = summarize(each for each in find_conditions(view) if each.name != "no_owner")  # the first line reports it
+    problems: list[Part] = [Bad(f"- {message}") for kind, message in lines if kind.severity != "info"]
+    notes = [Warn(message) for kind, message in lines if kind.severity == "info"]
     if health.is_seeking_owner(view):
-        return [Warn(f"{describe_seeking_owner(view)}. {connected}"), *problems]
+        return [Warn(f"{health.describe_seeking_owner(view)}. {connected}"), *problems, *notes]
     if view.owner is None:
-        return [Bad(f"{view.node} sees no owner. {connected} {describe_no_owner(view)}"), *problems]
+        return [Bad(f"{view.node} sees no owner. {connected} {health.describe_no_owner(view)}"), *problems, *notes]
     style = Good if quorum.available == quorum.total else Warn
-    summary = style(f"Owner: {view.owner}. {connected} {describe_tolerance(quorum)}.")
-    return [summary, *(problems or [Good("No action needed.")])]
+    summary = style(f"Owner: {view.owner}. {connected} {health.describe_tolerance(quorum)}.")
+    return [summary, *(problems or [Good("No action needed.")]), *notes]
 
 
 def _voting_cell(voter: VoterForm) -> str | None:
     """Return the table cell for a voter's voting rights; a full disk always gives "no, disk full"."""
     return "no, disk full" if voter.disk_full else _SUFFRAGE.get(voter.suffrage or "", voter.suffrage)
-
-
-def _version_warnings(view: StatusForm) -> Iterator[Warn]:
-    is_new = view.term == 0 or health.is_joining(view)  # it has yet to learn the cluster version from a leader
-    upgraded = [voter.name for voter in view.voters if (voter.version or 0) > view.cluster_version]
-    if upgraded and not is_new:
-        yield Warn(
-            f"Upgrade in progress; upgraded: {', '.join(upgraded)}. New features become available once all voters are"
-            " upgraded, and downgrading is then impossible. See docs/how-to/upgrade.md."
-        )
-    tzdata = {voter.name: voter.tzdata for voter in view.voters if voter.tzdata}
-    if len(set(tzdata.values())) > 1:
-        listed = ", ".join(f"{name} {version}" for name, version in tzdata.items())
-        yield Warn(
-            f"Voters have different tzdata versions ({listed}), so a failover can move run times."
-            " Install the same version on every voter and restart them one at a time."
-        )
 
 
 def _workers_section(view: StatusForm) -> Iterator[Part]:

@@ -4,20 +4,9 @@ from collections.abc import Sequence
 
 from fencepost.models.cluster import PlacesForm
 from fencepost.models.recovery import SkippedMeanwhile
+from fencepost.models.wording import format_duration, plural
 
-
-def plural(count: int, singular: str, irregular: str = "") -> str:
-    """Return a count with its noun: `1 run`, `2 runs`."""
-    return f"{count} {singular if count == 1 else irregular or singular + 's'}"
-
-
-def format_duration(seconds: float) -> str:
-    """Format a duration in at most two units: `0.3 s`, `42 s`, `3 m 20 s`, `5 h 12 m`, `3 d 4 h`."""
-    whole_s = round(seconds)
-    for size_s, unit, part_s, part in ((86_400, "d", 3_600, "h"), (3_600, "h", 60, "m"), (60, "m", 1, "s")):
-        if whole_s >= size_s:
-            return f"{whole_s // size_s} {unit} {whole_s % size_s // part_s} {part}"
-    return f"{seconds:.1f} s" if whole_s < 10 else f"{whole_s} s"  # noqa: PLR2004 -- tenths matter only below that
+__all__ = ["cell", "format_duration", "format_slots", "plural", "printable", "replay_command"]
 
 
 def printable(text: str) -> str:

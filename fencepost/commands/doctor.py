@@ -75,6 +75,8 @@ def as_page(findings: Sequence["Finding"]) -> list[Part]:
     """Format one line per finding, followed by the number of problems."""
     lines = [_KINDS[each.verdict](f"{each.verdict:<5}  {each.about}: {each.says}.") for each in findings]
     wrong = sum(each.verdict == "wrong" for each in findings)
-    if not wrong:
-        return [*lines, "", Good("No problems found.")]
-    return [*lines, "", Bad(f"{plural(wrong, 'problem')} found.")]
+    if wrong:
+        return [*lines, "", Bad(f"{plural(wrong, 'problem')} found.")]
+    if warnings := sum(each.is_warning for each in findings):
+        return [*lines, "", Warn(f"No check failed, but {plural(warnings, 'note needs', 'notes need')} action.")]
+    return [*lines, "", Good("No problems found.")]

@@ -1,10 +1,14 @@
 """`fencepost status`."""
 
 from argparse import Namespace
+from dataclasses import replace
+
+from msgspec import to_builtins
 
 from fencepost.cli import status_text
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_read
+from fencepost.conditions import find_conditions
 from fencepost.errors import Exit
 
 
@@ -14,4 +18,8 @@ def register(commands: Commands) -> None:
 
 def _show_status(arguments: Namespace, shell: Shell) -> Exit:
     """Fetch and print the cluster's status; succeeds even if the cluster is unhealthy."""
-    return shell.show(arguments, shell.client.full_status(), status_text.status)
+    result = shell.client.full_status()
+    if (status := result.value_or_none) is not None:
+        forms = [each.form() for each in find_conditions(status)]  # a follower lacks the owner's fields
+        result = replace(result, json=result.json | {"conditions": to_builtins(forms)})
+    return shell.show(arguments, result, status_text.status)

@@ -8,7 +8,7 @@ from fencepost.cli import run_text
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import PAGE, Shell, add_read
 from fencepost.client import api
-from fencepost.client.problems import RESTORE_WARNING
+from fencepost.conditions.health import RESTORE_WARNING
 from fencepost.errors import Exit, Failure
 
 

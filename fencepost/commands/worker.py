@@ -7,8 +7,8 @@ from pathlib import Path
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change
 from fencepost.cli.stdio import report_done, require_linux
-from fencepost.client.health import workers_by_credential
 from fencepost.commands.credentials import add_credential, names_argument
+from fencepost.conditions.health import workers_by_credential
 from fencepost.config.files import load_worker
 from fencepost.errors import Exit, Failure, InputError, Uncertain
 from fencepost.models.cluster import UNLIST_POOLS_HINT

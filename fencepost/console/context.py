@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, TypeVar
 
-from fencepost.client import api, health
+from fencepost.client import api
 from fencepost.cluster.http.access import NamespaceScope
+from fencepost.conditions import health
 from fencepost.console.account import FRESH_S, Fetched
 from fencepost.console.sessions import Session
 from fencepost.console.times import Times

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, Literal
 
-from fencepost.client import health
-from fencepost.client.problems import describe_no_owner, describe_seeking_owner
+from fencepost.conditions import health
+from fencepost.conditions.health import describe_no_owner, describe_seeking_owner
 from fencepost.console.account import Fetched
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.ids import format_timestamp

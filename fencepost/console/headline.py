@@ -4,14 +4,19 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from fencepost.client import health
 from fencepost.client.formatting import plural
-from fencepost.client.problems import describe_no_owner, describe_seeking_owner
+from fencepost.conditions import health, summarize
+from fencepost.conditions.definition import Condition
 from fencepost.console.frame import ASK_ANOTHER_VOTER
 from fencepost.console.members import WorkerRow, worker_rows
 from fencepost.models.cluster import StatusForm, TroubledForm
 from fencepost.runner.management.api.status import MAX_LISTED
 
+OWN_HEADLINE: Final = frozenset({"no_owner", "frozen", "unresolved", "unhealthy_schedules"})
+"""Conditions that the overview shows in a form of their own. All others are shown by their message."""
+_WITHOUT_WORKERS: Final = frozenset(
+    {"no_workers", "worker_out_of_contact", "worker_no_capacity", "pool_stalled", "stranded"}
+)
 _MAX_WORKERS: Final = 3
 _SCHEDULE_PROBLEMS: Final = {"failed": "failed", "missed": "missed an occurrence", "overdue": "is overdue"}
 """In order of severity. Unknown runs are reported separately."""
@@ -28,27 +33,29 @@ class Finding:
     link: str = ""
 
 
-def findings(status: StatusForm, unknown_runs: int, problems: Sequence[str]) -> Iterator[Finding]:
-    """Yield the overview's alerts: no owner, no ready worker, freeze, items needing attention, unhealthy schedules.
-
-    `problems` are the messages of the cluster's health problems.
-    """
-    workers = worker_rows(status)
+def findings(status: StatusForm, conditions: Sequence[Condition], unknown_runs: int) -> Iterator[Finding]:
+    """Yield the overview's alerts for the conditions that need action; at least one if there is any."""
+    names, workers = {each.name for each in conditions}, worker_rows(status)
     if health.is_seeking_owner(status):
-        yield Finding("human", describe_seeking_owner(status), ASK_ANOTHER_VOTER)
-    elif status.owner is None:
-        yield Finding("human", f"{status.node} sees no owner", f"{describe_no_owner(status)} Running jobs continue.")
-    if status.workers is not None and not any(worker.ready for worker in workers):
+        yield Finding("human", health.describe_seeking_owner(status), ASK_ANOTHER_VOTER)
+    elif "no_owner" in names:
+        detail = f"{health.describe_no_owner(status)} Running jobs continue."
+        yield Finding("human", f"{status.node} sees no owner", detail)
+    if names & _WITHOUT_WORKERS and not any(worker.ready for worker in workers):
         yield Finding("human", "No worker is ready", _describe_workers(workers, status.runs.get("Pending", 0)))
-    if status.frozen is not None:
+    if "frozen" in names:
         yield Finding("cancelled", "The cluster is frozen", "No new runs start.", "cluster#freeze", "Unfreeze")
+    unhealthy = [each for problem in _SCHEDULE_PROBLEMS for each in status.troubled if each.by == problem]
+    unknown_runs = unknown_runs or status.unresolved
+    others = sorted(conditions, key=lambda each: (each.finding.is_symptom, each.type.severity != "critical"))
+    problems = [message for _, message in summarize(each for each in others if each.name not in OWN_HEADLINE)]
     if unknown_runs or problems:
         noun = "problem" if problems else "run"
         title = f"{plural(unknown_runs + len(problems), f'{noun} needs', f'{noun}s need')} attention"
         held = ["A run with an unknown outcome is held and never retried automatically."] if unknown_runs else []
         yield Finding("human", title, " ".join([*held, *problems[:1]]))
-    if unhealthy := [each for problem in _SCHEDULE_PROBLEMS for each in status.troubled if each.by == problem]:
-        yield _unhealthy_schedules(unhealthy)
+    if unhealthy or (status.troubled and not unknown_runs):
+        yield _unhealthy_schedules(unhealthy or status.troubled)
 
 
 def _describe_workers(workers: Sequence[WorkerRow], pending: int) -> str:
@@ -61,7 +68,10 @@ def _describe_workers(workers: Sequence[WorkerRow], pending: int) -> str:
 def _unhealthy_schedules(schedules: Sequence[TroubledForm]) -> Finding:
     """Return a finding that names the first unhealthy schedule and counts the rest; there must be at least one."""
     first, *others = schedules
-    title, detail = f"{first.name} {_SCHEDULE_PROBLEMS[first.by]}", "No run has succeeded since."
+    title, detail = (
+        f"{first.name} {_SCHEDULE_PROBLEMS.get(first.by, 'had an Unknown run')}",
+        "No run has succeeded since.",
+    )
     if not others:
         return Finding("failed", title, detail, f"schedules/{first.name}", "Details")
     count = plural(len(others), "more schedule is", "more schedules are")

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from fencepost.client import health
 from fencepost.client.formatting import format_slots
-from fencepost.client.health import WorkerState
+from fencepost.conditions import health
+from fencepost.conditions.health import WorkerState
 from fencepost.console.times import duration
 from fencepost.models.cluster import StatusForm, VoterForm, WorkerForm
 

@@ -6,7 +6,6 @@ from itertools import groupby
 from types import MappingProxyType
 from typing import Final
 
-from fencepost.client import health
 from fencepost.client.records import (
     AnyRun,
     blocking_run,
@@ -19,6 +18,7 @@ from fencepost.client.records import (
     occurrence_count,
     schedule_of,
 )
+from fencepost.conditions import health
 from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import WAITING, ExplainedForm

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final, Literal
 
 from fencepost.client.formatting import plural
-from fencepost.client.health import Quorum, can_vote
-from fencepost.client.problems import describe_tolerance, job_problems, stranded_problems
 from fencepost.cluster.storage.disk_space import LOW_BYTES
+from fencepost.conditions import TYPES, find_conditions, summarize
+from fencepost.conditions.health import Quorum, can_vote, describe_tolerance, with_workers
 from fencepost.config.layout import FOLDER
 from fencepost.doctor.facts import (
     ClientFacts,
@@ -40,6 +40,8 @@ from fencepost.runner.settings import Timing
 WORKER_LOW_BYTES: Final = 80 << 20
 """Below this a worker accepts no work; see `worker/engine/disk_space.py`."""
 CLOCK_TOLERANCE_S: Final = 2.0
+_RELEASED_CODES: Final = {"stranded": "work", "long_wait": "work"}
+"""The `check` of conditions that doctor reported before they had names."""
 _AUTHENTICATED: Final = (HTTPStatus.OK, HTTPStatus.NOT_FOUND)  # older voters lack /v1/scope
 
 
@@ -58,6 +60,12 @@ class Finding:
     check: str
     verdict: Verdict
     says: str
+
+    @property
+    def is_warning(self) -> bool:
+        """Whether it is a condition that needs action, but does not fail the command."""
+        kind = TYPES.get(self.check)
+        return self.verdict == "note" and (self.check == "work" or (kind is not None and kind.severity == "warning"))
 
 
 def evaluate(facts: Sequence[Facts]) -> list[Finding]:
@@ -83,7 +91,7 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
                 result = [
                     *_credential_mismatches(each.config.token, nodes, each.voters),
                     _check_management(each.voters, voter_runs=voter_runs),
-                    *(one for one in _check_work(each) if one not in reported),
+                    *(one for one in _check_conditions(each) if one not in reported),
                 ]
                 reported.update(result)
         findings += [Finding(each.file.name, *one) for one in result]
@@ -404,15 +412,14 @@ def _check_admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
         yield from _check_clocks(accepting, Timing().clock_step_s)
 
 
-def _check_work(facts: ClientFacts) -> Iterator[Check]:
-    """Yield the unhealthy endpoints, work that cannot start and notification gaps that a credential can see."""
+def _check_conditions(facts: ClientFacts) -> Iterator[Check]:
+    """Yield the conditions and notification gaps that a credential can see. Only critical conditions fail."""
     status = next(filter(None, (probe.decode(StatusForm) for probe in facts.voters.values())), None)
-    for problem in () if status is None else job_problems(status):
-        if problem.code == "endpoint":
-            yield "endpoint", "note", problem.message.removesuffix(".")
     workers = None if facts.owner is None else facts.owner.decode(WorkersForm)
-    for code, message in stranded_problems((workers and workers.stranded) or ()):
-        yield "work", "wrong" if code == "stranded" else "note", message.removesuffix(".")
+    found = [] if status is None else find_conditions(with_workers(status, workers))
+    for kind, message in summarize(found, limit=len(found)):
+        verdict: Verdict = "wrong" if kind.severity == "critical" else "note"
+        yield _RELEASED_CODES.get(kind.name, kind.name), verdict, message.removesuffix(".")
     yield from _notification_coverage(facts.voters)
 
 

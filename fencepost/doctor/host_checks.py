@@ -5,8 +5,8 @@ from pathlib import PurePath
 from statistics import median
 from typing import Final, Literal
 
-from fencepost.client.health import CERTIFICATE_WARNING_DAYS
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
+from fencepost.conditions.health import CERTIFICATE_WARNING_DAYS
 from fencepost.doctor.facts import Disk, ServiceFacts
 
 Verdict = Literal["good", "note", "wrong"]

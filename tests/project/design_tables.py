@@ -4,6 +4,8 @@ import re
 from collections.abc import Iterable
 from pathlib import Path
 
+from fencepost.conditions import TYPES
+from fencepost.conditions.definition import ConditionType
 from fencepost.runner.authorization import LISTENERS, ROLES
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states import attempt, attempt_commands, run
@@ -16,6 +18,7 @@ DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
     DOCS / "design" / "state-machines.md": ["attempts", "runs"],
     DOCS / "reference" / "authentication.md": ["access"],
+    DOCS / "reference" / "conditions.md": ["conditions"],
     DOCS / "reference" / "run-states.md": ["outcomes"],
 }
 """The tables of each page."""
@@ -38,6 +41,7 @@ Line = tuple[str, State | None, tuple[str, ...]]
 def regenerate_tables(page: str) -> str:
     """Return a page's text with its marked tables regenerated from the code."""
     tables = {"attempts": attempts(), "runs": runs(), "access": access(), "outcomes": outcomes()}
+    tables["conditions"] = conditions()
     return TABLE.sub(lambda found: f"{found[1]}\n{tables[found[2]]}\n\n", page)
 
 
@@ -75,6 +79,24 @@ def outcomes() -> str:
     )
     causes = ("No request" if cause is None else cause.value.capitalize() for cause in outcome_table.CAUSES)
     return _markdown_table(("The work", "Kinds", *causes), rows)
+
+
+def conditions() -> str:
+    """Return the Markdown table of conditions."""
+    rows = (
+        (f"`{each.name}`", each.severity, each.subject, each.cause, _with_links(each.next_step), _delay(each))
+        for each in TYPES.values()
+    )
+    return _markdown_table(("Name", "Severity", "Subject", "Cause", "Next step", "Notified after"), rows)
+
+
+def _with_links(text: str) -> str:
+    return re.sub(r"docs/([\w/-]+\.md)", r"[\1](../\1)", text)
+
+
+def _delay(condition: ConditionType) -> str:
+    seconds = condition.notify_after_s
+    return "never" if seconds is None else f"{seconds:g} s" if seconds < 60 else f"{seconds / 60:g} min"
 
 
 def access() -> str:

@@ -2,19 +2,18 @@
 
 import asyncio
 from collections.abc import Mapping
-from datetime import timedelta
 from typing import Final
 
-from fencepost.client import api, health
-from fencepost.client.problems import cluster_problems, describe_tolerance
+from fencepost.client import api
+from fencepost.conditions import find_conditions, health, summarize
 from fencepost.console.context import PageContext
 from fencepost.console.members import voter_rows, worker_rows
-from fencepost.console.times import parse_time
 
 ROWS: Final = 100
 """Workers listed unless the user asks for all."""
-BACKUP_OLD: Final = timedelta(days=2)
-"""The threshold of the alert in docs/how-to/monitoring.md."""
+_SHOWN_ELSEWHERE: Final = frozenset(
+    {"no_owner", "frozen", "backup_old", "unresolved", "unhealthy_schedules", "endpoint", "notification"}
+)
 FRESH_S: Final = 2.0
 
 
@@ -25,19 +24,20 @@ async def cluster(ctx: PageContext) -> Mapping[str, object]:
         return {"status": status, "view": None}
     view = health.with_workers(status.value, workers.value)
     rows, quorum = worker_rows(view), health.quorum(view)
+    found = find_conditions(view)
     shown = rows if "all" in ctx.params else rows[:ROWS]
     return {
         "status": status,
         "view": view,
         "quorum": quorum,
-        "tolerance": describe_tolerance(quorum),
+        "tolerance": health.describe_tolerance(quorum),
         "voters": voter_rows(view),
         "workers": workers,
         "lines": shown,
         "more": len(rows) - len(shown),
         "ready": sum(row.ready for row in rows),
-        "problems": [problem.message for problem in cluster_problems(view) if problem.code != "frozen"],
+        "problems": [message for kind, message in summarize(found) if kind.name not in _SHOWN_ELSEWHERE],
         "clock": view.clock,
-        "backup_old": view.backup is None or ctx.now - parse_time(view.backup) > BACKUP_OLD,
+        "backup_old": view.backup is None or any(each.name == "backup_old" for each in found),
         "certificate_days": min(view.certificates.values(), default=None),
     }

@@ -6,19 +6,19 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Final
 
-from fencepost.client import api, health
-from fencepost.client.problems import cluster_problems, job_problems
+from fencepost.client import api
 from fencepost.client.records import schedule_of
+from fencepost.conditions import needing_action, summarize
+from fencepost.conditions.definition import Condition
 from fencepost.console import fence
 from fencepost.console.causes import Cause, count_intentional, group_by_cause, is_followed_by
 from fencepost.console.changes import group_changes
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.console.headline import findings
+from fencepost.console.headline import OWN_HEADLINE, findings
 from fencepost.console.members import worker_rows
 from fencepost.console.output import fetch_failure_lines
 from fencepost.console.pages.page import PageData
 from fencepost.console.run_rows import is_interrupted, run_rows
-from fencepost.models.cluster import StatusForm
 from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
 
@@ -34,7 +34,6 @@ INFREQUENT_RUNS: Final = 2
 """Successes are listed only for schedules with at most this many in `HOURS`."""
 INFREQUENT_PASSES: Final = 3
 HISTORY_REFRESH_S: Final = 30.0
-_SHOWN_SEPARATELY: Final = frozenset({"frozen", "pool_stalled", "unresolved", "unhealthy_schedules"})
 
 
 async def now(ctx: PageContext) -> PageData:
@@ -57,10 +56,10 @@ async def _load_problems(ctx: PageContext) -> PageData:
     unknown = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
     cases = await asyncio.gather(*(_fetch_attempt_details(ctx, row) for row in held[:MAX_CASES]))
-    stalled = await _load_stalled_pools(ctx, status) if status else {}
-    found = [*cluster_problems(status), *job_problems(status)] if status else []
-    problems = [problem.message for problem in found if problem.code not in _SHOWN_SEPARATELY]
-    all_problems = [*(f"Runs are waiting, but {reason}." for reason in stalled), *problems]
+    found = needing_action(status) if status else []
+    stalled = await _load_stalled_pools(ctx, [each for each in found if each.name == "pool_stalled"])
+    listed = (each for each in found if each.name not in OWN_HEADLINE and each.name != "pool_stalled")
+    problems = [message for _, message in summarize(listed)]
     return {
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
@@ -69,7 +68,7 @@ async def _load_problems(ctx: PageContext) -> PageData:
         "cases": cases,
         "problems": problems,
         "stalled": stalled,
-        "findings": list(findings(status, len(held), all_problems)) if status else [],
+        "findings": list(findings(status, found, len(held))) if status else [],
     }
 
 
@@ -82,16 +81,17 @@ async def _fetch_attempt_details(
     return row, run, next((attempt for attempt in attempts if attempt.n == row.attempt), None)
 
 
-async def _load_stalled_pools(ctx: PageContext, status: StatusForm) -> dict[str, list[str]]:
-    """Map the problem of each pool without a ready worker to its waiting schedules, fetched from the API."""
-    problems = {pool: problem for pool in status.waiting_pools if (problem := health.pool_problem(pool, status))}
-    if not problems:
+async def _load_stalled_pools(ctx: PageContext, stalled: Sequence[Condition]) -> dict[str, list[str]]:
+    """Map the cause of each pool without a ready worker to its waiting schedules, fetched from the API."""
+    if not stalled:
         return {}
     pending = await ctx.read(api.runs(state="Pending", limit=ROWS), fresh_s=SLOW_REFRESH_S)
     runs = [row for row in pending.rows if isinstance(row, RunForm)]
     return {
-        problem: list(dict.fromkeys(schedule_of(run) for run in runs if run.pool == pool))
-        for pool, problem in problems.items()
+        each.cause.removesuffix("."): list(
+            dict.fromkeys(schedule_of(run) for run in runs if run.pool == each.finding.subject)
+        )
+        for each in stalled
     }
 
 

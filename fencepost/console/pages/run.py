@@ -4,8 +4,9 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
-from fencepost.client import api, health
+from fencepost.client import api
 from fencepost.client.records import IN_PROGRESS, parameter_assignments, permitted_attempts, schedule_of
+from fencepost.conditions import health
 from fencepost.console import output
 from fencepost.console.account import Fetched
 from fencepost.console.context import SLOW_REFRESH_S, PageContext

@@ -4,7 +4,8 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
-from fencepost.client import api, health
+from fencepost.client import api
+from fencepost.conditions import health
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.definition import edits, settings, timeout_s
 from fencepost.console.duration_trend import duration_trend

@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from typing import Final
 
-from fencepost.client import api, health
-from fencepost.client.problems import RESTORE_WARNING
+from fencepost.client import api
 from fencepost.client.records import schedule_of
+from fencepost.conditions import health
+from fencepost.conditions.health import RESTORE_WARNING
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.timeline import timeline
 from fencepost.models.cluster import StatusForm

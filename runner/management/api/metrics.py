@@ -1,6 +1,7 @@
 """Renders cluster and per-schedule metrics in the Prometheus text format."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import partial
@@ -12,7 +13,9 @@ from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.conditions import find_conditions
 from fencepost.models.cluster import StatusForm, StrandedForm
+from fencepost.models.conditions import ConditionForm
 from fencepost.models.queries import DEFAULT_SCHEDULE_LIMIT
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import schedule_health
@@ -190,6 +193,7 @@ class _StatusCollector(Collector):
         yield _labelled_gauge(
             "fencepost_certificate_days", "Days until a certificate expires.", "holder", form.certificates
         )
+        yield _condition_gauge(each.form() for each in find_conditions(form))
         if form.workers is not None:
             yield _gauge("fencepost_workers", "Workers that polled this owner.", len(form.workers))
             last_contact: dict[str, float] = {}
@@ -213,6 +217,21 @@ class _StatusCollector(Collector):
             yield _gauge(
                 "fencepost_clock_behind", "1 while the clocks are behind the checkpoint's time.", float(behind)
             )
+
+
+def _condition_gauge(conditions: Iterable[ConditionForm]) -> GaugeMetricFamily:
+    counts = Counter[tuple[str, ...]]()
+    for each in conditions:
+        symptom = str(each.is_symptom).lower()
+        counts[each.name, each.severity, each.namespace or "", each.subject or "", symptom] += each.count
+    family = GaugeMetricFamily(
+        "fencepost_condition",
+        "The runs, jobs or schedules that a present condition stands for, or 1.",
+        labels=["condition", "severity", "namespace", "subject", "symptom"],
+    )
+    for labels, count in counts.items():
+        family.add_metric(labels, count)
+    return family
 
 
 def _stranded_gauges(groups: Iterable[StrandedForm], wall_s: float) -> Iterator[GaugeMetricFamily]:

@@ -145,7 +145,7 @@ def test_an_applied_configuration_entry_is_not_reapplied_from_the_log() -> None:
     )
     mine = voting_rights(Holding(configuration, 30, Entry(configure("node2", NEW), 20, 3)))
     assert mine.configuration.disk("node2") == VoterDisk(30, NEWER)
-    # fencepost.client.health.is_replaced matches this wording.
+    # fencepost.conditions.health.is_replaced matches this wording.
     assert "this disk of node2 was replaced by disk" in str(mine.retired_disk_error("node2", NEW))
     assert "was replaced by disk" in str(mine.retired_disk_error("node2", TWO))
     assert mine.retired_disk_error("node2", NEWER) is None

@@ -60,7 +60,7 @@ def test_a_malformed_response_is_an_error_rather_than_a_healthy_cluster(body):
 
 @pytest.mark.slow
 def test_the_client_imports_no_server_code():
-    program = "import sys; from fencepost.client import aio, problems, records, sync; print(*sys.modules)"
+    program = "import sys; from fencepost.client import aio, records, sync; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     allowed = tuple(
         f"fencepost.{name}" for name in ("client", "models", "errors", "public", "worker.protocol", "worker.task")

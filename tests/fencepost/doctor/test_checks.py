@@ -293,12 +293,23 @@ def test_a_worker_that_cannot_store_output_is_wrong():
     assert "wrong  worker.toml: job output is lost, because /w/output has no free space: make " in text
 
 
+async def healthy_client():
+    return client(Probe(outcome="answered", status=200, body=decoded(await cluster()[0].ask("GET", "/v1/status"))))
+
+
+async def test_a_warning_does_not_fail_the_command_but_is_not_called_no_problem():
+    status = decoded(await cluster()[0].ask("GET", "/v1/status")) | {"certificates": {"authority": 5}}
+    text = told(client(Probe(outcome="answered", status=200, body=status)))
+    assert "note   operator.toml: The CA certificate expires in 5 days" in text
+    assert "No check failed, but" in text
+
+
 async def test_work_that_cannot_start_is_a_problem_and_a_long_wait_is_a_note():
     workers = decoded(await cluster()[0].ask("GET", "/v1/workers"))
     group = {"namespace": "shop", "subject": "mail", "schedules": 1, "jobs": 150, "runs": 0, "since": None}
     groups = [group | {"cause": each, "example": "shop/digest", "says": "why"} for each in ("task", "slots")]
     owner = Probe(outcome="answered", status=200, body=workers | {"stranded": groups})
-    found = [each for each in evaluate([replace(client(owner), owner=owner)]) if each.check == "work"]
+    found = [each for each in evaluate([replace(await healthy_client(), owner=owner)]) if each.check == "work"]
     assert [each.verdict for each in found] == ["wrong", "note"]
     assert found[0].says == "1 schedule, 150 scheduled jobs in shop (such as shop/digest) cannot start: why"
 
@@ -308,7 +319,7 @@ async def test_each_group_that_cannot_start_is_listed_once_for_all_credentials()
     group = {"namespace": "shop", "cause": "task", "schedules": 1, "jobs": 0, "runs": 0, "since": None, "says": "why"}
     groups = [group | {"subject": name, "example": f"shop/{name}"} for name in "abcdefg"]
     owner = Probe(outcome="answered", status=200, body=workers | {"stranded": groups})
-    operator = replace(client(owner), owner=owner)
+    operator = replace(await healthy_client(), owner=owner)
     recovery = replace(operator, file=operator.file.with_name("recovery.toml"))
     found = [each.says for each in evaluate([operator, recovery]) if each.check == "work"]
     assert found == [f"1 schedule in shop (shop/{name}) cannot start: why" for name in "abcdefg"]

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from fencepost.client.problems import cluster_problems
+from fencepost.conditions import find_conditions
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from tests.support.live_management import change, claim_and_admit, live_cluster
@@ -26,7 +26,7 @@ async def launch_jobs(lost, running=0, **fields):
 
 async def pool_problems(owner, **more):
     status = msgspec.json.decode((await owner.ask("GET", "/v1/status", **more)).body, type=StatusForm)
-    return [each.message for each in cluster_problems(status) if each.code == "pool_blocked"]
+    return [each.message for each in find_conditions(status) if each.name == "pool_blocked"]
 
 
 @pytest.mark.parametrize(

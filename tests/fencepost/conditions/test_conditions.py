@@ -1,7 +1,6 @@
 import pytest
 
-from fencepost.client import health
-from fencepost.client.problems import cluster_problems, job_problems
+from fencepost.conditions import find_conditions, health, summarize
 from fencepost.models.cluster import StatusForm
 from tests.support.responses import build
 
@@ -25,7 +24,7 @@ def status(total=3, faults=(), **fields):
 
 
 def problems(view):
-    return [*cluster_problems(view), *job_problems(view)]
+    return [(kind.name, message) for kind, message in summarize(find_conditions(view))]
 
 
 @pytest.mark.parametrize(
@@ -58,6 +57,7 @@ def test_a_follower_assumes_that_a_low_disk_of_a_peer_may_be_full():
     "fields",
     [
         {},
+        {"backup": "2026-01-01T00:00:00Z", "now": "2026-01-03T00:00:00Z"},
         {"certificates": {"authority": 60}},
         {"workers": [{"name": "w1"}], "redirected": ["w1"]},
         {"faults": [{"suffrage": "unknown"}] * 2},
@@ -78,9 +78,9 @@ def test_healthy_states(fields):
         ({"trouble": "disk full"}, "not_ready", "disk full"),
         ({"faults": [DOWN]}, "voter_unreachable", "One more failure"),
         ({"faults": [DOWN, DOWN]}, "voter_unreachable", "majority"),
-        ({"faults": [DOWN, DOWN], "owner": None}, "voter_unreachable", "2 of 3"),
-        ({"faults": [REJECTED] * 2, "owner": None, "generation": 2}, "mixed_restores", "node2, node3"),
-        ({"faults": [REJECTED] * 2, "owner": None, "generation": 1}, "disk_not_accepted", "node2, node3"),
+        ({"faults": [DOWN, DOWN], "owner": None}, "no_owner voter_unreachable", "2 of 3"),
+        ({"faults": [REJECTED] * 2, "owner": None, "generation": 2}, "no_owner mixed_restores", "node2, node3"),
+        ({"faults": [REJECTED] * 2, "owner": None, "generation": 1}, "no_owner disk_not_accepted", "node2, node3"),
         ({"faults": [FULL]}, "disk_full", "node3"),
         ({"faults": [LOW, LOW]}, "disk_low", "No new runs"),
         ({"certificates": {"authority": 59}}, "certificate", "59 days"),
@@ -105,17 +105,20 @@ def test_healthy_states(fields):
             "`fencepost worker pools NAME",
         ),
         ({"overloaded": {"reports": "2026-01-01T00:00:00Z"}}, "overloaded", "reports (since 2026"),
-        ({"uncalled": [{}] * 7, "stranded": None}, "no_task " * 6, "2 more"),
-        ({"stranded": [STRANDED] * 7}, "stranded " * 6, "2 more groups"),
+        ({"uncalled": [{"name": f"a/{n}"} for n in range(7)], "stranded": None}, "stranded " * 6, "2 more"),
+        ({"stranded": [STRANDED | {"says": str(n)} for n in range(7)]}, "stranded " * 6, "2 more"),
         ({"stranded": [STRANDED | {"cause": "slots", "since": "noon"}]}, "long_wait", "since noon: 3 runs in shop"),
         ({"troubled": [{"name": "a/b", "by": "failed"}] * 7}, "unhealthy_schedules", "a/b (failed) and 2 more"),
+        ({"faults": [{"clock_ahead_s": -90.0}], "timing": {"clock_step_s": 5}}, "clock_skew", "1 m 30 s behind"),
+        ({"backup": "2026-01-01T00:00:00Z", "now": "2026-01-04T00:00:00Z"}, "backup_old", "3 days"),
+        ({"faults": [{"tzdata": "2025a"}, {"tzdata": "2026a"}]}, "tzdata_mismatch", "node2 2025a, node3 2026a"),
         ({"untold": ["ops/on-call"]}, "notification", "ops/on-call"),
     ],
 )
 def test_problems(fields, codes, detail):
     found = problems(status(**fields))
-    assert [problem.code for problem in found] == codes.split()
-    assert any(detail in problem.message for problem in found)
+    assert [name for name, _ in found] == codes.split()
+    assert any(detail in message for _, message in found)
 
 
 @pytest.mark.parametrize(
@@ -124,7 +127,7 @@ def test_problems(fields, codes, detail):
 def test_an_unserved_pool_is_repeated_only_to_add_information(groups_before, unseen, expected):
     stranded = [*[STRANDED] * groups_before, STRANDED | {"cause": "pool", "subject": "gpu"}]
     view = status(workers=[{"pools": ["default"]}], waiting_pools=["gpu"], stranded=stranded, unheard=unseen)
-    assert ("pool_stalled" in [problem.code for problem in problems(view)]) is expected
+    assert ("pool_stalled" in dict(problems(view))) is expected
 
 
 def test_one_low_disk_of_three_does_not_block_work():

@@ -1,4 +1,4 @@
-"""Cluster health, computed from a status response. The CLI, console and doctor share these rules."""
+"""The state of the quorum, the workers and the pools, computed from a status response."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,8 +9,13 @@ from typing import Final
 from msgspec.structs import asdict, replace
 
 from fencepost.models.cluster import StatusForm, WorkerForm, WorkersForm
+from fencepost.models.wording import plural
 
 CERTIFICATE_WARNING_DAYS: Final = 60
+RESTORE_WARNING: Final = (
+    "this cluster was restored from a backup; jobs started between the backup and the restore are not listed,"
+    " even if they are still running (see docs/how-to/disaster-recovery.md)"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,3 +164,50 @@ def pool_problem(pool: str, status: StatusForm | None) -> str | None:
     if any(worker_state(worker, status) is WorkerState.READY for worker in workers):
         return None
     return f"no worker in pool {pool} is ready" if workers else f"no worker serves pool {pool}"
+
+
+def stalled_pools(status: StatusForm) -> list[str]:
+    """Return the pools that have waiting runs and no ready worker; none if the workers are unknown."""
+    ready = [each.pools for each in status.workers or () if worker_state(each, status) is WorkerState.READY]
+    if status.workers is None or None in ready:
+        return []
+    served = {pool for pools in ready for pool in pools or ()}
+    return [pool for pool in status.waiting_pools if pool not in served]
+
+
+def describe_seeking_owner(status: StatusForm) -> str:
+    """Return the headline for a replacement or replaced voter that knows no owner, without a final period."""
+    if is_replaced(status):
+        return f"This {status.node} was replaced and cannot see the cluster"
+    return f"{status.node} is a replacement and has not found the owner yet"
+
+
+def describe_no_owner(status: StatusForm) -> str:
+    """State what follows from the responding voter seeing no owner. Voters that it cannot reach may have one."""
+    if may_have_unseen_owner(status):
+        return "No new runs start, unless the voters that it cannot reach have an owner."
+    return "No new runs start."
+
+
+def describe_tolerance(quorum: Quorum) -> str:
+    """State how many more voters may fail, without a final period."""
+    if quorum.unknown:
+        return "Voter failures tolerated: unknown until this voter is accepted"
+    caveat = ", assuming that low disks are full" if quorum.unconfirmed else ""
+    return f"Voter failures tolerated: {quorum.failures_tolerated}{caveat}"
+
+
+def describe_expiry(days: int) -> str:
+    """Return the predicate of a sentence about a certificate with this many days left."""
+    return f"expires in {plural(days, 'day')}" if days > 0 else "has expired or expires today"
+
+
+def has_faulty_workers(pool: str, status: StatusForm) -> bool:
+    """Return whether a condition of workers explains why a pool has none that is ready."""
+    if not status.workers or any(pool in worker.denied_pools for worker in status.workers):
+        return True
+    ready = {each.name.partition("/")[0] for each in status.workers if not is_out_of_contact(each, status)}
+    return any(
+        not worker.drained and (worker.takes_nothing or worker.name.partition("/")[0] not in ready)
+        for worker in pool_workers(pool, status)
+    )

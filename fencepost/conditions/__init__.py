@@ -1,0 +1,44 @@
+"""Every condition that needs an operator, detected in a status response by pure functions.
+
+`status`, `top`, `doctor`, the console, the metrics and notifications all show this one list.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from fencepost.conditions import voters, work, workers
+from fencepost.conditions.definition import Condition, ConditionType, Finding
+from fencepost.models.cluster import StatusForm
+from fencepost.models.wording import MAX_NAMED, abbreviate
+
+TYPES: Final[dict[str, ConditionType]] = {
+    each.name: each for module in (voters, workers, work) for each in module.catalog.types
+}
+"""By name, in the order in which they are shown."""
+
+
+def find_conditions(status: StatusForm) -> list[Condition]:
+    """Return the conditions that a status shows. Those of workers, clocks and load need the owner's fields."""
+    return [Condition(each, finding) for each in TYPES.values() for finding in each.detect(status)]
+
+
+def needing_action(status: StatusForm) -> list[Condition]:
+    """Return the conditions that are more than information."""
+    return [each for each in find_conditions(status) if each.type.severity != "info"]
+
+
+def summarize(conditions: Iterable[Condition], limit: int = MAX_NAMED) -> list[tuple[ConditionType, str]]:
+    """Return messages for people: those that differ only in a label are merged, and each type gets `limit`."""
+    by_type: dict[ConditionType, dict[tuple[str, str | None], list[Finding]]] = {}
+    for each in conditions:
+        by_type.setdefault(each.type, {}).setdefault((each.finding.cause, each.finding.next_step), []).append(
+            each.finding
+        )
+    lines = []
+    for kind, groups in by_type.items():
+        for first, *others in list(groups.values())[:limit]:
+            label = first.label and abbreviate([each.label for each in (first, *others)])
+            lines.append((kind, Condition(kind, first._replace(label=label)).message))
+        if (more := len(groups) - limit) > 0:
+            lines.append((kind, f"{more} more of the condition {kind.name}. See `fencepost status --json`."))
+    return lines

@@ -1,0 +1,115 @@
+"""How a condition is defined, and what its detector returns."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from fencepost.models.cluster import StatusForm
+from fencepost.models.conditions import ConditionForm, Severity
+
+LASTING_S: Final = 300.0
+"""Longer than a restart or a deployment."""
+SOON_S: Final = 30.0
+"""Long enough for a burst to be counted together."""
+
+
+class Finding(NamedTuple):
+    """One occurrence of a condition.
+
+    Attributes:
+        cause: full sentences, with commands in backticks.
+        subject: identifies it within its type and namespace, and stays the same while it lasts; "" for the cluster.
+        next_step: replaces the type's; "" if `cause` already includes one.
+        label: fills `{}` in `cause`, which must then be constant. Findings that differ only in it share a line.
+        count: the runs, jobs or schedules that it stands for.
+        is_symptom: another condition is its cause, so it opens no alert of its own.
+    """
+
+    cause: str
+    subject: str = ""
+    namespace: str = ""
+    next_step: str | None = None
+    label: str = ""
+    count: int = 1
+    is_symptom: bool = False
+
+
+Detector = Callable[[StatusForm], Iterable[Finding]]
+
+
+@dataclass(frozen=True, slots=True)
+class ConditionType:
+    """A kind of condition. Its name is part of metrics and alert keys, so it never changes.
+
+    Attributes:
+        subject: what a finding's subject names.
+        cause: for the reference.
+        notify_after_s: how long it must last before rules are notified; None if the owner never sees it, or it needs
+            no action.
+    """
+
+    name: str
+    severity: Severity
+    subject: str
+    cause: str
+    next_step: str
+    notify_after_s: float | None
+    detect: Detector
+
+
+class Condition(NamedTuple):
+    """A condition that is present now."""
+
+    type: ConditionType
+    finding: Finding
+
+    @property
+    def name(self) -> str:
+        return self.type.name
+
+    @property
+    def cause(self) -> str:
+        return self.finding.cause.replace("{}", self.finding.label) if self.finding.label else self.finding.cause
+
+    @property
+    def message(self) -> str:
+        """The cause and the next step."""
+        next_step = self.type.next_step if self.finding.next_step is None else self.finding.next_step
+        return f"{self.cause} {next_step}".rstrip()
+
+    def form(self) -> ConditionForm:
+        return ConditionForm(
+            name=self.name,
+            severity=self.type.severity,
+            namespace=self.finding.namespace or None,
+            subject=self.finding.subject or None,
+            count=self.finding.count,
+            cause=self.cause,
+            next_step=self.finding.next_step or self.type.next_step,
+            is_symptom=self.finding.is_symptom,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Catalog:
+    """The conditions that one module defines."""
+
+    types: list[ConditionType] = field(default_factory=list)
+
+    def define(
+        self,
+        name: str,
+        severity: Severity,
+        *,
+        subject: str,
+        cause: str,
+        next_step: str,
+        notify_after_s: float | None = LASTING_S,
+    ) -> Callable[[Detector], Detector]:
+        """Return a decorator that registers a function as the detector of a new `ConditionType`."""
+
+        def register(detect: Detector) -> Detector:
+            self.types.append(ConditionType(name, severity, subject, cause, next_step, notify_after_s, detect))
+            return detect
+
+        return register

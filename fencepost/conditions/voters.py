@@ -1,0 +1,267 @@
+"""Conditions of the cluster and its voters."""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from math import inf
+from typing import Final
+
+from fencepost.conditions import health
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.models.cluster import StatusForm
+from fencepost.models.wording import format_duration, plural
+
+BACKUP_OLD: Final = timedelta(days=2)
+_HOUR_S: Final = 3_600.0
+
+catalog: Final = Catalog()
+
+
+@catalog.define(
+    "no_owner",
+    "critical",
+    subject="cluster",
+    cause="The responding voter sees no owner.",
+    next_step="Start a majority of the voters, and run `fencepost doctor` on their hosts.",
+    notify_after_s=None,
+)
+def _no_owner(status: StatusForm) -> Iterator[Finding]:
+    if health.is_seeking_owner(status):
+        yield Finding(f"{health.describe_seeking_owner(status)}.", next_step="Ask another voter.")
+    elif status.owner is None:
+        yield Finding(f"{status.node} sees no owner. {health.describe_no_owner(status)}")
+
+
+@catalog.define(
+    "frozen",
+    "warning",
+    subject="cluster",
+    cause="An operator froze the cluster.",
+    next_step="Resume with `fencepost unfreeze`.",
+    notify_after_s=_HOUR_S,
+)
+def _frozen(status: StatusForm) -> Iterator[Finding]:
+    if frozen := status.frozen:
+        reason = f" ({frozen.because})" if frozen.because else ""
+        yield Finding(f"Frozen since {frozen.since} by {frozen.by}{reason}: no new runs start.")
+
+
+@catalog.define(
+    "not_ready",
+    "critical",
+    subject="voter",
+    cause="The responding voter has a full disk, corrupt data or no voting rights, or cannot catch up.",
+    next_step="Run `fencepost doctor` on its host.",
+)
+def _not_ready(status: StatusForm) -> Iterator[Finding]:
+    if status.trouble:
+        yield Finding(f"{status.node} is not ready: {status.trouble}", status.node, next_step="")
+
+
+def _rejected_disks(status: StatusForm) -> tuple[list[str], bool]:
+    """Return the voters whose disks are not accepted, and whether mixed restores explain that."""
+    names = [voter.name for voter in status.voters if voter.suffrage == "not_accepted"]
+    return names, status.node not in names and status.owner is None and status.generation > 1
+
+
+@catalog.define(
+    "mixed_restores",
+    "critical",
+    subject="voter",
+    cause="The voters' data directories come from different restores.",
+    next_step="Keep the data directories of one restore and copy each to its host; see docs/how-to/disaster-recovery.md.",
+    notify_after_s=None,
+)
+def _mixed_restores(status: StatusForm) -> Iterator[Finding]:
+    names, is_mixed = _rejected_disks(status)
+    for name in names if is_mixed else ():
+        yield Finding(f"{{}}: from a different restore than {status.node}.", name, label=name)
+
+
+@catalog.define(
+    "disk_not_accepted",
+    "warning",
+    subject="voter",
+    cause="A replacement voter is running, but has not been accepted.",
+    next_step="See docs/how-to/replace-a-voter.md.",
+)
+def _disk_not_accepted(status: StatusForm) -> Iterator[Finding]:
+    names, is_mixed = _rejected_disks(status)
+    for name in () if is_mixed else names:
+        yield Finding("Replacement disk not yet accepted: {}.", name, label=name)
+
+
+def _disconnected(status: StatusForm) -> list[str]:
+    return [] if health.is_replaced(status) else [voter.name for voter in status.voters if not voter.connected]
+
+
+@catalog.define(
+    "replacement_not_connected",
+    "warning",
+    subject="voter",
+    cause="The responding voter is a replacement, and has not connected to another voter yet.",
+    next_step="Run `fencepost doctor` on its host to check the connections, and `fencepost status` on another voter's"
+    " host for the state of the cluster.",
+    notify_after_s=None,
+)
+def _replacement_not_connected(status: StatusForm) -> Iterator[Finding]:
+    for name in _disconnected(status) if health.is_joining(status) else ():
+        yield Finding(f"{status.node} has not connected to {{}} yet.", name, label=name)
+
+
+@catalog.define(
+    "voter_unreachable",
+    "warning",
+    subject="voter",
+    cause="A voter is stopped, or the network to it is down.",
+    next_step="Restart the runner or fix the network. If a disk or host is lost, see docs/how-to/replace-a-voter.md.",
+)
+def _voter_unreachable(status: StatusForm) -> Iterator[Finding]:
+    for name in () if health.is_joining(status) else _disconnected(status):
+        yield Finding(f"Voter unreachable: {{}}.{_quorum_impact(status)}", name, label=name)
+
+
+def _quorum_impact(status: StatusForm) -> str:
+    """Return a sentence, with a leading space, on a quorum that is lost or at risk; otherwise nothing."""
+    quorum = health.quorum(status)
+    if status.owner is None:
+        return f" An election needs {quorum.required} of {quorum.total} voters, and a new cluster needs all."
+    if quorum.is_lost:
+        return f" {status.node} cannot reach a majority."
+    return "" if quorum.failures_tolerated else " One more failure can stop all scheduling."
+
+
+@catalog.define(
+    "certificate",
+    "warning",
+    subject="voter, or `authority`",
+    cause=f"The certificate of a voter or of the CA expires within {health.CERTIFICATE_WARNING_DAYS} days.",
+    next_step="See docs/how-to/tls.md to replace it.",
+)
+def _certificate(status: StatusForm) -> Iterator[Finding]:
+    for holder, days in status.certificates.items():
+        if days >= health.CERTIFICATE_WARNING_DAYS:
+            continue
+        expiry = health.describe_expiry(days)
+        if holder == "authority":
+            yield Finding(f"The CA certificate {expiry}, and all others with it.", holder)
+        else:
+            next_step = f"Check the log of {holder} for renewal errors."
+            is_symptom = status.certificates.get("authority", inf) <= days
+            yield Finding(f"The certificate of {holder} {expiry}.", holder, next_step=next_step, is_symptom=is_symptom)
+
+
+@catalog.define(
+    "clock_stepped",
+    "critical",
+    subject="cluster",
+    cause="The voters' clocks jumped, so scheduling is paused.",
+    next_step="Compare `date -u` on the voters with a trusted clock and fix any that is wrong. If they are correct, run"
+    " `fencepost clock accept`; it cannot be undone.",
+    notify_after_s=SOON_S,
+)
+def _clock_stepped(status: StatusForm) -> Iterator[Finding]:
+    if status.clock == "clock_stepped":
+        yield Finding("The clocks jumped (clock_stepped): scheduling is paused.")
+
+
+@catalog.define(
+    "clock_behind",
+    "critical",
+    subject="cluster",
+    cause="The voters' clocks are behind the recorded time, so scheduling is paused.",
+    next_step="Fix any that is wrong. If they are correct, use `fencepost trigger` for urgent jobs.",
+    notify_after_s=SOON_S,
+)
+def _clock_behind(status: StatusForm) -> Iterator[Finding]:
+    if status.clock == "clock_behind":
+        yield Finding(
+            f"The clocks are behind the recorded time (clock_behind): scheduling is paused until {status.now}."
+        )
+
+
+@catalog.define(
+    "clock_skew",
+    "warning",
+    subject="voter",
+    cause="A voter's clock differs from the responding voter's by more than `clock_step_s`.",
+    next_step="Compare `date -u` on both with a trusted clock, and check `chronyc tracking`.",
+)
+def _clock_skew(status: StatusForm) -> Iterator[Finding]:
+    for voter in status.voters:
+        if voter.connected and abs(ahead_s := voter.clock_ahead_s or 0.0) > status.timing.get("clock_step_s", inf):
+            offset = f"{format_duration(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'}"
+            cause = f"The clock of {voter.name} is {offset} that of {status.node}."
+            yield Finding(cause, voter.name, is_symptom=status.clock not in {None, "ok"})
+
+
+@catalog.define(
+    "disk_full",
+    "critical",
+    subject="voter",
+    cause="A voter's disk is full.",
+    next_step="A voter cannot lead, vote or replicate until you free space.",
+    notify_after_s=SOON_S,
+)
+def _disk_full(status: StatusForm) -> Iterator[Finding]:
+    return (Finding("Disk full: {}.", voter.name, label=voter.name) for voter in status.voters if voter.disk_full)
+
+
+@catalog.define(
+    "disk_low",
+    "critical",
+    subject="voter",
+    cause="A voter's disk is nearly full. No new runs start while this is true of a majority.",
+    next_step="Free space, but delete no file in a data directory.",
+    notify_after_s=SOON_S,
+)
+def _disk_low(status: StatusForm) -> Iterator[Finding]:
+    impact = " No new runs start; delete, disable, cancel and attest still work." * health.disks_block_work(status)
+    for voter in status.voters:
+        if voter.disk_low and not voter.disk_full:
+            yield Finding(f"Disk nearly full: {{}}.{impact}", voter.name, label=voter.name)
+
+
+@catalog.define(
+    "backup_old",
+    "warning",
+    subject="cluster",
+    cause=f"Backups were taken, but none in the last {BACKUP_OLD.days} days.",
+    next_step="Take one with `fencepost backup --into FOLDER`, and see docs/how-to/backup.md to schedule them.",
+    notify_after_s=_HOUR_S,
+)
+def _backup_old(status: StatusForm) -> Iterator[Finding]:
+    if status.backup and status.now:
+        age = datetime.fromisoformat(status.now) - datetime.fromisoformat(status.backup)
+        if age > BACKUP_OLD:
+            yield Finding(f"The last backup is {plural(age.days, 'day')} old.")
+
+
+@catalog.define(
+    "tzdata_mismatch",
+    "warning",
+    subject="cluster",
+    cause="The voters have different time zone data.",
+    next_step="Install the same version on every voter and restart them one at a time.",
+    notify_after_s=_HOUR_S,
+)
+def _tzdata_mismatch(status: StatusForm) -> Iterator[Finding]:
+    tzdata = {voter.name: voter.tzdata for voter in status.voters if voter.tzdata}
+    if len(set(tzdata.values())) > 1:
+        listed = ", ".join(f"{name} {version}" for name, version in tzdata.items())
+        yield Finding(f"Voters have different tzdata versions ({listed}), so a failover can move run times.")
+
+
+@catalog.define(
+    "upgrading",
+    "info",
+    subject="cluster",
+    cause="Some voters run a newer release than others.",
+    next_step="New features become available once all voters are upgraded, and downgrading is then impossible. See"
+    " docs/how-to/upgrade.md.",
+    notify_after_s=None,
+)
+def _upgrading(status: StatusForm) -> Iterator[Finding]:
+    is_new = status.term == 0 or health.is_joining(status)  # it has yet to learn the cluster version from a leader
+    upgraded = [voter.name for voter in status.voters if (voter.version or 0) > status.cluster_version]
+    if upgraded and not is_new:
+        yield Finding(f"Upgrade in progress; upgraded: {', '.join(upgraded)}.")

@@ -1,0 +1,146 @@
+"""Conditions of workers and pools."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from fencepost.conditions import health
+from fencepost.conditions.definition import Catalog, Finding
+from fencepost.conditions.health import WorkerState
+from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm
+from fencepost.models.wording import MAX_NAMED, abbreviate, format_duration, plural
+
+catalog: Final = Catalog()
+
+
+@catalog.define(
+    "worker_cut_off",
+    "warning",
+    subject="worker",
+    cause="A worker reaches the responding voter, but not the owner.",
+    next_step="Run `fencepost doctor` on the worker's host, and check the firewall and that `admission_urls` leads to"
+    " the owner.",
+    notify_after_s=None,
+)
+def _worker_cut_off(status: StatusForm) -> Iterator[Finding]:
+    for name in health.cut_off_workers(status):
+        yield Finding(f"Running, but cannot reach the owner, {status.owner}: {{}}.", name, label=name)
+
+
+@catalog.define(
+    "no_workers",
+    "warning",
+    subject="cluster",
+    cause="No worker is connected.",
+    next_step="Start a worker.",
+)
+def _no_workers(status: StatusForm) -> Iterator[Finding]:
+    if status.workers == []:
+        yield Finding("No workers are connected, so no job can run.", next_step=_unseen_hint(status))
+
+
+@catalog.define(
+    "worker_out_of_contact",
+    "warning",
+    subject="worker credential",
+    cause="Every worker of a credential stopped polling without shutting down, and none is drained.",
+    next_step="Restart the worker. If its host is lost, see docs/recovery.md.",
+)
+def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
+    cut_off, next_step = health.cut_off_workers(status), None
+    if status.unresolved:
+        next_step = (
+            "Restart the worker; its report may resolve Unknown runs. If its host is lost, see docs/recovery.md."
+        )
+    for name, instances in health.workers_by_credential(status).items():
+        is_lost = all(health.worker_state(worker, status) is WorkerState.OUT_OF_CONTACT for worker in instances)
+        if is_lost and name not in cut_off:
+            label = f"{name} ({format_duration(min(worker.last_contact_s for worker in instances))})"
+            yield Finding("Out of contact: {}.", name, next_step=next_step, label=label)
+
+
+@catalog.define(
+    "worker_refused",
+    "warning",
+    subject="worker credential",
+    cause="A worker's ledger belongs to another cluster or a later generation.",
+    next_step="See the worker's log, and docs/how-to/disaster-recovery.md.",
+)
+def _worker_refused(status: StatusForm) -> Iterator[Finding]:
+    for name, reason in (status.refused or {}).items():
+        yield Finding(f"{name} is refused: {reason}.", name, next_step="")
+
+
+@catalog.define(
+    "worker_no_capacity",
+    "warning",
+    subject="worker",
+    cause="A worker is idle, but offers no slots.",
+    next_step="Check its log and disk space.",
+)
+def _worker_no_capacity(status: StatusForm) -> Iterator[Finding]:
+    for worker in status.workers or ():
+        if health.worker_state(worker, status) is WorkerState.NO_CAPACITY:
+            yield Finding(f"{worker.name} is idle but accepts no work.", worker.name)
+
+
+@catalog.define(
+    "pool_denied",
+    "warning",
+    subject="worker credential",
+    cause="A worker lists pools that its credential does not allow.",
+    next_step="Allow them with `fencepost worker pools NAME POOL,...`.",
+)
+def _pool_denied(status: StatusForm) -> Iterator[Finding]:
+    for name, instances in health.workers_by_credential(status).items():
+        if pools := sorted({pool for worker in instances for pool in worker.denied_pools}):
+            cause = f"{name} lists pools that its credential does not allow ({abbreviate(pools)}): {ALLOW_POOL_HINT}."
+            yield Finding(cause, name, next_step="")
+
+
+@catalog.define(
+    "pool_blocked",
+    "critical",
+    subject="pool",
+    cause="A pool is full, and runs with an unknown outcome hold some of its slots. Always a symptom of `unresolved`.",
+    next_step="Resolve them with `fencepost unknown`, or raise the limit.",
+    notify_after_s=None,
+)
+def _pool_blocked(status: StatusForm) -> Iterator[Finding]:
+    for full in status.blocked_pools:
+        impact = ", so no other run can start in it" if full.unresolved >= full.limit else ""
+        cause = (
+            f"Pool {full.name} is full (limit {full.limit}), and runs with an unknown outcome hold"
+            f" {plural(full.unresolved, 'slot')}{impact}."
+        )
+        yield Finding(cause, full.name, count=full.unresolved, is_symptom=True)
+
+
+@catalog.define(
+    "pool_stalled",
+    "critical",
+    subject="pool",
+    cause="Runs are waiting in a pool that has no ready worker.",
+    next_step="Start or undrain a worker of the pool.",
+)
+def _pool_stalled(status: StatusForm) -> Iterator[Finding]:
+    stranded = [each.subject if each.cause == "pool" else None for each in status.stranded or ()]
+    for pool in health.stalled_pools(status) if status.workers else ():
+        workers, fix = health.pool_workers(pool, status), ""
+        drained = [worker.name for worker in workers if worker.drained and not health.is_out_of_contact(worker, status)]
+        if not workers and not any(pool in worker.denied_pools for worker in status.workers or ()):
+            if pool in stranded[:MAX_NAMED] and not health.unseen_workers(status):
+                continue  # `stranded` gives the same fix, with counts
+            fix = f"To serve the pool, {SERVE_POOL_HINT}. {_unseen_hint(status)}".rstrip()
+        elif drained:
+            fix = f"Drained: {abbreviate(drained)}. Resume with `fencepost undrain {drained[0]}`."
+        is_symptom = health.has_faulty_workers(pool, status) or any(
+            each.cause in {"pool", "drained"} for each in status.stranded or ()
+        )
+        cause = f"Runs are waiting, but {health.pool_problem(pool, status)}."
+        yield Finding(cause, pool, next_step=fix, is_symptom=is_symptom)
+
+
+def _unseen_hint(status: StatusForm) -> str:
+    """Return a sentence that names the unseen workers; empty if there are none."""
+    names = health.unseen_workers(status)
+    return f"Not seen: {abbreviate(names)}; start any that should be running." if names else ""
