@@ -15,7 +15,7 @@ from fencepost.client.aio import run_steps, send_request
 from fencepost.client.application.arguments import Duration
 from fencepost.client.application.base import MAX_IDLE_S, BaseClient
 from fencepost.client.application.operations import Operations
-from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, Steps
+from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, ResponseLost, Steps
 from fencepost.config.client_file import ClientConfig
 from fencepost.models.common import JobStateName
 from fencepost.models.jobs import JobChanged, JobForm
@@ -133,6 +133,11 @@ class SessionPool:
             return await send_request(entry[0], self._config.token, request, timeout)
         except aiohttp.ClientSSLError as error:
             raise ssl.SSLError(0, str(error.__cause__)) from error
+        except ResponseLost:
+            # The idle connections are probably broken too. The session closes once its last request has finished.
+            if self._sessions.get(owner) is entry:
+                del self._sessions[owner]
+            raise
 
     async def _open_session(self, owner: _Owner) -> _Lifetime:
         """Yield a new session, then unregister and close it. `asyncio.run` closes this generator with its loop."""

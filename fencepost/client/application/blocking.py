@@ -16,7 +16,7 @@ from typing import Concatenate, Final, NamedTuple, ParamSpec, Self, TypeVar
 from fencepost.client.application.arguments import Duration
 from fencepost.client.application.base import MAX_IDLE_S, BaseClient
 from fencepost.client.application.operations import Operations
-from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, Steps
+from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, ResponseLost, Steps
 from fencepost.client.sync import open_connection, run_steps, send_request
 from fencepost.config.client_file import ClientConfig
 from fencepost.models.common import JobStateName
@@ -143,8 +143,10 @@ class ConnectionPool:
         try:
             connection.sock.settimeout(request.timeout_s)
             response = send_request(connection, self._config.token, request)
-        except BaseException:
+        except BaseException as error:
             connection.close()
+            if isinstance(error, ResponseLost):  # whatever broke this connection probably broke the idle ones too
+                _close_all({url: self._idle[url]})
             raise
         if connection.sock is not None and len(self._idle[url]) < MAX_IDLE_CONNECTIONS:
             self._idle[url].append(_Idle(connection, os.getpid(), time.monotonic()))

@@ -29,6 +29,12 @@ class EchoJob(BaseHTTPRequestHandler):
 
     def do_POST(self):
         job_id = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["id"]
+        if job_id.startswith("together"):
+            self.server.barrier.wait()
+        elif self.client_address[1] in self.server.broken_ports:
+            self.server.lost.append(job_id)
+            self.close_connection = True
+            return
         self.server.ports[job_id], self.server.keys[job_id] = self.client_address[1], self.headers["Idempotency-Key"]
         body = json.dumps(complete(JobChanged, {"id": job_id})).encode()
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
@@ -38,6 +44,7 @@ class EchoJob(BaseHTTPRequestHandler):
 def server():
     with ThreadingHTTPServer(("127.0.0.1", 0), EchoJob) as made:
         made.ports, made.keys, made.url = {}, {}, f"http://127.0.0.1:{made.server_port}"
+        made.barrier, made.broken_ports, made.lost = threading.Barrier(4), set(), []
         made.daemon_threads = False  # so that closing it waits for every connection to close
         thread = threading.Thread(target=made.serve_forever, args=(0.01,))
         thread.start()
@@ -107,6 +114,22 @@ def test_waiting_for_an_acknowledged_job_that_is_gone_is_unknown(kind):
         job = submit(kind(voter.url, TOKEN))
         with pytest.raises(OutcomeUnknown):
             asyncio.run(job.wait()) if kind is AsyncClient else job.wait()
+
+
+def test_one_lost_response_discards_all_idle_connections(server):
+    with Client(server.url, TOKEN) as client, ThreadPoolExecutor(4) as threads:
+        list(threads.map(lambda n: client.submit("charge", namespace="shop", id=f"together-{n}"), range(4)))
+        server.broken_ports.update(server.ports.values())
+        client.submit("charge", namespace="shop", id="next")
+    assert (len(server.broken_ports), server.lost) == (4, ["next"])
+
+
+async def test_one_lost_response_discards_all_idle_connections_of_a_loop(server):
+    async with AsyncClient(server.url, TOKEN) as client:
+        await asyncio.gather(*(client.submit("charge", namespace="shop", id=f"together-{n}") for n in range(4)))
+        server.broken_ports.update(server.ports.values())
+        await client.submit("charge", namespace="shop", id="next")
+    assert (len(server.broken_ports), server.lost) == (4, ["next"])
 
 
 def test_a_connection_closed_while_idle_does_not_make_the_outcome_unknown():
