@@ -2,9 +2,10 @@
 
 import asyncio
 import os
+import select
 import signal
-import sys
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from pathlib import Path
 from types import FrameType
 from typing import Final, NoReturn
@@ -12,6 +13,7 @@ from typing import Final, NoReturn
 import structlog
 
 from fencepost.full_disk import full_disk_advice
+from fencepost.process.system import flush_log
 
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
@@ -41,7 +43,11 @@ def on_signal(stop: Callable[[], None]) -> None:
 def _exit_on_second_signal(number: int, _: FrameType | None) -> NoReturn:
     """Log the signal and exit with status 1, bypassing locks and buffers that the interrupted code may hold."""
     name = signal.Signals(number).name
-    os.write(2, b'{"event": "process ended", "level": "critical", "why": "%s while stopping"}\n' % name.encode())
+    with suppress(OSError):
+        if select.select((), (2,), (), 0)[1]:
+            os.write(
+                2, b'{"event": "process ended", "level": "critical", "why": "%s while stopping"}\n' % name.encode()
+            )
     os._exit(1)
 
 
@@ -70,7 +76,7 @@ async def run_forever(name: str, coroutine: Coroutine[object, object, object]) -
 def exit_now(reason: str) -> NoReturn:
     """Log the reason and exit with status 1, without cleanup or further responses."""
     _log.critical("process ended", why=reason)
-    sys.stderr.flush()
+    flush_log()
     os._exit(1)
 
 

@@ -1,12 +1,20 @@
 """The system clock, log configuration and garbage collector settings of runners and workers."""
 
+import atexit
 import gc
-import select
-import sys
+import logging
+import os
 import time
-from typing import Final
+from typing import Any, Final, TextIO, cast
 
 import structlog
+
+from fencepost.process.log_writer import LogWriter
+
+_FORMAT: Final[tuple[structlog.typing.Processor, ...]] = (
+    structlog.processors.TimeStamper(fmt="iso", utc=True, key="at"),
+    structlog.processors.JSONRenderer(),
+)
 
 # Counts suspended time too where the system offers it, so that a host that slept knows that time has passed.
 _BOOT_CLOCK: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
@@ -27,32 +35,52 @@ class SystemClock:
         return time.time_ns() // 1_000_000
 
 
-def log_to_stderr(*, never_block: bool = False, **fields: str) -> None:
+def log_to_stderr(**fields: str) -> None:
     """Configure structlog to write JSON lines to standard error, adding the given fields to every event.
 
-    With `never_block`, events are dropped while standard error is full.
+    Logging never blocks or raises: see `LogWriter`.
     """
     structlog.configure(
-        processors=[
-            *([_drop_if_stderr_is_full] if never_block else []),
-            structlog.contextvars.merge_contextvars,
-            structlog.processors.add_log_level,
-            structlog.processors.TimeStamper(fmt="iso", utc=True, key="at"),
-            structlog.processors.JSONRenderer(),
-        ],
-        logger_factory=structlog.PrintLoggerFactory(sys.stderr),
+        processors=[structlog.contextvars.merge_contextvars, structlog.processors.add_log_level, *_FORMAT],
+        logger_factory=structlog.WriteLoggerFactory(cast("TextIO", _Stderr())),
         cache_logger_on_first_use=True,
     )
     structlog.contextvars.bind_contextvars(**fields)
+    _writer.start()  # now, or a task that logs first would own the thread
+    if isinstance(logging.lastResort, logging.StreamHandler):  # used by libraries, unless a task module sets up logging
+        logging.lastResort = logging.StreamHandler(_Stderr())
+        logging.lastResort.setLevel(logging.WARNING)
 
 
-def _drop_if_stderr_is_full(_: object, __: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
-    """Discard a log event if writing it would block or fail, because the reader has stalled or exited."""
-    poll = select.poll()
-    poll.register(sys.stderr, select.POLLOUT)
-    if [flags for _fd, flags in poll.poll(0)] != [select.POLLOUT]:
-        raise structlog.DropEvent
-    return event
+def flush_log() -> None:
+    """Give the reader a moment to take the remaining lines. Call it before `os._exit` or `exec`."""
+    _writer.wait_until_written()
+
+
+def dropped_log_lines() -> int:
+    return _writer.dropped
+
+
+class _Stderr:
+    """The part of a text file that loggers use."""
+
+    def write(self, text: str) -> None:
+        _writer.write(text)
+
+    def flush(self) -> None:
+        """Do nothing, because loggers call this after every line."""
+
+
+def _describe_loss(lines: int) -> str:
+    event: Any = {"event": "log_lines_dropped", "level": "warning", "lines": lines}
+    for processor in _FORMAT:
+        event = processor(None, "warning", event)
+    return f"{event}\n"
+
+
+_writer: Final = LogWriter(2, _describe_loss)
+atexit.register(flush_log)
+os.register_at_fork(after_in_child=_writer.reset)
 
 
 def raise_gc_threshold() -> None:

@@ -65,7 +65,7 @@ def run(
             nothing on disk was changed.
     """
     if not structlog.is_configured():  # under manage.py, the project may have configured it
-        log_to_stderr(worker=config.name, never_block=config.log_output)
+        log_to_stderr(worker=config.name)
     if logging.lastResort:  # prints task tracebacks unless a task module configures logging
         logging.lastResort.setFormatter(EscapingFormatter())
     refuse_root_by_hand("worker", config.name, config.data_dir)
