@@ -8,10 +8,13 @@ from fencepost.config.toml_lines import Keys
 
 
 def resolve_path(file: TomlFile, keys: Keys, text: str) -> Path:
-    """Resolve a path value relative to the file's folder. `keys` locates the value for error messages."""
+    """Resolve a path value relative to the file's folder. `keys` locates the value for error messages.
+
+    The result is absolute, because a task may change the working directory.
+    """
     if not text or "\0" in text:
         raise file.error_at(keys, f"{keys[-1]} is not a path")
-    return file.path.parent / text
+    return file.path.absolute().parent / text
 
 
 def parse_url(file: TomlFile, keys: Keys, text: str) -> str:

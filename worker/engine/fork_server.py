@@ -37,6 +37,7 @@ class ForkServer:
     def __init__(self, argv: Sequence[str], limits: Limits, env: Mapping[str, str] = _INTERPRETER_ENV) -> None:
         """The arguments of `keeper.main` are appended to `argv`."""
         self._argv, self._limits, self._env = argv, limits, env
+        self._cwd = _working_directory()  # the server may start later, while a task has changed it
         self._running: tuple[subprocess.Popen[bytes], socket.socket] | None = None
 
     def start(self) -> socket.socket:
@@ -49,6 +50,7 @@ class ForkServer:
             process = subprocess.Popen(  # noqa: S603 - fixed interpreter and module
                 [*self._argv, str(theirs.fileno()), json.dumps(astuple(self._limits)), str(_OPEN_FILES)],
                 env=self._env,
+                cwd=self._cwd if self._cwd is not None and os.access(self._cwd, os.X_OK) else None,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -83,6 +85,13 @@ class ForkServer:
                 self.stop()
             else:
                 return
+
+
+def _working_directory() -> Path | None:
+    try:
+        return Path.cwd()
+    except FileNotFoundError:
+        return None
 
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:
