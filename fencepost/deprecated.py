@@ -20,6 +20,7 @@ ABBREVIATIONS: Final = MappingProxyType(
     {
         ("add", "--r"): "--role",
         ("apply", "--f"): "--file",
+        ("attest", "--h"): "--help",
         ("backfill", "--f"): "--from",
         ("disable", "--h"): "--help",
         ("events", "--l"): "--limit",
@@ -32,6 +33,7 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("restore", "--st"): "--statement",
         ("restore", "--sta"): "--statement",
         ("runs", "--l"): "--limit",
+        ("unknown", "--h"): "--help",
         ("worker", "--h"): "--help",
     }
 )

@@ -117,6 +117,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/backup"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),
         ("POST", "/v1/voters/replace"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),
         ("POST", "/v1/attest"): Access(_RECOVERY, NamespaceScope.OWN),
+        ("POST", "/v1/attest/host"): Access(_RECOVERY, NamespaceScope.CLUSTER_WIDE),
         ("POST", "/v1/attest/incarnation"): Access(_RECOVERY, NamespaceScope.CLUSTER_WIDE),
         ("GET", "/v1/credentials"): Access(_READERS - {VIEWER}, NamespaceScope.CLUSTER_WIDE, stdin=True),
         ("POST", "/v1/credentials/add"): _MANAGE_CREDENTIALS,

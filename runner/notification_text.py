@@ -39,7 +39,7 @@ _TEXTS: Final = {
     "recovered": ("{name} recovered: the run scheduled for {at} succeeded", ""),
     "succeeded": ("{name} succeeded: run scheduled for {at}", ""),
     "unknown": (
-        "{name} has an unknown outcome{cause}: run scheduled for {at}",
+        "{name} has an unknown outcome{cause}{on_host}: run scheduled for {at}",
         "It will not be retried automatically. See `fencepost show {run_id}` for evidence and next steps.",
     ),
     "missed": ("{name} missed {runs}: the catch-up policy did not allow a late start", "See `fencepost why {name}`."),
@@ -200,6 +200,9 @@ def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
     headline, advice = _TEXTS.get(f"{event.kind}:{variant}", _TEXTS[event.kind])
     name = _shortened(event.subject, _NAME_CHARS)
     fields = {"name": name, "cause": _cause_suffix(event), "at": at, "runs": runs, "run_id": event.run_id}
+    fields["on_host"] = (
+        f" on host `{event.host}`" if event.host else ""
+    )  # as code, so that chat services do not link it
     if event.kind == STRANDED:
         cause, _, subject = event.of.partition("/")
         obstacle = _OBSTACLES.get(cause, "{}").format(subject)
@@ -230,6 +233,7 @@ def _event_json(event: NotificationEvent) -> dict[str, object]:
         "scheduled_for": None if event.planned_ms is None else format_timestamp(event.planned_ms),
         "scheduled_until": None if event.until_ms is None else format_timestamp(event.until_ms),
         "count": None if event.count <= 1 else event.count,
+        "host": event.host,
         "reason": event.reason,
         "exit_code": event.exit_code,
         "http_status": event.http_status,

@@ -135,6 +135,7 @@ class Runner:
                 listed_pools=contact.listed_pools,
                 places=contact.places,
                 taken=contact.taken,
+                host=contact.host,
             )
             for contact in (owned.workers if owned is not None else ())
         ]

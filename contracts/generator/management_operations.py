@@ -264,6 +264,11 @@ OPERATIONS: Final = {
         "Attest that all work of a lost worker incarnation has stopped",
         refusals="409 422",
     ),
+    ("POST", "/v1/attest/host"): _change(
+        "attest_host",
+        "Attest that the listed attempts stopped with their host",
+        refusals="409 422",
+    ),
     ("GET", "/v1/credentials"): Operation(
         "list_credentials",
         "List credentials by name, without tokens",

@@ -1625,7 +1625,7 @@ components:
           anyOf:
           - type: string
             maxLength: 253
-            pattern: ^[A-Za-z0-9][A-Za-z0-9._:/@-]{0,252}$(?!\n)
+            pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
           - type: 'null'
           default: null
     PollReply:

@@ -991,6 +991,12 @@ paths:
         description: Filter by worker incarnation.
         schema:
           type: string
+      - name: host
+        in: query
+        required: false
+        description: Filter by the host or Kubernetes node on which the work ran.
+        schema:
+          type: string
       - name: after
         in: query
         required: false
@@ -2823,6 +2829,60 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/attest/host:
+    post:
+      operationId: attest_host
+      summary: Attest that the listed attempts stopped with their host
+      description: Requires a credential for all namespaces; otherwise returns 403.
+      security:
+      - bearer:
+        - recovery
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/AttestHostBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/HostAttested'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/credentials:
     get:
       operationId: list_credentials
@@ -3750,6 +3810,49 @@ components:
           maxLength: 1024
           minLength: 1
           default: null
+    AttestHostBody:
+      description: 'Body of POST /v1/attest/host: one attestation for unconfirmed attempts that stopped with their
+        host.'
+      type: object
+      required:
+      - host
+      - attester
+      - statement
+      - evidence
+      - attempts
+      additionalProperties: false
+      properties:
+        host:
+          type: string
+          maxLength: 253
+          pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
+        attester:
+          type: string
+          maxLength: 1024
+          minLength: 1
+        statement:
+          type: string
+          maxLength: 1024
+          minLength: 1
+        evidence:
+          type: string
+          maxLength: 1024
+          minLength: 1
+        attempts:
+          description: those to cover, as `GET /v1/unknown?host=…` listed them. Their incarnations on the host are
+            retired, and must be out of contact.
+          type: array
+          items:
+            $ref: '#/components/schemas/AttestedBody'
+          maxItems: 1000
+        despite_evidence:
+          description: reason for overriding a last report that some of the work is still running.
+          type:
+          - string
+          - 'null'
+          maxLength: 1024
+          minLength: 1
+          default: null
     AttestIncarnationBody:
       description: 'Body of POST /v1/attest/incarnation: one attestation for all unconfirmed attempts of a lost
         worker process.'
@@ -3784,7 +3887,8 @@ components:
           maxLength: 1024
           minLength: 1
         attempts:
-          description: exactly what `GET /v1/unknown?worker=…&incarnation=…` listed; anything else is refused.
+          description: exactly what `GET /v1/unknown?worker=…&incarnation=…` listed, except pods and remote jobs,
+            which do not stop with their worker. Anything else is refused.
           type: array
           items:
             $ref: '#/components/schemas/AttestedBody'
@@ -4966,6 +5070,42 @@ components:
           type: integer
         says:
           type: string
+    HostAttested:
+      description: The attested attempts of a lost host.
+      type: object
+      required:
+      - again
+      - host
+      - attested
+      - retired
+      - remaining
+      - attesting_does_not
+      properties:
+        again:
+          description: this is the stored response to an earlier request with the same Idempotency-Key.
+          type: boolean
+        host:
+          type: string
+        attested:
+          type: array
+          items:
+            $ref: '#/components/schemas/AttestedAttempt'
+        retired:
+          type: array
+          items:
+            $ref: '#/components/schemas/RetiredIncarnation'
+        remaining:
+          description: unconfirmed attempts on a host of this name that the attestation did not list.
+          type: integer
+        attesting_does_not:
+          description: caveats on the meaning of an attestation.
+          type: array
+          items:
+            type: string
+        skipped:
+          type: array
+          items:
+            $ref: '#/components/schemas/SkippedMeanwhile'
     IncarnationAttested:
       description: The attested attempts of a lost worker incarnation.
       type: object
@@ -6184,6 +6324,17 @@ components:
           - 'null'
           minimum: 0
           default: null
+    RetiredIncarnation:
+      description: A worker process that may launch nothing more.
+      type: object
+      required:
+      - worker
+      - incarnation
+      properties:
+        worker:
+          type: string
+        incarnation:
+          type: string
     RetryBody:
       description: Retry policy for confirmed failures.
       type: object
@@ -7474,6 +7625,7 @@ components:
       - reports
       - host
       - kind
+      - restored
       properties:
         namespace:
           type: string
@@ -7547,6 +7699,9 @@ components:
           type:
           - string
           - 'null'
+        restored:
+          description: it predates a restore, so a later attempt of the run may be running on any host.
+          type: boolean
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.
@@ -7775,6 +7930,7 @@ components:
       - places
       - denied_pools
       - listed_pools
+      - host
       properties:
         name:
           type: string
@@ -7814,6 +7970,11 @@ components:
           - 'null'
           items:
             type: string
+        host:
+          description: the name or instance ID of its host; null if it reports none.
+          type:
+          - string
+          - 'null'
     WorkerPoolsBody:
       description: Body of POST /v1/credentials/pools; `pools` replaces the pools that the worker `name` may serve.
       type: object

@@ -11,7 +11,14 @@ from fencepost.client.results import Result
 from fencepost.models.common import Decided
 from fencepost.models.definitions import AppliedSchedule, PreviewForm
 from fencepost.models.deliveries import NotSent, RedeliveryForm
-from fencepost.models.recovery import Attested, AttestedAttempt, IncarnationAttested, SkippedMeanwhile
+from fencepost.models.recovery import (
+    Attested,
+    AttestedAttempt,
+    HostAttested,
+    IncarnationAttested,
+    RetiredIncarnation,
+    SkippedMeanwhile,
+)
 from fencepost.models.schedules import (
     MAY_HAVE_RUN_REASONS,
     REPLAYABLE,
@@ -54,7 +61,7 @@ def format_outcome(result: Result[Struct]) -> Page:
     if isinstance(value, Decided) and value.again:
         status = f"{status} (earlier request with this key)"
     lines = [status, *_field_lines(result)]
-    if isinstance(value, Attested | IncarnationAttested):
+    if isinstance(value, Attested | IncarnationAttested | HostAttested):
         lines += [f"to run them: {replay_command(skipped)}" for skipped in value.skipped or ()]
     if isinstance(value, Backfilled):
         lines += _backfill_hints(value.left)
@@ -83,6 +90,8 @@ def _describe_item(item: object) -> str:
             text = f"{plural(item.count, 'occurrence')} between {item.first} and {item.last} ({item.why}); original times unknown"
         case AttestedAttempt():
             text = f"attempt {item.attempt} of run {item.run_id} is {item.state}, the run {item.run_state}"
+        case RetiredIncarnation():
+            text = f"incarnation {cell(item.incarnation)} of worker {cell(item.worker)}"
         case NotSent():
             text = f"{item.run_id or item.schedule_id} ({item.why}{f', {item.state}' if item.state else ''})"
         case _:

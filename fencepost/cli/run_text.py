@@ -4,11 +4,11 @@
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby, islice
 from typing import Final
 
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Table, Verbatim, state
 from fencepost.client.formatting import cell, format_duration
+from fencepost.client.lost_hosts import runs_elsewhere
 from fencepost.client.records import (
     AnyRun,
     blocking_run,
@@ -20,6 +20,7 @@ from fencepost.client.records import (
     last_attempt,
     parameter_assignments,
     schedule_of,
+    unconfirmed_host,
 )
 from fencepost.models.definitions import RetryBody
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
@@ -27,6 +28,10 @@ from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeFo
 MAX_COMMANDS: Final = 20
 RUN_HEADINGS: Final = ("SCHEDULE", "PLANNED FOR", "STATE", "TOOK", "RUN", "WHY")
 _INCARNATION_LOST: Final = frozenset({"worker_out_of_contact", "incarnation_replaced"})
+_ADVICE_BY_KIND: Final = {
+    "pod": "A pod does not stop with its worker. Delete it so that it cannot start later, and check its node (HOST).",
+    "remote": "A remote job does not stop with its worker. Ask the service that received it whether it is running.",
+}
 
 
 def runs(rows: Sequence[AnyRun], *, is_filtered: bool = True) -> Page:
@@ -59,6 +64,8 @@ def _notes(row: AnyRun) -> Iterator[str]:
         yield f"HTTP {last.http_status}"
     elif row.reason:
         yield f"{row.reason} with run {blocker}" if (blocker := blocking_run(row)) else row.reason
+    if host := unconfirmed_host(row):
+        yield f"host {host}"
     if last and len(row.attempts) > 1:
         yield f"attempt {last.n}"
     if isinstance(row, RangeForm) and row.count > 1:
@@ -92,32 +99,45 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None) -> 
         (
             *(f"{row.namespace}/{row.schedule}", row.run_id, row.attempt),
             f"{row.state}, released" if row.released else state(row.state, stuck=True),
-            *(row.since and RelativeTime(row.since), row.worker, row.incarnation, row.row_revision, row.why),
+            *(row.since and RelativeTime(row.since), row.worker, row.incarnation, row.row_revision),
+            *(row.host, row.why),
         )
         for row in rows
     ]
-    headings = ("SCHEDULE", "RUN", "N", "STATE", "SINCE", "WORKER", "INCARNATION", "REVISION", "WHY")
+    headings = ("SCHEDULE", "RUN", "N", "STATE", "SINCE", "WORKER", "INCARNATION", "REVISION", "HOST", "WHY")
     page: list[Part] = [Table(headings, cells, droppable=("REVISION", "INCARNATION"), empty="No unconfirmed attempts.")]
     if not rows:
         return page
     page.append("")
     if any(row.reason == "worker_out_of_contact" for row in rows):
         page.append("First restart any worker that is down: its report usually resolves its attempts.")
+    page += [advice for kind, advice in _ADVICE_BY_KIND.items() if any(row.kind == kind for row in rows)]
     page.append("See `fencepost show RUN` for the evidence. After verifying that the work has stopped, attest it:")
-    return [*page, *islice(_attest_commands(rows, recovery_config), MAX_COMMANDS)]
+    return [*page, *list(_attest_commands(rows, recovery_config))[:MAX_COMMANDS]]
 
 
 def _attest_commands(rows: Sequence[UnknownForm], recovery_config: str | None) -> Iterator[ShellCommand]:
-    """Yield one command per lost incarnation, or else per attempt.
+    """Yield one command per lost host or incarnation, and then one for each remaining attempt.
 
-    Attesting an incarnation retires it, so that form is not suggested for a worker that is still in contact.
+    Those forms retire incarnations, so they are not suggested for a worker that is still in contact.
     """
-    for (worker, incarnation), group in groupby(rows, key=lambda row: (row.worker, row.incarnation)):
-        attempts = list(group)
-        if len(attempts) > 1 and any(row.reason in _INCARNATION_LOST for row in attempts):
-            yield _attest_command_hint(f"--worker {cell(worker)} --incarnation {cell(incarnation)}", recovery_config)
+    groups: dict[str | None, list[UnknownForm]] = {}
+    for row in rows:
+        groups.setdefault(_group_selector(row), []).append(row)
+    singles = groups.pop(None, [])
+    for selector, group in groups.items():
+        if selector and len(group) > 1 and any(row.reason in _INCARNATION_LOST or row.kind == "pod" for row in group):
+            yield _attest_command_hint(selector, recovery_config)
         else:
-            yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in attempts)
+            singles += group
+    yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in singles)
+
+
+def _group_selector(row: UnknownForm) -> str | None:
+    """Return the options of `attest` for the widest group that includes the attempt, if any."""
+    if row.host is not None and not row.restored:
+        return f"--host {cell(row.host)}"
+    return None if runs_elsewhere(row) else f"--worker {cell(row.worker)} --incarnation {cell(row.incarnation)}"
 
 
 def attest_command(run_id: str, n: int, row_revision: int, recovery_config: str | None = None) -> ShellCommand:
@@ -192,14 +212,14 @@ def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
 def _attempts_table(attempts: Sequence[AttemptInFull]) -> Table:
     cells = [
         (
-            *(each.n, _attempt_state(each), each.worker, each.started_at, _duration(each)),
+            *(each.n, _attempt_state(each), each.worker, each.host, each.started_at, _duration(each)),
             f"HTTP {each.http_status}" if each.http_status else each.exit_code,
             *(each.incarnation, each.epoch, each.permit, each.reason),
         )
         for each in attempts
     ]
-    headings = ("N", "STATE", "WORKER", "STARTED", "TOOK", "EXIT", "INCARNATION", "EPOCH", "PERMIT", "WHY")
-    return Table(headings, cells, droppable=("EPOCH", "INCARNATION", "PERMIT"))
+    headings = ("N", "STATE", "WORKER", "HOST", "STARTED", "TOOK", "EXIT", "INCARNATION", "EPOCH", "PERMIT", "WHY")
+    return Table(headings, cells, droppable=("EPOCH", "INCARNATION", "PERMIT", "HOST"))
 
 
 def _attempt_state(attempt: AttemptInFull) -> str:

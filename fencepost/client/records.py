@@ -46,6 +46,12 @@ def last_attempt(run: AnyRun) -> AttemptForm | None:
     return run.attempts[-1] if run.attempts else None
 
 
+def unconfirmed_host(run: AnyRun) -> str | None:
+    """Return the recorded host of a run that is Unknown or whose stop is unresolved; None for other runs."""
+    attempt = last_attempt(run)
+    return attempt.host if attempt and (run.state == "Unknown" or run.reason == "unresolved") else None
+
+
 def permitted_attempts(run: AnyRun) -> list[int]:
     """Return the numbers of the attempts that received a permit, and so may have output."""
     return [attempt.n for attempt in run.attempts if attempt.permit is not None]

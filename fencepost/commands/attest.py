@@ -9,32 +9,42 @@ from typing import Final
 from fencepost import deprecated
 from fencepost.cli.parser import Commands, Parser, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
-from fencepost.cli.shell import Shell, add_change
+from fencepost.cli.shell import PAGE, Shell, add_change
 from fencepost.client import api
-from fencepost.client.formatting import cell
+from fencepost.client.formatting import cell, plural
+from fencepost.client.lost_hosts import attested_rows, format_row, preview_host, runs_elsewhere
 from fencepost.client.records import is_attestable
+from fencepost.config.host_id import HOST_FORM, is_host_id
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, InputError, Uncertain
 from fencepost.models.calls import Change
 from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, Decided
-from fencepost.models.recovery import ATTEST, ATTEST_INCARNATION, AttestBody, AttestedBody, AttestIncarnationBody
+from fencepost.models.recovery import (
+    ATTEST,
+    ATTEST_HOST,
+    ATTEST_INCARNATION,
+    AttestBody,
+    AttestedBody,
+    AttestHostBody,
+    AttestIncarnationBody,
+)
 from fencepost.models.runs import AttemptInFull, UnknownForm
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 MAX_STATEMENT_CHARS: Final = 1_024
 MAX_REVISION: Final = 2**53  # the largest integer that every JSON parser preserves
-_USAGE: Final = "specify RUN N, or --worker W --incarnation I (see `fencepost attest --help`)"
+_USAGE: Final = "specify RUN N, --host H, or --worker W --incarnation I (see `fencepost attest --help`)"
 
 
 def register(commands: Commands) -> None:
     attest = add_change(
         commands,
         "attest",
-        "Record a person's confirmation that an attempt has stopped. Requires the recovery role and cannot be undone.",
+        "Record a person's confirmation that an attempt, or the work of a lost host, has stopped. Requires the recovery role and cannot be undone.",
         _attest,
     )
     attest.usage = (
-        "%(prog)s (RUN N [--row-revision R] | --worker W --incarnation I [--row RUN:N:R ...])"
+        "%(prog)s (RUN N [--row-revision R] | (--host H | --worker W --incarnation I) [--row RUN:N:R ...])"
         " --attester NAME --statement TEXT --evidence TEXT [--despite-evidence TEXT] [--config FILE] [--key K]"
     )
     attest.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=RUN_HELP)
@@ -47,7 +57,16 @@ def register(commands: Commands) -> None:
         help="revision of the attempt that you checked, from `unknown` or `show` (default: confirm at the terminal)",
     )
     attest.add_argument(
-        "--worker", type=text_argument, metavar="W", help="attest all attempts of one lost incarnation of this worker"
+        "--host",
+        type=_host_argument,
+        metavar="H",
+        help="preview and attest the attempts that ran on this lost host or Kubernetes node, as listed by `unknown`",
+    )
+    attest.add_argument(
+        "--worker",
+        type=text_argument,
+        metavar="W",
+        help="attest all commands and tasks of one lost incarnation of this worker",
     )
     attest.add_argument(
         "--incarnation", type=text_argument, metavar="I", help="the lost incarnation, as listed by `unknown`"
@@ -58,7 +77,7 @@ def register(commands: Commands) -> None:
         action="append",
         type=_parse_row,
         metavar="RUN:N:R",
-        help="an attempt of that incarnation and the revision that you checked; repeatable (default: confirm at the terminal)",
+        help="an attempt of that host or incarnation and the revision that you checked; repeatable (default: confirm at the terminal)",
     )
     attest.add_argument(
         "--despite-evidence",
@@ -84,6 +103,12 @@ def _statement_argument(text: str) -> str:
         raise argparse.ArgumentTypeError("expected one line of plain text, without control characters")
     if not text.strip() or len(text) > MAX_STATEMENT_CHARS:
         raise argparse.ArgumentTypeError(f"expected non-blank text of at most {MAX_STATEMENT_CHARS} characters")
+    return text
+
+
+def _host_argument(text: str) -> str:
+    if not is_host_id(text):
+        raise argparse.ArgumentTypeError(f"{quoted(text)} is not a host ID: {HOST_FORM}")
     return text
 
 
@@ -132,15 +157,18 @@ def _prepare_attestation(arguments: Namespace, shell: Shell) -> Attestation:
     """Build the request, fetching and confirming any row revisions that were not given.
 
     Raises:
-        InputError: the arguments select neither one attempt nor one incarnation, or a required revision is missing.
+        InputError: the arguments select not exactly one attempt, host or incarnation, or a required revision is missing.
         Failure: there is nothing to attest, or the rows cannot be read.
     """
     attempt_selector = (arguments.run, arguments.attempt)
     incarnation_selector = (arguments.worker, arguments.incarnation)
-    if None not in attempt_selector and not any((*incarnation_selector, arguments.rows)):
+    if None not in attempt_selector and not any((*incarnation_selector, arguments.host, arguments.rows)):
         return _prepare_for_attempt(arguments, shell)
-    if all(incarnation_selector) and attempt_selector == (None, None) and arguments.row_revision is None:
-        return _prepare_for_incarnation(arguments, shell)
+    if attempt_selector == (None, None) and arguments.row_revision is None:
+        if all(incarnation_selector) and arguments.host is None:
+            return _prepare_for_incarnation(arguments, shell)
+        if arguments.host is not None and incarnation_selector == (None, None):
+            return _prepare_for_host(arguments, shell)
     raise InputError(_USAGE)
 
 
@@ -171,15 +199,12 @@ def _prepare_for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
 
 def _prepare_for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
     """Build an incarnation's attestation; without --row, fetch its attempts and require confirmation."""
-    summary: tuple[str, ...]
     if arguments.rows is None:
         rows = _fetch_unconfirmed(arguments.worker, arguments.incarnation, shell)
-        summary = tuple(_describe_attempt(row) for row in rows)
-        options = " ".join(f"--row {row.run_id}:{row.attempt}:{row.row_revision}" for row in rows)
-        _confirm_current_revisions(arguments, shell, summary, options)
-        listed = [AttestedBody(row.run_id, row.attempt, row.row_revision) for row in rows]
+        listed, summary = attested_rows(rows), tuple(map(_describe_attempt, rows))
+        _confirm_current_revisions(arguments, shell, summary, _row_options(listed))
     else:
-        listed = [AttestedBody(*row) for row in arguments.rows]
+        listed = tuple(AttestedBody(*row) for row in arguments.rows)
         summary = tuple(f"attempt {row.attempt} of run {row.run_id}" for row in listed)
     body = AttestIncarnationBody(
         worker=arguments.worker,
@@ -187,12 +212,63 @@ def _prepare_for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
         attester=arguments.attester,
         statement=arguments.statement,
         evidence=arguments.evidence,
-        attempts=tuple(listed),
+        attempts=listed,
         despite_evidence=arguments.despite,
     )
-    named = [f"{row.run_id}:{row.attempt}:{row.row_revision}" for row in listed]
-    repeat_with = {"row": named} if arguments.rows is None else {}
-    return Attestation(ATTEST_INCARNATION.call(body), summary, repeat_with)
+    return Attestation(ATTEST_INCARNATION.call(body), summary, _repeat_with(arguments, listed))
+
+
+def _prepare_for_host(arguments: Namespace, shell: Shell) -> Attestation:
+    """Build a host's attestation; without --row, preview its attempts and require confirmation."""
+    if arguments.rows is None:
+        listed = _confirm_host(arguments.host, shell)
+    else:
+        listed = tuple(AttestedBody(*row) for row in arguments.rows)
+    body = AttestHostBody(
+        host=arguments.host,
+        attester=arguments.attester,
+        statement=arguments.statement,
+        evidence=arguments.evidence,
+        attempts=listed,
+        despite_evidence=arguments.despite,
+    )
+    return Attestation(ATTEST_HOST.call(body), (), _repeat_with(arguments, listed))
+
+
+def _confirm_host(host: str, shell: Shell) -> tuple[AttestedBody, ...]:
+    """Show what an attestation for the host covers, and return those attempts once a person has confirmed them.
+
+    Raises:
+        InputError: there is no terminal; the message has the options that select the previewed attempts.
+        Failure: there is nothing to attest, or the answer is no.
+    """
+    rows = shell.client.read_all(api.unknown(host=host, limit=PAGE)).value
+    preview = preview_host(host, rows, shell.client.full_status().value if rows else None)
+    if not preview.covered:
+        problem = f"host {host} has no attempts to attest; see `fencepost unknown`"
+        raise Failure(". ".join((problem, *(each.removesuffix(".") for each in preview.warnings))))
+    listed, count = attested_rows(preview.covered), plural(len(preview.covered), "attempt")
+    lines = [
+        f"This attestation covers {count} on host {host}, and no pod or remote job that runs elsewhere:",
+        *(f"  {cell(_describe_attempt(row))}, worker {cell(row.worker)}" for row in preview.covered),
+        *map(cell, preview.warnings),
+    ]
+    if shell.confirm is None:
+        shell.write("\n".join(lines), None)
+        raise InputError(
+            f"nothing was attested; once you have verified that this work stopped, add {_row_options(listed)}"
+        )
+    if not shell.confirm("\n".join((*lines, f"Have you verified that this work has stopped on {host}? [y/N]"))):
+        raise Failure("nothing was attested")
+    return listed
+
+
+def _row_options(listed: Sequence[AttestedBody]) -> str:
+    return " ".join(f"--row {format_row(row)}" for row in listed)
+
+
+def _repeat_with(arguments: Namespace, listed: Sequence[AttestedBody]) -> Mapping[str, Sequence[object]]:
+    return {"row": list(map(format_row, listed))} if arguments.rows is None else {}
 
 
 def _confirm_current_revisions(arguments: Namespace, shell: Shell, rows: Sequence[str], options: str) -> None:
@@ -222,9 +298,14 @@ def _fetch_attempt(run_id: str, n: int, shell: Shell) -> AttemptInFull:
 
 
 def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[UnknownForm]:
-    """Fetch up to `MAX_ATTESTED` attempts of the incarnation to attest; raise `Failure` if there are none."""
+    """Fetch up to `MAX_ATTESTED` commands and tasks of the incarnation; raise `Failure` if there are none."""
     rows = shell.read(api.unknown(worker=worker, incarnation=incarnation, limit=MAX_ATTESTED))
-    if not rows:
+    if elsewhere := sum(map(runs_elsewhere, rows)):
+        shell.warn(
+            f"not covered: {plural(elsewhere, 'pod or remote job', 'pods or remote jobs')} of this incarnation,"
+            " which may still be running elsewhere; see `fencepost unknown`"
+        )
+    if not (rows := [row for row in rows if not runs_elsewhere(row)]):
         subject = f"incarnation {quoted(incarnation)} of worker {quoted(worker)}"
         raise Failure(f"{subject} has no attempts to attest; see `fencepost unknown`")
     return rows

@@ -21,11 +21,13 @@ def register(commands: Commands) -> None:
     )
     unknown.add_argument("--worker", metavar="W", type=text_argument, help="show only this worker")
     unknown.add_argument("--incarnation", metavar="I", type=text_argument, help="show only this worker incarnation")
+    unknown.add_argument("--host", metavar="H", type=text_argument, help="show only work that ran on this host or node")
 
 
 def _list_unknown(arguments: Namespace, shell: Shell) -> Exit:
     """Print all unresolved attempts; if there are none but the cluster was restored, print a warning."""
-    result = shell.client.read_all(api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, limit=PAGE))
+    call = api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, host=arguments.host, limit=PAGE)
+    result = shell.client.read_all(call)
     shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery_config()))
     if not arguments.json and not result.value:
         with suppress(Failure):  # the list itself was read

@@ -10,7 +10,7 @@ from fencepost.errors import InputError
 from fencepost.worker.protocol import HOST_PATTERN
 
 VARIABLE: Final = "FENCEPOST_HOST_ID"
-HOST_FORM: Final = "use up to 253 letters, digits and . _ : / @ -, starting with a letter or digit"
+HOST_FORM: Final = "use up to 253 letters, digits and . _ : / -, starting with a letter or digit"
 
 _HOST: Final = re.compile(HOST_PATTERN)
 

@@ -7,6 +7,7 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from fencepost.client import api
 from fencepost.client.formatting import plural
+from fencepost.console import attestation
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, run_filter, since_presets, to_utc
 from fencepost.console.param_form import param_input, submitted_values
@@ -25,7 +26,7 @@ from fencepost.models.cluster import (
 from fencepost.models.common import ScheduleName
 from fencepost.models.deliveries import ENABLE_ENDPOINT, REDELIVER, RedeliverBody, Redelivered
 from fencepost.models.jobs import CANCEL_JOB, JobChanged, JobName
-from fencepost.models.recovery import ATTEST, AttestBody, Attested
+from fencepost.models.recovery import ATTEST, ATTEST_HOST
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
@@ -48,16 +49,6 @@ DialogData: TypeAlias = Mapping[str, object]
 
 MAX_BULK: Final = 400
 """Changes per bulk action; a credential's rate limit allows a burst of 500."""
-STATEMENT: Final = "this run has stopped"
-"""An attester must type this, which prevents accidents."""
-STATEMENT_PATTERN: Final = "".join(f"[{char}{char.upper()}]" if char.isalpha() else char for char in STATEMENT)
-"""Case-insensitive, because phones capitalize the first letter."""
-GROUNDS: Final = (
-    "its host has rebooted since",
-    "its host is destroyed, or off and fenced",
-    "its process has exited, and I found no other process of the run",
-)
-"""Sufficient grounds for an attestation, from docs/recovery.md."""
 
 
 @dataclass(frozen=True)
@@ -87,11 +78,6 @@ class Action(Generic[B, T]):
 async def _load_run(ctx: PageContext) -> DialogData:
     """Return dialog data with the run that `run_id` names, read through the cache; `run` is None if unavailable."""
     return {"run": (await ctx.read(api.run(ctx.params["run_id"]))).value}
-
-
-async def _load_attest(ctx: PageContext) -> DialogData:
-    """Fetch the run and add the attestation dialog's evidence choices and required statement."""
-    return {**await _load_run(ctx), "grounds": GROUNDS, "statement": STATEMENT, "typed": STATEMENT_PATTERN}
 
 
 async def _load_cancellable(ctx: PageContext) -> DialogData:
@@ -251,18 +237,6 @@ def _redeliver_all_body(form: Form) -> RedeliverBody:
     return RedeliverBody(endpoint=form["endpoint"], since=form["since"])
 
 
-def _attest_body(form: Form) -> AttestBody:
-    """Build an attestation from the form, prefixing the evidence with the selected kind of proof (`ground`)."""
-    return AttestBody(
-        run_id=form["run_id"],
-        attempt=int(form["attempt"]),
-        row_revision=int(form["row_revision"]),
-        attester=form["attester"],
-        statement=form["statement"],
-        evidence=f"{form['ground']}: {form['evidence']}",
-    )
-
-
 # ---- result messages
 
 
@@ -277,11 +251,6 @@ def _describe_job_cancel(result: JobChanged) -> str:
     if result.state != "Cancelled":
         return "The job has started. Its page shows when its worker confirms the stop."
     return "The job is cancelled." + (" Its page shows whether it had started." if result.run_id else "")
-
-
-def _describe_attest(result: Attested) -> str:
-    """Return a sentence that confirms the attestation and gives the run's new state."""
-    return f"Your attestation is recorded, and the run is {result.run_state}."
 
 
 def _describe_redelivery(result: Redelivered) -> str:
@@ -316,7 +285,8 @@ ACTIONS: Final[Sequence[Action[Any, Any]]] = (
     Action("cancel", CANCEL_RUN, _cancel_body, _load_run, _describe_cancel),
     Action("cancel-all", CANCEL_RUN, _cancel_body, _load_cancellable, bulk_field="run_id"),
     Action("cancel-job", CANCEL_JOB, lambda form: JobName(form["namespace"], form["id"]), None, _describe_job_cancel),
-    Action("attest", ATTEST, _attest_body, _load_attest, _describe_attest),
+    Action("attest", ATTEST, attestation.attempt_body, attestation.load_attempt, attestation.describe_attempt),
+    Action("attest-host", ATTEST_HOST, attestation.host_body, attestation.load_host, attestation.describe_host),
     Action("rerun", RERUN, _rerun_body, _load_run),
     Action("rerun-all", RERUN, _rerun_body, _load_rerunnable, bulk_field="run_id"),
     Action("redeliver", REDELIVER, lambda form: RedeliverBody(form["run_id"]), _load_run),

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal
 from fencepost.console.account import Account
 from fencepost.console.actions import Action
 from fencepost.errors import Failure, Unauthenticated, Uncertain
-from fencepost.models.recovery import Attested, SkippedMeanwhile
+from fencepost.models.recovery import Attested, HostAttested, SkippedMeanwhile
 
 CONCURRENCY: Final = 20
 MAX_REASONS: Final = 3
@@ -92,5 +92,5 @@ async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key:
         return Outcome("unknown", "Outcome unknown.", str(error), is_final=error.is_final)
     if result and (reason := action.not_run(result)):
         return Outcome("not_done", "Not run.", reason)
-    skipped = (result.skipped or ()) if isinstance(result, Attested) else ()
+    skipped = (result.skipped or ()) if isinstance(result, Attested | HostAttested) else ()
     return Outcome("done", "Done.", action.describe(result) if result else "", skipped)

@@ -17,6 +17,7 @@ from fencepost.client.records import (
     last_due,
     occurrence_count,
     schedule_of,
+    unconfirmed_host,
 )
 from fencepost.conditions import health
 from fencepost.models.cluster import StatusForm
@@ -188,6 +189,8 @@ def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
         yield "confirmed stopped; result unknown"
     elif run.reason:
         yield SKIP_REASONS.get(run.reason) or loss_reason(run.reason)
+    if host := unconfirmed_host(run):
+        yield f"host {host}"
     if len(run.attempts) > 1:
         yield f"after {len(run.attempts)} attempts" if run.state == "Failed" else f"attempt {run.attempts[-1].n}"
     if isinstance(run, RunForm) and run.caught_up:

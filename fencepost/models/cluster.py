@@ -91,6 +91,7 @@ class WorkerForm(Struct, frozen=True):
         denied_pools: pools that it lists but its credential does not allow.
         listed_pools: pools to which its own configuration restricts it; null if there is no such restriction.
         places: its slots, by kind and then by pool.
+        host: the name or instance ID of its host; null if it reports none.
     """
 
     name: str
@@ -102,6 +103,7 @@ class WorkerForm(Struct, frozen=True):
     places: list[PlacesForm]
     denied_pools: list[str] = []
     listed_pools: list[str] | None = None
+    host: str | None = None
 
 
 class TroubledForm(Struct, frozen=True):

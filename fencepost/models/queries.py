@@ -153,10 +153,12 @@ class UnknownQuery(Struct, kw_only=True):
     Attributes:
         worker: Filter by worker.
         incarnation: Filter by worker incarnation.
+        host: Filter by the host or Kubernetes node on which the work ran.
     """
 
     worker: str | None = None
     incarnation: str | None = None
+    host: str | None = None
     after: Cursor | None = None
     limit: Limit = DEFAULT_ROWS
 

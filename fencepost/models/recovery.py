@@ -6,6 +6,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation
 from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, AuditText, Decided, RunId
+from fencepost.worker.protocol import HostName
 
 
 class AttestBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -38,12 +39,30 @@ class AttestIncarnationBody(Struct, frozen=True, forbid_unknown_fields=True, omi
     """Body of POST /v1/attest/incarnation: one attestation for all unconfirmed attempts of a lost worker process.
 
     Attributes:
-        attempts: exactly what `GET /v1/unknown?worker=…&incarnation=…` listed; anything else is refused.
+        attempts: exactly what `GET /v1/unknown?worker=…&incarnation=…` listed, except pods and remote jobs, which do
+            not stop with their worker. Anything else is refused.
         despite_evidence: reason for overriding a last report that some of the work is still running.
     """
 
     worker: Annotated[str, Meta(min_length=1, max_length=64)]
     incarnation: Annotated[str, Meta(min_length=1, max_length=64)]
+    attester: AuditText
+    statement: AuditText
+    evidence: AuditText
+    attempts: Annotated[tuple[AttestedBody, ...], Meta(max_length=MAX_ATTESTED)]
+    despite_evidence: AuditText | None = None
+
+
+class AttestHostBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/attest/host: one attestation for unconfirmed attempts that stopped with their host.
+
+    Attributes:
+        attempts: those to cover, as `GET /v1/unknown?host=…` listed them. Their incarnations on the host are retired,
+            and must be out of contact.
+        despite_evidence: reason for overriding a last report that some of the work is still running.
+    """
+
+    host: HostName
     attester: AuditText
     statement: AuditText
     evidence: AuditText
@@ -98,5 +117,29 @@ class IncarnationAttested(Decided):
     skipped: list[SkippedMeanwhile] | UnsetType = UNSET
 
 
+class RetiredIncarnation(Struct):
+    """A worker process that may launch nothing more."""
+
+    worker: str
+    incarnation: str
+
+
+class HostAttested(Decided):
+    """The attested attempts of a lost host.
+
+    Attributes:
+        remaining: unconfirmed attempts on a host of this name that the attestation did not list.
+        attesting_does_not: caveats on the meaning of an attestation.
+    """
+
+    host: str
+    attested: list[AttestedAttempt]
+    retired: list[RetiredIncarnation]
+    remaining: int
+    attesting_does_not: list[str]
+    skipped: list[SkippedMeanwhile] | UnsetType = UNSET
+
+
 ATTEST: Final = Mutation("/v1/attest", AttestBody, Attested)
 ATTEST_INCARNATION: Final = Mutation("/v1/attest/incarnation", AttestIncarnationBody, IncarnationAttested)
+ATTEST_HOST: Final = Mutation("/v1/attest/host", AttestHostBody, HostAttested)

@@ -177,6 +177,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         row_revision: revision that an attestation must match.
         host: where the work runs: the worker's host, or a pod's node. Null for a remote job, and if it is not recorded.
         kind: of the target: `command`, `task`, `pod` or `remote`. The last two do not stop with their worker's host.
+        restored: it predates a restore, so a later attempt of the run may be running on any host.
     """
 
     namespace: str
@@ -200,6 +201,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     reports: list[Fact] = []
     host: str | None = None
     kind: str | None = None
+    restored: bool = False
 
 
 class WaitingForm(Struct, frozen=True):

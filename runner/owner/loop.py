@@ -324,6 +324,7 @@ def _log_event(event: NotificationEvent) -> None:
     """Log a notification event: recoveries as info, others as warnings."""
     details = {
         "run_id": event.run_id,
+        "host": event.host,
         "reason": event.reason,
         "exit_code": event.exit_code,
         "http_status": event.http_status,

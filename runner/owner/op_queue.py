@@ -16,7 +16,7 @@ from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknow
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import AttestIncarnationOp, Redeliver
+from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, Redeliver
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.schedule_spec import at_times
@@ -34,7 +34,7 @@ _TIMES_PER_ROW: Final = 50
 _ORDINARY: Final[frozenset[type[Op]]] = frozenset(
     {Apply, SetEnabled, Delete, Trigger, Backfill, SubmitJob, RescheduleJob}
 )
-_BULK: Final[frozenset[type[Op]]] = frozenset({Apply, Backfill, Redeliver, AttestIncarnationOp})
+_BULK: Final[frozenset[type[Op]]] = frozenset({Apply, Backfill, Redeliver, AttestIncarnationOp, AttestHostOp})
 WORKER_OPS: Final[frozenset[type[Op]]] = frozenset({AdmitOp, FenceOp, ReportOp, ResumeOp})
 """Frequent requests from workers. Each concerns one attempt and is proposed unchanged."""
 _encoder = msgspec.msgpack.Encoder()
@@ -74,7 +74,7 @@ def rows_of(op: Op) -> int:
             rows = len(instants) + len(unplanned)
         case Redeliver(run_ids=run_ids, missed=missed):
             rows = len(run_ids) + sum(len(each.instants) for each in missed)
-        case AttestIncarnationOp(attempts=attempts):
+        case AttestIncarnationOp(attempts=attempts) | AttestHostOp(attempts=attempts):
             rows = len(attempts)
         case _:
             rows = 1

@@ -11,6 +11,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import RevokeCredential, Set
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import (
     AcceptClock,
+    AttestHostOp,
     AttestIncarnationOp,
     AttestOp,
     CancelOp,
@@ -206,7 +207,7 @@ class OwnedEpoch:
                 self.workers.mark_revoked(op.name)
             case SetWorkerPools() if result.kind == "done":
                 self.workers.request_polls(op.name)
-            case CancelOp() | CancelJob() | AttestOp() | AttestIncarnationOp():
+            case CancelOp() | CancelJob() | AttestOp() | AttestIncarnationOp() | AttestHostOp():
                 self.workers.polls.wake_all()
             case Materialise() if result.kind == "done" and op.schedule_id in fire_times:
                 self._advance_fire_time(op, result, fire_times[op.schedule_id])

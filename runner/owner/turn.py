@@ -16,15 +16,11 @@ from msgspec import structs
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp
 from fencepost.runner.checkpoint.ops.management_ops import (
-    AttestIncarnationOp,
-    AttestOp,
     ForgetOperations,
-    Rerun,
     SetFrozen,
 )
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue
 from fencepost.runner.checkpoint.records import AttemptState
-from fencepost.runner.checkpoint.states.attempt import was_attested
 from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.notification_text import render
@@ -82,7 +78,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
     return TurnQuery(
         now_ms=now_ms,
         edited=frozenset().union(*map(edited_schedules, changes)),
-        attested_runs=frozenset().union(*map(_attested_runs, changes)),
+        attested_runs=frozenset().union(*map(liveness.attested_run_ids, changes)),
         enabled=not owned.fire_times.listed,
         enabled_after=owned.fire_times.listed_until,
         schedules=schedules,
@@ -238,17 +234,6 @@ class TurnContext:
     unreachable: tuple[str, ...] = ()
 
 
-def _attested_runs(op: Op) -> Iterable[str]:
-    """Return the IDs of the runs that an operation attests or reruns."""
-    match op:
-        case AttestOp(run_id=run_id) | Rerun(run_id=run_id):
-            return (run_id,)
-        case AttestIncarnationOp(attempts=rows):
-            return (row.run_id for row in rows)
-        case _:
-            return ()
-
-
 def plan_turn(
     entries: Sequence[QueuedOp], view: TurnView, owned: OwnedEpoch, context: TurnContext, timing: Timing
 ) -> TurnBatch:
@@ -272,7 +257,8 @@ def plan_turn(
         elif _plan_before_edit(batch, entry, view, owned, caught_up, context.now_ms):
             edited = (view.edited.get(name) for name in edited_schedules(entry.op))
             needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
-            batch.items.append(BatchItem(_with_worker_contact(entry.op, view, owned, timing), entry, frozenset(needs)))
+            op = liveness.with_signs_of_life(entry.op, view.attested_runs, owned.workers, owned.served.served_s, timing)
+            batch.items.append(BatchItem(op, entry, frozenset(needs)))
             batch.toggles_freeze = batch.toggles_freeze or isinstance(entry.op, SetFrozen)
         else:
             batch.put_back.append(entry)
@@ -312,22 +298,6 @@ def _unquarantined(owner_ops: Iterable[Op], owned: OwnedEpoch) -> Iterator[Batch
     return (
         BatchItem(op) for op in owner_ops if not owned.quarantine.contains(quarantine_key(op), owned.served.served_s)
     )
-
-
-def _with_worker_contact(op: Op, view: TurnView, owned: OwnedEpoch, timing: Timing) -> Op:
-    """Attach to an attestation or rerun any recent worker contact suggesting that the work is still running."""
-    workers, served_s, evidence = owned.workers, owned.served.served_s, None
-    match op:
-        case AttestOp():
-            attempts = [each for each in view.attested_runs[op.run_id] if each.n == op.attempt]
-        case Rerun():
-            attempts = [each for each in view.attested_runs[op.run_id] if was_attested(each)]
-        case AttestIncarnationOp():
-            evidence = liveness.describe_last_contact(workers, op.worker, op.incarnation, served_s, timing)
-            attempts = [each for row in op.attempts for each in view.attested_runs[row.run_id] if each.n == row.attempt]
-        case _:
-            return op
-    return structs.replace(op, heard=evidence or liveness.why_any_may_be_running(workers, attempts, served_s, timing))
 
 
 def _plan_before_edit(

@@ -59,6 +59,7 @@ class WorkerContact:
     taken: Sequence[Taken] = ()
     denied_pools: frozenset[str] = frozenset()
     listed_pools: frozenset[str] | None = None
+    host: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,7 +44,7 @@ url = "https://tenant.example/hook"
 sign_with = []
 """
 NOT_DONE = (
-    *("/v1/attest", "/v1/attest/incarnation", "/v1/runs/{id}/output"),  # for lack of a worker
+    *("/v1/attest", "/v1/attest/incarnation", "/v1/attest/host", "/v1/runs/{id}/output"),  # for lack of a worker
     *("/v1/redeliver", "/v1/voters/replace", "/v1/join"),  # of a delivery, of a new disk, and of an invitation
     "/v1/freeze",  # all else would be refused after it
 )

@@ -365,6 +365,7 @@ async def attestations(at: Rig, incident: IncidentDriver) -> None:
             if run["run_id"] != stuck:
                 incident.finish(run["run_id"])
     await at.ask(409, "POST /v1/attest/incarnation", life | {"attempts": []})
+    await at.ask(409, "POST /v1/attest/host", {"host": "web-9", "attempts": rows, **STATEMENT})
     await at.ask(200, "POST /v1/attest/incarnation", life)
 
 
@@ -485,8 +486,8 @@ async def without_room(voter: Voter) -> set[tuple[str, str, int]]:
     return seen
 
 
-async def replays(*, whole_incarnation):
-    """Attest a run that caused skips, change the trigger, backfill and pause; return the reply fields seen."""
+async def replays(attestation):
+    """Attest a run that caused skips, change the trigger, backfill and pause; return the rig."""
     site, name = occurrences.ScheduleDriver(), {"namespace": "demo", "name": "tick"}
     await site.apply(occurrences.HOURLY)
     run_id, _ = site.block(5)
@@ -494,17 +495,21 @@ async def replays(*, whole_incarnation):
     await site.apply(occurrences.HOURLY | {"cron": "30 * * * *"})
     row = {"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision}
     statement = dict.fromkeys(("attester", "statement", "evidence"), "checked")
-    incarnation = {"worker": "w1", "incarnation": "a", "attempts": [row]}
+    covered = {
+        "attest": row,
+        "attest/incarnation": {"worker": "w1", "incarnation": "a", "attempts": [row]},
+        "attest/host": {"host": "web-1", "attempts": [row]},
+    }
     span = {"from": occurrences.at(-2), "to": occurrences.at(5), "include_skipped": True}
     async with serving(site.owner) as at:
         for path, body in (
-            ("attest/incarnation", statement | incarnation) if whole_incarnation else ("attest", statement | row),
+            (attestation, statement | covered[attestation]),
             ("backfill", name | span),
             ("disable", name | {"until": occurrences.at(9), "hold": True}),
         ):
             await at.ask(200, f"POST /v1/{path}", body, key=site.key())
         await at.ask(200, "GET /v1/schedules")
-    return at.members
+    return at
 
 
 @pytest.mark.slow
@@ -519,8 +524,10 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         await invitations(at)
         await oddities(at, incident)
         await refused_alike(at, monkeypatch)
-    at.members |= await replays(whole_incarnation=False) | await replays(whole_incarnation=True)
     seen = at.seen | await without_room(owner)
+    for attestation in ("attest", "attest/incarnation", "attest/host"):
+        replayed = await replays(attestation)
+        at.members, seen = at.members | replayed.members, seen | replayed.seen
     stated = {
         (method.upper(), path, int(status))
         for path, methods in DOCUMENT["paths"].items()

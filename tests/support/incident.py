@@ -87,7 +87,7 @@ class IncidentDriver(CheckpointDriver):
     def launch(self, run_id: str, worker: str = W1) -> int:
         """Claim, admit and accept a run's next attempt; return the attempt number."""
         n = len(queries.attempts(self.db, run_id)) + 1
-        assert self.claim(run_id, n, worker).kind == "claimed"
+        assert self.claim(run_id, n, worker, host=f"app-{worker[6]}").kind == "claimed"
         assert self.admit(run_id, n, worker=worker.partition("/")[0]).kind == "granted"
         self.report(Accept, run_id, n, execution_id="17687", started_ms=self.now_ms)
         return n

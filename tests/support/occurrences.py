@@ -6,6 +6,7 @@ from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, ReportOp
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Prune
+from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor, find_claimable
 from fencepost.runner.ids import format_timestamp
@@ -95,7 +96,12 @@ class ScheduleDriver:
         if not found:
             return None
         run_id, n = found[0].run_id, found[0].attempt
-        assert self.live.commit(ClaimOp(run_id, n, "w1", "a", "l", ("default",))).kind == "claimed"
+        assert (
+            self.live.commit(
+                downgrade(ClaimOp(run_id, n, "w1", "a", "l", ("default",), host="web-1"), self.live.version)
+            ).kind
+            == "claimed"
+        )
         run, attempt = queries.run(self.db, run_id), queries.attempts(self.db, run_id)[-1]
         assert self.live.commit(AdmitOp("w1", binding_of(queries.head(self.db), run, attempt), "x")).kind == "granted"
         assert (run_id, n) not in self.permits, "a worker's ledger would refuse it"

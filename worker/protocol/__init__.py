@@ -48,7 +48,7 @@ RESOLVED: Final = "resolved"
 COPY_HEADER: Final = "Fencepost-Copy"
 """Identifies an instance among workers that share a credential. Each is a separate worker, `CREDENTIAL/COPY`."""
 COPY_PATTERN: Final = r"[0-9a-f]{8}"
-HOST_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9._:/@-]{0,252}"
+HOST_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}"
 """A host name, Kubernetes node name or instance ID. It needs no quoting in the commands that are printed with it."""
 
 Count = Annotated[int, Meta(ge=0, le=LARGEST)]

@@ -1,9 +1,11 @@
 """The recovery page for Unknown runs and unconfirmed cancellations."""
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
 from fencepost.client import api
+from fencepost.client.lost_hosts import runs_elsewhere
 from fencepost.client.records import schedule_of
 from fencepost.conditions import health
 from fencepost.conditions.health import RESTORE_WARNING
@@ -13,6 +15,7 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import UnknownForm
 
 ROWS: Final = 500
+MAX_HOSTS: Final = 10
 
 
 async def unknown(ctx: PageContext) -> Mapping[str, object]:
@@ -32,13 +35,21 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
         "released": [row for row in rows if row.released],
         "gone": await _load_unlisted(ctx, run_id) if run_id and not chosen and fetched.value is not None else None,
         "restore_warning": RESTORE_WARNING if status and status.generation > 1 else None,
+        "lost_hosts": _lost_hosts(rows),
         "chosen": chosen,
+        "is_elsewhere": chosen is not None and runs_elsewhere(chosen),
         "details": details,
         "steps": timeline(details) if details else [],
         "is_alive": status and chosen and _is_in_contact(chosen.worker, status),
     }
     pinned = f"{chosen.run_id}/{chosen.attempt}" if chosen else ctx.param("top")
     return {**data, "top": pinned} if pinned else data
+
+
+def _lost_hosts(rows: list[UnknownForm]) -> list[tuple[str, int]]:
+    """Return the hosts with several blocking attempts and their counts, largest first."""
+    counts = Counter(row.host for row in rows if row.host and not row.released and not row.restored)
+    return [(host, count) for host, count in counts.most_common(MAX_HOSTS) if count > 1]
 
 
 async def _load_unlisted(ctx: PageContext, run_id: str) -> Mapping[str, object]:

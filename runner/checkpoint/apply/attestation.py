@@ -1,12 +1,14 @@
-"""Attestations: recovery staff state that one attempt, or all attempts of a lost incarnation, have stopped."""
+"""Attestations: recovery staff state that one attempt, or those of a lost incarnation or host, have stopped."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.management_ops import AttestIncarnationOp, AttestOp
+from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import attempt as attempt_states
@@ -19,10 +21,12 @@ from fencepost.runner.checkpoint.states.evidence import ALIVE, attestation_fact,
 from fencepost.runner.checkpoint.tables import attestable, coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import format_timestamp
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 MAX_ATTESTATION_CHARS: Final = 4096
 
-_Op = AttestOp | AttestIncarnationOp
+_GroupOp = AttestIncarnationOp | AttestHostOp
+_Op = AttestOp | _GroupOp
 
 
 def attest(commit: Commit, op: AttestOp) -> OpResult:
@@ -55,9 +59,39 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
     The request must list exactly the attestable rows at their current revisions, so that it covers only reviewed data.
     Refused with `still_open` while the incarnation may still report an attempt.
     """
-    refusal = _incarnation_refusal(commit, op)
+    refusal = _check_request(op) or _incarnation_refusal(commit, op)
     if refusal is not None:
         return refusal
+    detail = _quiesce_listed(commit, op, [(op.worker, op.incarnation)])
+    return OpResult("done", detail={"worker": op.worker, "incarnation": op.incarnation, **detail})
+
+
+def attest_host(commit: Commit, op: AttestHostOp) -> OpResult:
+    """Attest the listed attempts of a lost host atomically, and retire their incarnations on it.
+
+    The result counts the host's remaining attempts, which may be from another machine of the same name.
+    """
+    if (refusal := _check_request(op)) is not None:
+        return refusal
+    attempts = list(filter(attempt_states.is_attestable, _listed_attempts(commit, op)))
+    if (refusal := _host_refusal(commit, op, attempts)) is not None:
+        return refusal
+    incarnations = attestable.incarnations_on_host(attempts)
+    detail = _quiesce_listed(commit, op, incarnations)
+    retired = [{"worker": worker, "incarnation": incarnation} for worker, incarnation in incarnations]
+    remaining = attestable.count_on_host(commit.tables, op.host)
+    return OpResult("done", detail={"host": op.host, **detail, "retired": retired, "remaining": remaining})
+
+
+def _listed_attempts(commit: Commit, op: _GroupOp) -> Iterator[Attempt]:
+    """Yield those of an attestation's attempts that exist."""
+    for row in op.attempts:
+        if commit.cache.run(row.run_id) and (attempt := find_attempt(commit.cache.attempts(row.run_id), row.attempt)):
+            yield attempt
+
+
+def _quiesce_listed(commit: Commit, op: _GroupOp, incarnations: Sequence[tuple[str, str]]) -> dict[str, object]:
+    """Quiesce the checked attempts of an attestation and retire incarnations; return the fields of the result."""
     attested, runs = [], []
     for row in op.attempts:
         found = run_with_history(commit, row.run_id)
@@ -70,9 +104,9 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
         assert isinstance(settled, RunState), settled
         runs.append(run)
         attested.append({"run_id": row.run_id, "attempt": row.attempt, "state": "Quiesced", "run_state": settled.value})
-    _retire_incarnation(commit, op.worker, op.incarnation)
-    detail = {"worker": op.worker, "incarnation": op.incarnation, "attested": attested}
-    return OpResult("done", detail={**detail, **_skipped_while_open(commit, runs)})
+    for worker, incarnation in incarnations:
+        _retire_incarnation(commit, worker, incarnation)
+    return {"attested": attested, **_skipped_while_open(commit, runs)}
 
 
 def _skipped_while_open(commit: Commit, runs: Sequence[Run]) -> dict[str, object]:
@@ -92,27 +126,62 @@ def _skipped_while_open(commit: Commit, runs: Sequence[Run]) -> dict[str, object
     return {"skipped": skipped} if skipped else {}
 
 
-def _incarnation_refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Return the refusal of an attestation that is malformed, stale, premature or contradicted; None if it is valid."""
+def _check_request(op: _GroupOp) -> OpResult | None:
+    """Return the refusal of a malformed attestation, else None."""
     if _is_too_long(op):
         return OpResult("refused", "attestation_too_long")
     if not all(text.strip() for text in (op.attester, op.statement, op.evidence)):
         return OpResult("refused", commands.Reason.INCOMPLETE.value)
-    if len(op.attempts) > MAX_ATTESTED:
-        return OpResult("refused", "too_many_attempts")
-    in_flight = attestable.count_in_flight(commit.tables, op.worker, op.incarnation)
+    return OpResult("refused", "too_many_attempts") if len(op.attempts) > MAX_ATTESTED else None
+
+
+def _incarnation_refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
+    """Return the refusal of an attestation that is stale, premature or contradicted; None if it is valid."""
+    local = commit.has(Feature.LOCAL_INCARNATIONS)
+    if local and (refusal := _check_none_runs_elsewhere(commit, op)):
+        return refusal
+    if refusal := _check_none_in_flight(commit, [(op.worker, op.incarnation)], local=local):
+        return refusal
+    attempts = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED + 1, local=local)
+    if not op.incarnation or not attempts:
+        return OpResult("refused", "nothing_to_attest")
+    return _check_rows_match(op, attempts) or _check_have_stopped(commit, op, attempts)
+
+
+def _host_refusal(commit: Commit, op: AttestHostOp, attempts: Sequence[Attempt]) -> OpResult | None:
+    """Like `_incarnation_refusal`, given those of the listed attempts that are attestable."""
+    if not op.attempts:
+        return OpResult("refused", "nothing_to_attest")
+    for each in attempts:
+        if each.host != op.host:
+            return OpResult("refused", "other_host", detail={"run_id": each.run_id})
+        if each.generation < commit.head.generation:  # a later attempt, on any host, may be missing from the backup
+            return OpResult("refused", "before_restore", detail={"run_id": each.run_id})
+    if op.contact is not None:
+        return OpResult("refused", "in_contact", detail={"heard": op.contact})
     return (
-        OpResult("refused", "still_open", detail={"open": in_flight})
-        if in_flight
-        else _check_rows_match(commit, op) or _check_permits_expired(commit, op) or _check_not_alive(commit, op)
+        _check_rows_match(op, attempts)
+        or _check_none_in_flight(commit, attestable.incarnations_on_host(attempts), local=True)
+        or _check_have_stopped(commit, op, attempts)
     )
 
 
-def _check_rows_match(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Return a refusal if there are no attestable rows or they differ from those listed; otherwise None."""
-    actual = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED + 1)
-    if not op.incarnation or not actual:
-        return OpResult("refused", "nothing_to_attest")
+def _check_none_runs_elsewhere(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
+    """Return a refusal if a listed attempt is a pod or a remote job, which does not stop with its worker."""
+    for attempt in _listed_attempts(commit, op):
+        if TARGET_KINDS[attempt.kind].runs_elsewhere:
+            return OpResult("refused", "runs_elsewhere", detail={"run_id": attempt.run_id})
+    return None
+
+
+def _check_none_in_flight(commit: Commit, incarnations: Sequence[tuple[str, str]], *, local: bool) -> OpResult | None:
+    """Return a refusal while one of the incarnations may still report an attempt, else None."""
+    in_flight = sum(attestable.count_in_flight(commit.tables, *each, local=local) for each in incarnations)
+    return OpResult("refused", "still_open", detail={"open": in_flight}) if in_flight else None
+
+
+def _check_rows_match(op: _GroupOp, actual: Sequence[Attempt]) -> OpResult | None:
+    """Return a refusal if the attempts or their revisions differ from those listed; otherwise None."""
     listed = {(row.run_id, row.attempt): row.row_revision for row in op.attempts}
     if len(listed) != len(op.attempts) or listed.keys() != {(each.run_id, each.n) for each in actual}:
         return OpResult("refused", "list_changed", detail={"attempts": _row_revisions(actual[:MAX_ATTESTED])})
@@ -122,22 +191,13 @@ def _check_rows_match(commit: Commit, op: AttestIncarnationOp) -> OpResult | Non
     return None
 
 
-def _check_permits_expired(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Return a refusal while a stalled worker could still use one of the permits, else None."""
-    rows = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
-    until_ms = max(map(permit_expiry_ms, rows))
-    if commit.now_ms > until_ms:
-        return None
-    return OpResult("refused", commands.Reason.PERMIT_UNUSED.value, detail={"after": format_timestamp(until_ms)})
-
-
-def _check_not_alive(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Return a refusal if a job or its worker was last seen alive and the attester gave no override, else None."""
-    if op.despite is not None:
-        return None
-    rows = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
-    alive = [each for each in rows if each.last_word == ALIVE]
-    if not alive and op.heard is None:
+def _check_have_stopped(commit: Commit, op: _GroupOp, attempts: Sequence[Attempt]) -> OpResult | None:
+    """Return a refusal while a stalled worker could use a permit, or for a sign of life that is not overridden."""
+    until_ms = max(map(permit_expiry_ms, attempts))
+    if commit.now_ms <= until_ms:
+        return OpResult("refused", commands.Reason.PERMIT_UNUSED.value, detail={"after": format_timestamp(until_ms)})
+    alive = [each for each in attempts if each.last_word == ALIVE]
+    if op.despite is not None or (not alive and op.heard is None):
         return None
     detail = liveness_detail(commit.version, op.heard, alive, of_incarnation=True)
     return OpResult("refused", commands.Reason.STILL_ALIVE.value, detail=detail)
@@ -157,7 +217,9 @@ def _quiesce(
     assert attested is not None
     after, status = run_states.step(history, run_states.Settle(attested), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
-    fact = attestation_fact(command, None if isinstance(op, AttestOp) else op.incarnation)
+    fact = attestation_fact(command, op.incarnation if isinstance(op, AttestIncarnationOp) else None)
+    if isinstance(op, AttestHostOp):
+        fact = replace(fact, host=op.host)
     write_transition(commit, run, history, after, Cause(op.operation.principal, "attest", fact=fact))
     return status.state
 
@@ -181,4 +243,4 @@ def _retire_incarnation(commit: Commit, worker: str, incarnation: str) -> None:
     commit.mark_changed(f"incarnation:{worker}/{incarnation}")
 
 
-CHANGES: Final[Handlers] = {AttestOp: attest, AttestIncarnationOp: attest_incarnation}
+CHANGES: Final[Handlers] = {AttestOp: attest, AttestIncarnationOp: attest_incarnation, AttestHostOp: attest_host}

@@ -266,8 +266,9 @@ def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: Even
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     outcome = (None, None, "") if last is None or kind != "failed" else (last.exit_code, last.http_status, last.tail)
     reason = FROZEN if kind == "missed" and commit.head.frozen else run.reason
+    host = last.host if last is not None and kind == "unknown" else None  # none is stored before `Feature.HOSTS`
     return NotificationEvent(
-        kind, run.namespace, run.schedule, commit.now_ms, run.run_id, at_ms, None, 1, reason, *outcome
+        kind, run.namespace, run.schedule, commit.now_ms, run.run_id, at_ms, None, 1, reason, *outcome, host=host
     )
 
 

@@ -113,3 +113,5 @@ class Feature(Enum):
     """The pools of a worker's credential can be changed."""
     HOSTS = 4
     """An attempt records the host on which its work runs, and one attestation covers a host."""
+    LOCAL_INCARNATIONS = 4
+    """An incarnation's attestation does not cover its pods and remote jobs."""

@@ -85,7 +85,8 @@ class AttestIncarnationOp(Struct, frozen=True, tag="attest_incarnation"):
     """An atomic attestation that all unconfirmed attempts of a lost incarnation have stopped.
 
     Attributes:
-        attempts: every attempt of that incarnation that can be attested, as the attester read them.
+        attempts: every attempt of that incarnation that can be attested, as the attester read them. From cluster
+            version 4, that excludes pods and remote jobs.
         despite: the reason for overriding a report that the job is alive.
         heard: a sign of life from the incarnation, added by the owner.
     """
@@ -99,6 +100,27 @@ class AttestIncarnationOp(Struct, frozen=True, tag="attest_incarnation"):
     attempts: tuple[AttestedRow, ...]
     despite: str | None = None
     heard: str | None = None
+
+
+class AttestHostOp(Struct, frozen=True, tag="attest_host"):
+    """An atomic attestation that the listed attempts stopped with their host.
+
+    Attributes:
+        attempts: as the attester read them. Host names are reused, so the host's other attempts are not covered.
+        despite: the reason for overriding a report that a job is alive.
+        heard: a sign of life of a job from recent polls, added by the owner.
+        contact: a sign of life of a worker on the host, added by the owner. `despite` does not override it.
+    """
+
+    operation: Operation
+    host: str
+    attester: str
+    statement: str
+    evidence: str
+    attempts: tuple[AttestedRow, ...]
+    despite: str | None = None
+    heard: str | None = None
+    contact: str | None = None
 
 
 class SetFrozen(Struct, frozen=True, tag="set_frozen"):
@@ -226,7 +248,16 @@ class ForgetOperations(Struct, frozen=True, tag="forget_operations"):
 
 
 ManagementChange = (
-    CancelOp | AttestOp | AttestIncarnationOp | SetDrained | SetFrozen | Redeliver | Rerun | AcceptClock | NoteBackup
+    CancelOp
+    | AttestOp
+    | AttestIncarnationOp
+    | AttestHostOp
+    | SetDrained
+    | SetFrozen
+    | Redeliver
+    | Rerun
+    | AcceptClock
+    | NoteBackup
 )
 
 ROUTES: Final = (

@@ -34,6 +34,7 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
         http_status: of the endpoint's last response.
         output: the tail of a failed job's output.
         is_over: a cluster problem has ended.
+        host: where the work of an Unknown run was running, if that is recorded.
     """
 
     kind: str
@@ -49,6 +50,7 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
     http_status: int | None = None
     output: str = ""
     is_over: bool = False
+    host: str | None = None
 
     @property
     def subject(self) -> str:

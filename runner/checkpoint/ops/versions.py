@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, Rendere
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, SetWorkerPools
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Line, Note, Operation, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, CancelOp, Line, Note, Operation, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
@@ -71,6 +71,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (SetEnabled, "hold"): Feature.HELD_RUNS,
     (CancelOp, "only_pending"): Feature.CANCEL_IF_PENDING,
     (ClaimOp, "host"): Feature.HOSTS,
+    AttestHostOp: Feature.HOSTS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK}

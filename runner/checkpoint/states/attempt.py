@@ -261,6 +261,11 @@ def was_launched(attempt: Attempt) -> bool:
     return attempt.state not in {_CLAIMED, _NOT_LAUNCHED} and not proved_not_started(attempt)
 
 
+def is_attestable(attempt: Attempt) -> bool:
+    """Return whether the attempt is Unknown, or Cancelling and unresolved."""
+    return attempt.state is _UNKNOWN or (attempt.state is _CANCELLING and attempt.unresolved)
+
+
 def was_attested(attempt: Attempt) -> bool:
     """Return whether only an attestation or a host proof shows that the attempt has stopped."""
     return attempt.state is _QUIESCED and attempt.reason != INTERRUPTED

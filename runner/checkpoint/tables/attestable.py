@@ -1,21 +1,27 @@
 """Queries the attempts that can be attested."""
 
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import newest_of_attempt_ms
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, OPEN
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 
-_BY_INCARNATION: Final = f"{ATTESTABLE} AND worker = ? AND incarnation = ? ORDER BY run_id, n LIMIT ?"
+_ELSEWHERE: Final = ", ".join(f"'{kind}'" for kind, row in TARGET_KINDS.items() if row.runs_elsewhere)
+_KIND_WANTED: Final = f"NOT (? AND kind IN ({_ELSEWHERE}))"
+_BY_INCARNATION: Final = (
+    f"{ATTESTABLE} AND worker = ? AND incarnation = ? AND {_KIND_WANTED} ORDER BY run_id, n LIMIT ?"
+)
+_ON_HOST: Final = f"SELECT COUNT(*) FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND host = ?"  # noqa: S608 -- constants of this package
 _AFTER: Final = (
     f"{ATTESTABLE} AND (worker, incarnation, run_id, n) > (?, ?, ?, ?) ORDER BY worker, incarnation, run_id, n"
 )
 _AWAITED: Final = (
     f"SELECT COUNT(*) FROM attempts WHERE {OPEN} AND worker = ? AND incarnation = ?"  # noqa: S608 -- constants of this package
-    " AND state != 'Claimed' AND unresolved = 0"
+    f" AND state != 'Claimed' AND unresolved = 0 AND {_KIND_WANTED}"
 )
 _UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0"  # noqa: S608 -- the same
 _BY_POOL: Final = (
@@ -28,9 +34,25 @@ Cursor = tuple[str, str, str, int]
 FIRST_CURSOR: Final[Cursor] = ("", "", "", 0)
 
 
-def of_incarnation(db: sqlite3.Connection, worker: str, incarnation: str, limit: int) -> list[Attempt]:
-    """Return up to `limit` of an incarnation's Unknown attempts and unresolved stops, ordered by run and number."""
-    return list(queries.attempts_where(db, _BY_INCARNATION, (worker, incarnation, limit)))
+def of_incarnation(
+    db: sqlite3.Connection, worker: str, incarnation: str, limit: int, *, local: bool = False
+) -> list[Attempt]:
+    """Return up to `limit` of an incarnation's Unknown attempts and unresolved stops, ordered by run and number.
+
+    `local` leaves out pods and remote jobs.
+    """
+    return list(queries.attempts_where(db, _BY_INCARNATION, (worker, incarnation, local, limit)))
+
+
+def count_on_host(db: sqlite3.Connection, host: str) -> int:
+    """Count the Unknown attempts and unresolved stops whose work ran on a host of this name."""
+    count: int = db.execute(_ON_HOST, (host,)).fetchone()[0]
+    return count
+
+
+def incarnations_on_host(attempts: Iterable[Attempt]) -> list[tuple[str, str]]:
+    """Return each worker and incarnation that was on the same host as one of the attempts. A pod's need not be."""
+    return sorted({(each.worker, each.incarnation) for each in attempts if not TARGET_KINDS[each.kind].runs_elsewhere})
 
 
 def iter_attestable(db: sqlite3.Connection, after: Cursor = FIRST_CURSOR) -> Iterator[Attempt]:
@@ -49,9 +71,9 @@ def unresolved_by_pool(db: sqlite3.Connection) -> dict[str, int]:
     return dict(db.execute(_BY_POOL).fetchall())
 
 
-def count_in_flight(db: sqlite3.Connection, worker: str, incarnation: str) -> int:
-    """Count an incarnation's permitted attempts that are neither finished nor lost."""
-    count: int = db.execute(_AWAITED, (worker, incarnation)).fetchone()[0]
+def count_in_flight(db: sqlite3.Connection, worker: str, incarnation: str, *, local: bool = False) -> int:
+    """Count an incarnation's permitted attempts that are neither finished nor lost; `local` as in `of_incarnation`."""
+    count: int = db.execute(_AWAITED, (worker, incarnation, local)).fetchone()[0]
     return count
 
 

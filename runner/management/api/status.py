@@ -115,6 +115,7 @@ def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
             takes_nothing=each.takes_nothing,
             pools=None if each.pools is None else sorted(each.pools),
             places=[] if each.places is None else _slot_usage(each.places, each.taken),
+            host=each.host,
         )
         for each in owner.workers()
     ]

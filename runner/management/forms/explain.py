@@ -7,7 +7,7 @@ from typing import Final
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
-from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
+from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED, is_attestable
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.ids import format_timestamp
@@ -32,7 +32,7 @@ def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
 
     Quoted evidence always has its own paragraph.
     """
-    uncertain = [attempt for attempt in attempts if _is_uncertain(attempt)]
+    uncertain = [attempt for attempt in attempts if is_attestable(attempt)]
     if not uncertain:
         return [
             text
@@ -59,7 +59,7 @@ def unknown_because(run: Run, attempts: Sequence[Attempt]) -> str | None:
     Released clients split the text at the commands' lead-in.
     """
     text = " ".join(explain_uncertainty(run, attempts))
-    commands = " and ".join(_attest_command(attempt) for attempt in attempts if _is_uncertain(attempt))
+    commands = " and ".join(_attest_command(attempt) for attempt in attempts if is_attestable(attempt))
     return f"{text.removesuffix('.')}, then say so: {commands}" if commands else text or None
 
 
@@ -166,6 +166,8 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
     verification = "verify on the worker's host that the job has stopped."
     if run.kind == "pod":
         verification = "delete the pod so that it cannot start later, and verify on its node that the job has stopped."
+    elif run.kind == "remote":
+        verification = "verify with the service that received the job that it has stopped."
     if all(attempt.reason == RESTORED for attempt in uncertain):
         return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {verification}"
     if all(_may_be_recovered(run, attempt) for attempt in uncertain):
@@ -202,18 +204,14 @@ def has_keeper(attempt: Attempt) -> bool:
     return re.fullmatch(r"[0-9a-f-]{36}/\d+/\d+", attempt.execution_id or "") is not None
 
 
-def _is_uncertain(attempt: Attempt) -> bool:
-    """Return whether the attempt is Unknown, or Cancelling and unresolved."""
-    lost_stop = attempt.state is AttemptState.CANCELLING and attempt.unresolved
-    return attempt.state is AttemptState.UNKNOWN or lost_stop
-
-
 def _describe_attempt(run: Run, attempt: Attempt) -> list[str]:
     """Return sentences on an uncertain attempt: the cause, its permit, its launch and the evidence."""
     status = (
         "was cancelled, and its stop is not confirmed" if attempt.state is AttemptState.CANCELLING else "is unknown"
     )
     where = f" on worker {attempt.worker} (incarnation {attempt.incarnation})" if attempt.incarnation else ""
+    if attempt.host is not None:
+        where += f", {'node' if attempt.kind == 'pod' else 'host'} {attempt.host},"
     return [
         f"Attempt {attempt.n}{where} {status}: {_with_full_stop(why_uncertain(run, attempt))}",
         _describe_permit(attempt),

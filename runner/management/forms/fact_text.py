@@ -25,7 +25,7 @@ LOSS_REASONS: Final = {
 _WHY: Final = {
     "acquired": "epoch {epoch}",
     "after": "run {run_id} succeeded",
-    "attested": "attested by {attester}[, with all of incarnation {incarnation}]",
+    "attested": "attested by {attester}[, with all of incarnation {incarnation}][, for host {host}]",
     "backup": "from {voter}, up to log entry {index}",
     "claimed": "{worker}/{incarnation}",
     "clock_accepted": "clock change accepted",

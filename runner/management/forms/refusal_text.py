@@ -26,6 +26,10 @@ _ADVICE: Final = {
         "every `at` time is older than the catch-up window (1 h by default), precedes a restore or was already planned",
         "remove the schedule if the job has run, or use a later time",
     ),
+    "before_restore": Advice(
+        "the run predates a restore, so a later attempt may be running on any host",
+        "check all hosts, and attest it separately",
+    ),
     "credential_exists": Advice(
         "a credential with this name exists", "choose another name, or renew it with {}", "fencepost credential rotate"
     ),
@@ -47,6 +51,11 @@ _ADVICE: Final = {
         "fencepost cancel --schedule NS/NAME",
     ),
     "illegal_move": Advice("the current state does not allow this"),
+    "in_contact": Advice(
+        "a worker of these attempts may still be running on the host",
+        "check that you have the right host, and review its attempts again with {}",
+        "fencepost unknown --host HOST",
+    ),
     "in_shadow": Advice(
         "the schedule is in shadow mode, so another scheduler runs it", "start one run now with {}", "fencepost trigger"
     ),
@@ -79,9 +88,7 @@ _ADVICE: Final = {
         "this Idempotency-Key is too old to detect a duplicate, so the change may already have been made",
         "check the current state, and use a new key only if the change is still needed",
     ),
-    "list_changed": Advice(
-        "the attestable attempts of this incarnation have changed", "review them again with {}", "fencepost unknown"
-    ),
+    "list_changed": Advice("the attestable attempts have changed", "review them again with {}", "fencepost unknown"),
     "malformed_plan": Advice("occurrences must be unique and in chronological order"),
     "may_have_run": Advice(
         "this result was restored from a backup, so the run may have run again since",
@@ -117,7 +124,10 @@ _ADVICE: Final = {
         "choose an earlier end, and leave later ones to the catch-up policy",
     ),
     "nothing_to_attest": Advice(
-        "this incarnation has no Unknown or unresolved attempts", "see {}", "fencepost unknown"
+        "this incarnation or host has no Unknown or unresolved attempts", "see {}", "fencepost unknown"
+    ),
+    "other_host": Advice(
+        "a listed attempt is not recorded on this host", "list its attempts with {}", "fencepost unknown --host HOST"
     ),
     "other_kind": Advice(
         "a schedule and a notification rule cannot share a name",
@@ -143,13 +153,19 @@ _ADVICE: Final = {
     "runs_after_itself": Advice(
         f"the dependencies form a cycle or a chain longer than {MAX_CHAIN}", "give one of the schedules a `cron`"
     ),
+    "runs_elsewhere": Advice(
+        "a pod or remote job does not stop with its worker",
+        "leave it out, and attest it separately once it has stopped; see {}",
+        "fencepost show",
+    ),
     "schedule_deleted": Advice("the schedule was deleted", "apply it again to restore it"),
     "stale_plan": Advice("the schedule changed while the request was being prepared", "try again"),
     "still_alive": Advice(
         "the job may still be running", "stop it first, or explain with --despite-evidence TEXT why the report is wrong"
     ),
     "still_open": Advice(
-        "some attempts of this incarnation may still be reported", "attest once all of them are Unknown or unresolved"
+        "some attempts of the same incarnation may still be reported",
+        "attest once all of them are Unknown or unresolved",
     ),
     "still_stopping": Advice("the worker may still confirm the stop", "attest only once the attempt is unresolved"),
     "schedule_held": Advice("the schedule is held, so no run can start", "resume with {}", "fencepost enable NS/NAME"),

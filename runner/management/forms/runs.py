@@ -107,8 +107,8 @@ def show_form(
     )
 
 
-def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str) -> UnknownForm:
-    """Return the list entry of an attestable attempt."""
+def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str, generation: int) -> UnknownForm:
+    """Return the list entry of an attestable attempt; `generation` is the cluster's."""
     return UnknownForm(
         namespace=run.namespace,
         schedule=run.schedule,
@@ -131,6 +131,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         row_revision=attempt.revision,
         host=attempt.host,
         kind=run.kind,
+        restored=attempt.generation < generation,
     )
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.console.actions import STATEMENT
+from fencepost.console.attestation import STATEMENT
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.registry import WorkerContact
 from tests.support import incident

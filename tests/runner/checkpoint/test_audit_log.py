@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     REFUSED,
     AcceptClock,
     AttestedRow,
+    AttestHostOp,
     AttestIncarnationOp,
     AttestOp,
     CancelOp,
@@ -100,7 +101,7 @@ def lost(driver: CheckpointDriver, name: str, worker: str) -> str:
     """Return a run whose only attempt is Unknown."""
     (run_id,) = driver.materialise(1_000, name=name).detail["runs"]
     assert isinstance(run_id, str)
-    driver.claim(run_id, worker=worker)
+    driver.claim(run_id, worker=worker, host="web-1")
     driver.admit(run_id, worker=worker.partition("/")[0])
     driver.lose(run_id)
     return run_id
@@ -109,10 +110,11 @@ def lost(driver: CheckpointDriver, name: str, worker: str) -> str:
 def test_every_kind_of_change_is_audited_with_its_actor() -> None:
     """Each is asked for by somebody who is called like what they do."""
     driver = webhook_checkpoint(webhook_spec(retry=Retry(attempts=1)), spec("other"), spec("third", schedule_id=THIRD))
-    assert driver.apply(endpoints=(endpoint("unused"),)).kind == "done"
+    assert driver.apply(spec("fourth", schedule_id="s4"), endpoints=(endpoint("unused"),)).kind == "done"
     failed = driver.admitted(1_000)
     driver.finish(failed, succeeded=False)
     one, _ = lost(driver, "other", "w1/a"), lost(driver, "third", "w2/b")
+    on_host = driver.attempt(lost(driver, "fourth", "w3/c"))
     driver.now_ms = 100_000  # no permit may be used any more
     words, other = ("Rita", "gone", "ticket 7"), ("demo", "other")
     (row,) = attestable.of_incarnation(driver.db, "w2", "b", 9)
@@ -122,6 +124,7 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
         lambda by: Redeliver(by, (failed,)),
         lambda by: AttestOp(by, one, 1, *words, driver.attempt(one).revision),
         lambda by: AttestIncarnationOp(by, "w2", "b", *words, (AttestedRow(row.run_id, 1, row.revision),)),
+        lambda by: AttestHostOp(by, "web-1", *words, (AttestedRow(on_host.run_id, 1, on_host.revision),)),
         lambda by: Rerun(by, one),
         lambda by: replace(submission(driver, delay_ms=1), operation=by),
         lambda by: RescheduleJob(by, "demo", "job:Order-42", 200_000),

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     REFUSED,
     AcceptClock,
     AttestedRow,
+    AttestHostOp,
     AttestIncarnationOp,
     AttestOp,
     CancelOp,
@@ -157,7 +158,7 @@ def any_op(draw: Any, driver: CheckpointDriver) -> ops.Op:
 def _claim(draw: Any, driver: CheckpointDriver) -> ops.Op:
     worker = draw(WORKERS)
     who = {"worker": worker, "incarnation": draw(LIVES), "ledger": f"{worker}-disk"}
-    return ClaimOp(**draw(about(driver.db)), **who, authorities=("default", "gpu"))
+    return ClaimOp(**draw(about(driver.db)), **who, authorities=("default", "gpu"), host="web-1")
 
 
 def _finish(draw: Any, driver: CheckpointDriver) -> ops.Op:
@@ -230,6 +231,8 @@ def _recover(draw: Any, driver: CheckpointDriver) -> ops.Op:
     made: tuple[ops.Op, ...] = (
         AttestIncarnationOp(operation, worker, life, "Rita", "gone", "ticket 7", rows),
         AttestIncarnationOp(operation, worker, life, **words, attempts=(AttestedRow(**where, row_revision=1),)),
+        AttestHostOp(operation, "web-1", "Rita", "gone", "ticket 7", rows),
+        AttestHostOp(operation, draw(TEXTS), **words, attempts=(*rows, AttestedRow(**where, row_revision=1))),
         SetFrozen(operation, frozen=draw(st.integers(0, 3)) == 0),
         _redeliver(draw, driver, operation),
         Rerun(operation, where["run_id"], draw(st.booleans())),

@@ -9,9 +9,22 @@ from typing import Final
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.queries import LIST_UNKNOWN, MAX_ROWS, UnknownQuery
-from fencepost.models.recovery import ATTEST, ATTEST_INCARNATION, AttestBody, AttestIncarnationBody
+from fencepost.models.recovery import (
+    ATTEST,
+    ATTEST_HOST,
+    ATTEST_INCARNATION,
+    AttestBody,
+    AttestHostBody,
+    AttestIncarnationBody,
+)
 from fencepost.models.runs import UnknownForm
-from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp, AttestOp, Operation
+from fencepost.runner.checkpoint.ops.management_ops import (
+    AttestedRow,
+    AttestHostOp,
+    AttestIncarnationOp,
+    AttestOp,
+    Operation,
+)
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.attestable import FIRST_CURSOR, Cursor
@@ -46,6 +59,7 @@ def get_unknown(request: Request, query: UnknownQuery) -> ParsedRequest:
             principal=request.principal,
             worker=query.worker,
             incarnation=query.incarnation,
+            host=query.host,
             after=parse_cursor(query.after),
             limit=query.limit,
         )
@@ -66,6 +80,13 @@ def post_attest_incarnation(request: Request) -> ParsedRequest:
     return Change(lambda operation, _: attest_incarnation_op(body, operation), ATTESTING)
 
 
+@router.post(ATTEST_HOST)
+def post_attest_host(request: Request) -> ParsedRequest:
+    body = body_without_query(request, AttestHostBody)
+    check_statement(body)
+    return Change(lambda operation, _: attest_host_op(body, operation), ATTESTING)
+
+
 def list_attestable(
     db: sqlite3.Connection,
     principal: Principal,
@@ -73,8 +94,9 @@ def list_attestable(
     incarnation: str | None,
     after: attestable.Cursor,
     limit: int,
+    host: str | None = None,
 ) -> Page:
-    """Return a page of attestable attempts, optionally of one worker or incarnation.
+    """Return a page of attestable attempts, optionally of one worker, incarnation or host.
 
     A page examines at most 1,000 attempts, including hidden ones.
     """
@@ -84,15 +106,17 @@ def list_attestable(
     schedule_by_run = queries.schedule_names_by_run(db, {attempt.run_id for attempt in scanned})
     visible = {run_id for run_id, (namespace, _) in schedule_by_run.items() if may_access(principal, namespace)}
     found: list[UnknownForm] = []
+    generation = queries.head(db).generation
     for attempt in scanned:
         if worker is not None and attempt.worker != worker:
             return Page(found, None)
         run = queries.run(db, attempt.run_id) if attempt.run_id in visible else None
-        if run is None or incarnation not in {None, attempt.incarnation}:
+        if run is None or incarnation not in {None, attempt.incarnation} or host not in {None, attempt.host}:
             continue
         (redacted,) = redact_output(principal, run, [attempt])
         zones = timezones(db, {run.schedule_id})
-        found.append(unknown_form(run, redacted, attestable.last_transition_ms(db, attempt), zones[run.schedule_id]))
+        since_ms = attestable.last_transition_ms(db, attempt)
+        found.append(unknown_form(run, redacted, since_ms, zones[run.schedule_id], generation))
         if len(found) == limit:
             return Page(found, _format_cursor(attempt))
     return Page(found, _format_cursor(scanned[-1]) if len(scanned) == MAX_ROWS else None)
@@ -133,6 +157,18 @@ def attest_incarnation_op(body: AttestIncarnationBody, operation: Operation) -> 
         operation=operation,
         worker=body.worker,
         incarnation=body.incarnation,
+        attester=body.attester,
+        statement=body.statement,
+        evidence=body.evidence,
+        attempts=tuple(AttestedRow(each.run_id, each.attempt, each.row_revision) for each in body.attempts),
+        despite=body.despite_evidence,
+    )
+
+
+def attest_host_op(body: AttestHostBody, operation: Operation) -> AttestHostOp:
+    return AttestHostOp(
+        operation=operation,
+        host=body.host,
         attester=body.attester,
         statement=body.statement,
         evidence=body.evidence,

@@ -1,0 +1,67 @@
+"""Selects the attempts that one attestation for a host or an incarnation covers. The state machine checks them again."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from fencepost.client.formatting import plural
+from fencepost.conditions import health
+from fencepost.models.cluster import StatusForm
+from fencepost.models.common import MAX_ATTESTED
+from fencepost.models.recovery import AttestedBody
+from fencepost.models.runs import UnknownForm
+from fencepost.worker.protocol.kinds import TARGET_KINDS
+
+_RUN_ELSEWHERE: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_elsewhere)
+
+
+@dataclass(frozen=True, slots=True)
+class HostPreview:
+    """The attempts that an attestation for a host would cover.
+
+    Attributes:
+        warnings: sentences on the attempts that it leaves out, and on signs that the host is up.
+    """
+
+    covered: Sequence[UnknownForm]
+    warnings: Sequence[str]
+
+
+def runs_elsewhere(row: UnknownForm) -> bool:
+    """Return whether the attempt is a pod or a remote job, which does not stop with its worker's host."""
+    return row.kind in _RUN_ELSEWHERE
+
+
+def preview_host(host: str, rows: Iterable[UnknownForm], status: StatusForm | None) -> HostPreview:
+    """Divide the host's attempts among `rows`. `status` has the owner's list of workers, if that is available."""
+    workers = [each for each in status.workers or () if not health.is_out_of_contact(each, status)] if status else []
+    in_contact = {(each.name, each.incarnation) for each in workers}
+    covered, restored, alive = list[UnknownForm](), 0, 0
+    for row in (each for each in rows if each.host == host):
+        if row.restored:
+            restored += 1
+        elif (row.worker, row.incarnation) in in_contact and not runs_elsewhere(row):
+            alive += 1
+        else:
+            covered.append(row)
+    omitted = (
+        (restored, "from before a restore, whose runs may have continued on any host"),
+        (alive, "whose worker is still in contact"),
+        (max(len(covered) - MAX_ATTESTED, 0), f"beyond the limit of {MAX_ATTESTED}; repeat for the rest"),
+    )
+    warnings = [f"Not covered: {plural(count, 'attempt')} {why}." for count, why in omitted if count]
+    if names := [each.name for each in workers if each.host == host]:
+        warnings.append(
+            f"A host named {host} is up: {', '.join(names)} {'is' if len(names) == 1 else 'are'} in contact from it."
+            " Attest only if it has been replaced or rebooted, or you found none of these jobs on it."
+        )
+    return HostPreview(covered[:MAX_ATTESTED], warnings)
+
+
+def attested_rows(rows: Iterable[UnknownForm]) -> tuple[AttestedBody, ...]:
+    return tuple(AttestedBody(row.run_id, row.attempt, row.row_revision) for row in rows)
+
+
+def format_row(row: AttestedBody) -> str:
+    """Return `RUN:N:REVISION`."""
+    return f"{row.run_id}:{row.attempt}:{row.row_revision}"

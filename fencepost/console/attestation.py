@@ -1,0 +1,104 @@
+"""The dialogs that attest one attempt or a lost host: their data, request bodies and result messages."""
+
+import asyncio
+from collections.abc import Mapping
+from typing import Final
+
+from fencepost.client import api
+from fencepost.client.formatting import plural
+from fencepost.client.lost_hosts import attested_rows, format_row, preview_host
+from fencepost.conditions import health
+from fencepost.console.context import PageContext
+from fencepost.models.common import MAX_ATTESTED
+from fencepost.models.recovery import AttestBody, Attested, AttestedBody, AttestHostBody, HostAttested
+
+STATEMENT: Final = "this run has stopped"
+HOST_STATEMENT: Final = "these runs have stopped"
+"""An attester must type one of these, which prevents accidents."""
+
+GROUNDS: Final = (
+    "its host has rebooted since",
+    "its host is destroyed, or off and fenced",
+    "its process has exited, and I found no other process of the run",
+)
+"""Sufficient grounds for an attestation, from docs/recovery.md."""
+GROUNDS_BY_KIND: Final[Mapping[str | None, tuple[str, ...]]] = {
+    "pod": (
+        "the kubelet confirmed that the pod has stopped",
+        "the pod is deleted, and had no node",
+        "the pod is deleted, and its node is destroyed, or off and fenced",
+        "the pod is deleted, and its node is Ready and has no container or sandbox of it",
+    ),
+    "remote": ("the service that received the job confirms that it has stopped and cannot start",),
+}
+"""The grounds for work that does not stop with its worker's host."""
+HOST_GROUNDS: Final = (
+    "the host is destroyed, or off and fenced",
+    "the host has rebooted since",
+    "these workers have exited, and I found no process of their runs on the host",
+)
+NODE_GROUNDS: Final = ("the pods are deleted, and the node is destroyed, or off and fenced",)
+"""A rebooted node can start its pods again."""
+
+
+async def load_attempt(ctx: PageContext) -> Mapping[str, object]:
+    """Fetch the run, and choose the grounds for the kind of work that the link names."""
+    run = (await ctx.read(api.run(ctx.params["run_id"]))).value
+    return {"run": run, "grounds": GROUNDS_BY_KIND.get(ctx.param("kind"), GROUNDS), **_statement(STATEMENT)}
+
+
+async def load_host(ctx: PageContext) -> Mapping[str, object]:
+    """Fetch the preview. The form lists its attempts, so that the attestation covers no others."""
+    host = ctx.params["host"]
+    listed, status, workers = await asyncio.gather(
+        ctx.fetch(api.unknown(host=host, limit=MAX_ATTESTED)), ctx.fetch(api.status()), ctx.fetch(api.workers())
+    )
+    preview = preview_host(host, listed.rows, status.value and health.with_workers(status.value, workers.value))
+    return {
+        "fields": {"host": host, "rows": ",".join(map(format_row, attested_rows(preview.covered)))},
+        "preview": preview,
+        "count": len(preview.covered),
+        "error": listed.error,
+        "grounds": NODE_GROUNDS if any(row.kind == "pod" for row in preview.covered) else HOST_GROUNDS,
+        **_statement(HOST_STATEMENT),
+    }
+
+
+def _statement(text: str) -> dict[str, str]:
+    """Return a statement and its input pattern, which ignores case because phones capitalize the first letter."""
+    return {"statement": text, "typed": "".join(f"[{char}{char.upper()}]" if char.isalpha() else char for char in text)}
+
+
+def attempt_body(form: Mapping[str, str]) -> AttestBody:
+    """Build an attestation from the form, prefixing the evidence with the selected kind of proof (`ground`)."""
+    return AttestBody(
+        run_id=form["run_id"],
+        attempt=int(form["attempt"]),
+        row_revision=int(form["row_revision"]),
+        attester=form["attester"],
+        statement=form["statement"],
+        evidence=f"{form['ground']}: {form['evidence']}",
+    )
+
+
+def host_body(form: Mapping[str, str]) -> AttestHostBody:
+    """Like `attempt_body`, for the previewed attempts in `rows`."""
+    rows = (each.split(":") for each in form["rows"].split(","))
+    return AttestHostBody(
+        host=form["host"],
+        attempts=tuple(AttestedBody(run_id, int(n), int(revision)) for run_id, n, revision in rows),
+        attester=form["attester"],
+        statement=form["statement"],
+        evidence=f"{form['ground']}: {form['evidence']}",
+    )
+
+
+def describe_attempt(result: Attested) -> str:
+    return f"Your attestation is recorded, and the run is {result.run_state}."
+
+
+def describe_host(result: HostAttested) -> str:
+    covered = f"Your attestation is recorded for {plural(len(result.attested), 'attempt')} on {result.host}."
+    if not result.remaining:
+        return covered
+    return f"{covered} {plural(result.remaining, 'other attempt remains', 'other attempts remain')} unconfirmed there."

@@ -1,0 +1,73 @@
+"""The Unknown page after the loss of a host, against the real API and state machine."""
+
+import re
+from html import unescape
+
+import pytest
+
+from fencepost.console.attestation import HOST_STATEMENT
+from tests.support.browser import accessibility_violations, browser, page
+from tests.support.console import console
+from tests.support.lost_hosts import ON_WEB_1, lost_host, quiesced, served
+from tests.support.management import OPERATOR, RECOVERY, TOKENS
+
+
+async def dialog(site, path, action):
+    return await site.get(unescape(re.search(rf'hx-get="[^"]*?(act/{action}\?[^"]+)"', await site.get(path))[1]))
+
+
+async def test_one_dialog_previews_and_attests_the_hosts_runs():
+    driver, runs = lost_host()
+    voters = served(driver)
+    async with console(voters) as site:
+        await site.sign_in()
+        assert "4 runs were on host web-1" in await site.get("unknown")
+        form = await dialog(site, "unknown", "attest-host")
+        assert set(re.findall(r"<li>demo/(\S+)", form)) == set(ON_WEB_1)
+        fields = dict(re.findall(r'<input type="hidden" name="([^"]+)" value="([^"]*)"', form))
+        fields |= {"ground": "it is destroyed", "evidence": "OPS-9", "statement": HOST_STATEMENT, "attester": "Rita"}
+        fields["credential"] = TOKENS[RECOVERY].decode()
+        headers = {"Sec-Fetch-Site": "same-origin"}
+        async with site.http.post(f"{site.url}act/attest-host", data=fields, headers=headers) as reply:
+            assert "recorded for 4 attempts on web-1" in await reply.text()
+        assert quiesced(voters[0], runs) == set(ON_WEB_1)
+        assert "There is nothing to attest for web-1" in await site.get("act/attest-host?host=web-1")
+
+
+@pytest.mark.parametrize(
+    ("name", "advice", "ground"),
+    [
+        ("close", "processes</b> on host web-1", "its host has rebooted"),
+        ("pod-away", "Check node node-7", "the kubelet confirmed"),
+        ("remote", "Ask the service", "the service that received the job"),
+    ],
+)
+async def test_advice_and_grounds_depend_on_where_the_work_runs(name, advice, ground):
+    driver, runs = lost_host()
+    async with console(served(driver)) as site:
+        await site.sign_in()
+        path = f"unknown?run={runs[name]}"
+        text, form = await site.get(path), await dialog(site, path, "attest")
+    assert (advice in text, ground in form) == (True, True)
+    assert ("/proc/" in text, "its host is destroyed" in form) == (name == "close", name == "close")
+
+
+@pytest.mark.host
+async def test_attesting_a_host_in_a_browser():
+    driver, runs = lost_host()
+    voters = served(driver)
+    async with console(voters) as site, browser() as chromium, page(chromium, site.url) as window:
+        await window.goto(f"{site.url}unknown?run={runs['pod-away']}")
+        await window.fill("input[name=token]", TOKENS[OPERATOR].decode())
+        await window.click("text=Sign in >> nth=-1")
+        await window.wait_for_selector("text=Review and attest web-1")
+        await window.click("text=Review and attest web-1")
+        await window.check("input[name=ground] >> nth=0")
+        await window.fill("input[name=evidence]", "instance terminated, OPS-9")
+        await window.fill("input[name=statement]", HOST_STATEMENT)
+        await window.fill("input[name=attester]", "Rita Meyer")
+        await window.fill("input[name=credential]", TOKENS[RECOVERY].decode())
+        assert await accessibility_violations(window) == []
+        await window.click("dialog >> button:has-text('Attest 4')")
+        await window.wait_for_selector("dialog h2:has-text('Done.')")
+    assert quiesced(voters[0], runs) == set(ON_WEB_1)
