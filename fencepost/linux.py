@@ -6,8 +6,14 @@ from typing import Final
 
 _libc: Final = ctypes.CDLL(None, use_errno=True)
 _MFD_CLOEXEC: Final = 1
+_PR_SET_CHILD_SUBREAPER: Final = 36
 _PIDFD_SEND_SIGNAL: Final = 424  # called by number, because glibc has pidfd wrappers only since 2.36
 _PIDFD_OPEN: Final = 434
+
+
+def become_subreaper() -> bool:
+    """Make this process the parent of its orphaned descendants; return False if the kernel refuses."""
+    return bool(_libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0)
 
 
 def memfd_create(name: str) -> int:

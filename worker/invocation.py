@@ -34,7 +34,7 @@ from fencepost.worker.ledger.row import (
     StoreOutcome,
     StoreReceipt,
 )
-from fencepost.worker.observation import await_result
+from fencepost.worker.observation import await_result, kill_work
 from fencepost.worker.outcome import Receipt, refused_outcome
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
@@ -88,7 +88,7 @@ class Invocation:
         self._reservation = random_id(context.randomness)
         self._lock = asyncio.Lock()
         self._work: Work | None = None
-        self._stopping = False
+        self._stopping = self._is_interrupted = False
 
     @property
     def claim(self) -> Claim:
@@ -129,9 +129,14 @@ class Invocation:
             self._context.changed()
 
     def interrupt(self) -> None:
-        """Stop the work, if launched, because a shutdown would kill it."""
+        """Stop the work, now or as soon as it is launched, because a shutdown would kill it."""
+        self._is_interrupted = True
         if self._work is not None:
             cast("InterruptibleWork", self._work).interrupt()
+
+    def kill(self) -> bool:
+        """Kill the work's processes; return False if it has none."""
+        return kill_work(self._work)
 
     async def stop(self) -> None:
         """Record a committed cancellation, withdraw any permit request and stop the work, if launched.
@@ -198,6 +203,8 @@ class Invocation:
                     await self._context.ledger.step(*self.key, StoreReceipt(work.receipt))
                 self._context.changed()
             self._work = work
+            if self._is_interrupted:
+                self.interrupt()
             return work
 
     async def _consume(

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from typing import Protocol, cast
 
 from fencepost.log import get_logger
-from fencepost.worker.engine.base import InterruptibleWork, OutcomeUnknown, Work
+from fencepost.worker.engine.base import InterruptibleWork, KillableWork, OutcomeUnknown, Work
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import LedgerRow, MarkLost, RecordStop, StoreOutcome, StoreReceipt, outcome_command
 from fencepost.worker.outcome import Receipt
@@ -43,6 +43,10 @@ class ActiveAttempt(Protocol):
         """Stop work that would otherwise die with this process or its host, and leave an unknown outcome."""
         ...
 
+    def kill(self) -> bool:
+        """Kill interrupted work that has not stopped; return False if it has no processes of its own."""
+        ...
+
     async def stop(self) -> None:
         """Record a committed cancellation and stop the work, if launched. Idempotent."""
         ...
@@ -50,6 +54,14 @@ class ActiveAttempt(Protocol):
     async def fence_if_unlaunched(self, why: str) -> None:
         """Durably bar the attempt from launching, if it has not launched yet. Running work is unaffected."""
         ...
+
+
+def kill_work(work: Work | None) -> bool:
+    """Implement `ActiveAttempt.kill`."""
+    if isinstance(work, KillableWork):
+        work.kill()
+        return True
+    return False
 
 
 async def await_result(
@@ -110,6 +122,10 @@ class ResumedAttempt:
     def interrupt(self) -> None:
         """Stop the work because its host is shutting down."""
         cast("InterruptibleWork", self._work).interrupt()
+
+    def kill(self) -> bool:
+        """Kill the work's processes; return False if it has none."""
+        return kill_work(self._work)
 
     async def stop(self) -> None:
         """Record a committed cancellation, then stop the work. Idempotent."""

@@ -6,8 +6,6 @@ from typing import Final
 from fencepost.worker.protocol import GRANT_EXPIRY_S
 
 DAY_S: Final = 86_400.0
-TERMINATE_S: Final = 15.0
-"""How long a host shutdown waits for the commands that it stops. It outlasts their grace period before SIGKILL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +19,8 @@ class Timing:
         backoff_most_s: the maximum retry delay.
         denied_repeat_s: the delay before repeating a denied report.
         grant_expiry_s: how long after the first request a permit may be used.
-        drain_s: how long shutdown waits for running work.
+        termination_grace_s: the platform's time from SIGTERM to SIGKILL, if configured (see `shutdown_plan`).
+        drain_s: how long shutdown waits for running work; None to derive it from the grace period.
         host_shutdown_s: the same when the host shuts down.
         flush_s: how long shutdown then waits for reports to be acknowledged.
         engine_missing_s: how long a remote engine may answer "not found" before the outcome is unknown. The submission
@@ -38,15 +37,11 @@ class Timing:
     backoff_most_s: float = 5.0
     denied_repeat_s: float = 2.0
     grant_expiry_s: float = GRANT_EXPIRY_S
-    drain_s: float = 30.0
+    drain_s: float | None = None
     flush_s: float = 5.0
     engine_missing_s: float = 60.0
     engine_silent_s: float = 300.0
     retention_s: float = DAY_S
     prune_every_s: float = 60.0
     host_shutdown_s: float = 300.0
-
-    @property
-    def host_shutdown_total_s(self) -> float:
-        """The worker's waits during a host shutdown: to fence, drain, stop the remaining work and report."""
-        return self.flush_s + self.host_shutdown_s + max(self.flush_s, TERMINATE_S) + self.flush_s
+    termination_grace_s: float | None = None

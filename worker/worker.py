@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Collection, KeysView, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -32,7 +33,8 @@ from fencepost.worker.protocol import Claim, OutputWanted, Stop
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 from fencepost.worker.protocol.slots import MAX_SLOTS, NOTIFICATION_RESERVE, Occupancy, Places
 from fencepost.worker.protocol.task_form import TaskForm
-from fencepost.worker.timing import TERMINATE_S, Timing
+from fencepost.worker.shutdown_plan import DEFAULT_GRACE_S, Stopping, plan_shutdown
+from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.service")
 _STOPPING: Final = "the worker is stopping"
@@ -46,6 +48,7 @@ class Worker:
 
     Attributes:
         incarnation: the ID of this incarnation.
+        plan: the steps of its shutdown.
     """
 
     def __init__(
@@ -82,8 +85,8 @@ class Worker:
         self._ledger, self._engine, self._timing = ledger, engine, timing
         self._live, self._occupied, self._in_reserve = dict[Key, ActiveAttempt](), Occupancy(places), set[Key]()
         self._attempt_finished, self._drain_requested = asyncio.Event(), asyncio.Event()
-        self._drain_s: float | None = timing.drain_s
-        self._hands_over, self._is_host_shutdown, self._host, self._output_log = hands_over, False, host, output_log
+        self.plan, self._signal_age_s = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), 0.0
+        self._hands_over, self._host, self._output_log = hands_over, host, output_log
         self._group: asyncio.TaskGroup | None = None
         self._tasks: set[asyncio.Task[object]] = set()
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
@@ -154,14 +157,17 @@ class Worker:
             if self._output_log is not None:
                 await self._output_log.close()
 
-    def drain(self, *, host_shutdown: bool = False) -> None:
+    def drain(self, stopping: Stopping = Stopping.PROCESS, *, elapsed_s: float = 0.0) -> None:
         """Request graceful shutdown without blocking; `run` then fences unlaunched attempts and drains the rest.
 
-        With `host_shutdown`, work on this host is never handed over: it gets `host_shutdown_s`, and is then stopped.
+        Args:
+            elapsed_s: the time since the stop signal, which the shutdown no longer has.
         """
-        if host_shutdown and not self._drain_requested.is_set():
-            _log.info("host_shutdown", within_s=self._timing.host_shutdown_s)
-            self._is_host_shutdown, self._drain_s = True, self._timing.host_shutdown_s
+        if not self._drain_requested.is_set():
+            self.plan = plan_shutdown(self._timing, stopping, hands_over=self._hands_over)
+            self._signal_age_s = elapsed_s
+            if self.plan.stops_jobs:
+                _log.info("host_shutdown", stopping=stopping.value, within_s=self.plan.drain_s)
         self._poller.stop_accepting_claims()
         self._drain_requested.set()
 
@@ -241,8 +247,9 @@ class Worker:
         """Stop launching and exit once running work finishes, because an operator attested this process as stopped."""
         if not self._drain_requested.is_set():
             _log.error("retired", incarnation=self.incarnation, why="this incarnation was attested as stopped")
-            self._drain_s, self._hands_over = None, False
+            self._hands_over = False
             self.drain()
+            self.plan = replace(self.plan, drain_s=None)
 
     def _occupy_slot(self, active: ActiveAttempt) -> None:
         """Register an attempt as live and count it against the notification reserve or the slots of its kind and pool."""
@@ -272,16 +279,25 @@ class Worker:
             self._attempt_finished.set()
             self._poller.on_slot_freed()
 
-    async def _drain_work(self) -> None:
-        """Wait up to the drain timeout for work that is not handed over, then stop work that would die with us."""
+    async def _drain_work(self, signalled_s: float) -> None:
+        """Wait for work that is not handed over, then stop the work that would die with us, and kill what remains."""
+        plan, now_s = self.plan, asyncio.get_running_loop().time
         if awaited := self._attempts_to_await():
             names = [f"{run_id}.{attempt}" for run_id, attempt in awaited]
-            _log.info("waiting_for_work", within_s=self._drain_s, running=len(names), attempts=names[:_MAX_LISTED])
-        await self._wait_until_empty(self._attempts_to_await, self._drain_s)
+            _log.info("waiting_for_work", within_s=plan.drain_s, running=len(names), attempts=names[:_MAX_LISTED])
+        drain_s = None if plan.drain_s is None else signalled_s + plan.drain_s - now_s()
+        await self._wait_until_empty(self._attempts_to_await, drain_s)
         for key in self._doomed_attempts():
             self._live[key].interrupt()
-        stop_s = max(self._timing.flush_s, TERMINATE_S) if self._is_host_shutdown else self._timing.flush_s
-        await self._wait_until_empty(self._doomed_attempts, stop_s)
+        await self._wait_until_empty(self._doomed_attempts, plan.stop_s)
+        killed = {key for key in self._doomed_attempts() if self._live[key].kill()}
+        await self._wait_until_empty(lambda: killed & self.live, plan.flush_s / 2)
+        await self._wait_until_empty(self._attempts_to_await, signalled_s + plan.linger_s - now_s())
+
+    @property
+    def _is_host_shutdown(self) -> bool:
+        """Whether the host or container stops together with this process."""
+        return self.plan.stops_jobs
 
     def _survives(self, active: ActiveAttempt) -> bool:
         """Return whether the attempt's work can keep running after this shutdown."""
@@ -305,20 +321,25 @@ class Worker:
 
     async def _shut_down(self, group: asyncio.TaskGroup) -> None:
         """Fence unlaunched attempts, drain or hand over work, flush reports and delete finished pods, with timeouts."""
+        now_s = asyncio.get_running_loop().time
+        signalled_s = now_s() - self._signal_age_s
         fencing = [group.create_task(active.fence_if_unlaunched(_STOPPING)) for active in list(self._live.values())]
         for task in fencing:
             self._track_task(task)
         if self._hands_over and fencing:
-            await asyncio.wait(fencing, timeout=self._timing.flush_s)
-        await self._drain_work()
+            await asyncio.wait(fencing, timeout=self.plan.flush_s)
+        await self._drain_work(signalled_s)
         if self._hands_over:
             self._reporter.hand_over(key for key, active in self._live.items() if self._survives(active))
         with suppress(TimeoutError):
             async with asyncio.timeout(_CLOSE_TIMEOUT_S):
                 await self._poller.wait_close_acknowledged()
         self._reporter.wake()
+        flush_s = self.plan.flush_s
+        if self.plan.stops_jobs:  # the disk may be discarded, so outlast an election if there is time
+            flush_s = max(flush_s / 2, min(signalled_s + self.plan.total_s - now_s(), DEFAULT_GRACE_S))
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._timing.flush_s):
+            async with asyncio.timeout(flush_s):
                 await self._reporter.wait_flushed()
                 if self._pods is not None:
                     await self._pods.clean_up()

@@ -4,10 +4,10 @@ name: fencepost
 x-part: &part
   image: fencepost
   pull_policy: never  # built locally; never pull an unrelated image of the same name
-  # PID 1 must reap orphans and obey signals during startup. Voters and workers do neither.
+  # The kernel drops a signal to PID 1 until the program has installed a handler.
   init: true
   restart: unless-stopped
-  stop_grace_period: 40s  # 30 s for running jobs, 5 s for their final reports
+  stop_grace_period: 40s  # a worker needs 30 s, and a voter without a successor 35 s
   logging: { driver: local }  # rotates logs, unlike Docker's default
 
 x-voter: &voter

@@ -13,6 +13,7 @@ from fencepost.config.files import load_worker
 from fencepost.errors import Exit, Failure, InputError, Uncertain
 from fencepost.models.cluster import UNLIST_POOLS_HINT
 from fencepost.models.credentials import SET_WORKER_POOLS, WorkerPoolsBody
+from fencepost.startup_signal import remembering_sigterm
 
 
 def register(commands: Commands) -> None:
@@ -97,9 +98,14 @@ def _serve(arguments: Namespace) -> int:
     require_linux(arguments.command)
     if arguments.config is None:
         raise InputError("`fencepost worker` needs --config FILE; to invite a new worker, use `fencepost worker add`")
-    config = load_worker(arguments.config)
-    from fencepost.process import worker_process
+    with remembering_sigterm():
+        config = load_worker(arguments.config)
+        from fencepost.process import worker_process
 
-    return worker_process.run(
-        config, modules=arguments.tasks, hands_over=arguments.hand_over, own_cgroup=arguments.own_cgroup
-    )
+        return worker_process.run(
+            config,
+            config_file=arguments.config,
+            modules=arguments.tasks,
+            hands_over=arguments.hand_over,
+            own_cgroup=arguments.own_cgroup,
+        )

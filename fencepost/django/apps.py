@@ -1,5 +1,7 @@
 """Registers the connection hook and discovers tasks when Django starts."""
 
+import sys
+
 import django
 from django.apps import AppConfig
 from django.conf import settings
@@ -7,7 +9,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import autodiscover_modules
 
 from fencepost.django.connections import TaskConnections
+from fencepost.startup_signal import remember_sigterm
 from fencepost.worker.task import around_task, process_setup
+
+if sys.argv[1:2] == ["fencepost_worker"]:  # loading the project's models and running its checks can take seconds
+    remember_sigterm()
 
 
 class FencepostConfig(AppConfig):

@@ -18,6 +18,7 @@ from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.log import ROOT, get_logger
 from fencepost.process.accounts import root_warnings
 from fencepost.process.certificates import open_admission
+from fencepost.process.host_shutdown import stop_scope
 from fencepost.process.system import SystemClock
 from fencepost.process.task_engines import task_engines
 from fencepost.worker import errors
@@ -53,7 +54,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
     if platform.system() != "Linux":
         raise Unfit(f"workers require Linux, but this is {platform.system()}")
     _add_fallback_handler()
-    settings = _load_settings(Path(config))
+    settings, scope = _load_settings(Path(config)), stop_scope(hands_over=False)
     clock, randomness = SystemClock(), SystemRandom()
     try:
         if not (tasks := signatures(registered())):
@@ -93,7 +94,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
                 yield
             finally:
                 stop_requested.set()
-                worker.drain()
+                worker.drain(scope)
                 await _wait_drained(worker_task)
     finally:
         if engine.calls:

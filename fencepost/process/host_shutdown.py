@@ -1,12 +1,15 @@
-"""Tells a shutdown of the host from a restart of the service. systemd sends SIGTERM for both."""
+"""Tells a shutdown of the host or container from a restart of the service. The signal is SIGTERM for all three."""
 
 import os
 import re
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from fencepost.worker.engine import host
+from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
 from fencepost.worker.timing import Timing
 
 if TYPE_CHECKING:
@@ -14,7 +17,8 @@ if TYPE_CHECKING:
 
 MARKER: Final = "host-shutdown"
 """The unit's `ExecStop=` creates this in the service's runtime directory before the signal."""
-_EXIT_S: Final = 10.0
+_EXIT_S: Final = 15.0
+_SERVICE_MANAGERS: Final = frozenset({"systemd", "supervisord"})
 
 
 def is_host_shutting_down(environ: Mapping[str, str]) -> bool:
@@ -22,22 +26,50 @@ def is_host_shutting_down(environ: Mapping[str, str]) -> bool:
     return any(os.access(f"{folder}/{MARKER}", os.F_OK) for folder in folders)
 
 
+def stop_scope(*, hands_over: bool) -> Stopping:
+    """Return what stops together with this process. Call it at startup, before the process can be orphaned."""
+    if host.is_in_host_pid_namespace():
+        return Stopping.PROCESS
+    init = ""
+    with suppress(OSError):
+        init = Path("/proc/1/comm").read_text(errors="replace").strip()
+    return scope_in_container(os.getpid(), os.getppid(), init, hands_over=hands_over)
+
+
+def scope_in_container(pid: int, parent: int, init: str, *, hands_over: bool) -> Stopping:
+    """Decide `stop_scope` for a process in a container whose PID 1 is the program `init`.
+
+    A container with systemd is a host. In others, `hands_over` is believed unless this is the main process: PID 1, the
+    child of a minimal init, or a child of the runtime (parent 0), as in a pod that shares its PID namespace.
+    """
+    is_main = pid == 1 or parent == 0 or (parent == 1 and init not in _SERVICE_MANAGERS)
+    return Stopping.CONTAINER if is_main or not (hands_over or init == "systemd") else Stopping.PROCESS
+
+
+def notify_systemd(environ: Mapping[str, str], message: bytes) -> None:
+    """Send a message as in sd_notify(3), if systemd listens."""
+    if address := environ.get("NOTIFY_SOCKET"):
+        with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+            manager.settimeout(1)
+            manager.sendto(message, re.sub(r"^@", "\0", address))
+
+
 def extend_stop_timeout(environ: Mapping[str, str], timing: Timing) -> float:
-    """Ask systemd for the seconds that a worker may need at a host shutdown, as in sd_notify(3), and return them.
+    """Ask systemd for the seconds that a worker may need at a host shutdown, and return them.
 
     `TimeoutStopSec=` can then stay short, so that a hung worker does not delay a restart. It still applies if this
     message is lost, which is as safe as a crash.
     """
-    needed_s = timing.host_shutdown_total_s + _EXIT_S
-    if address := environ.get("NOTIFY_SOCKET"):
-        with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
-            manager.settimeout(1)
-            manager.sendto(b"EXTEND_TIMEOUT_USEC=%d" % (needed_s * 1e6), re.sub(r"^@", "\0", address))
+    needed_s = plan_shutdown(timing, Stopping.HOST, hands_over=True).total_s + _EXIT_S
+    notify_systemd(environ, b"EXTEND_TIMEOUT_USEC=%d" % (needed_s * 1e6))
     return needed_s
 
 
-def drain_for_signal(worker: "Worker", environ: Mapping[str, str], timing: Timing) -> None:
-    """Start the drain that a stop signal asks for."""
-    if host_shutdown := is_host_shutting_down(environ):
+def drain_for_signal(
+    worker: "Worker", environ: Mapping[str, str], timing: Timing, scope: Stopping, elapsed_s: float = 0.0
+) -> None:
+    """Start the drain for a stop signal that arrived `elapsed_s` ago."""
+    if is_host_shutting_down(environ):
         extend_stop_timeout(environ, timing)
-    worker.drain(host_shutdown=host_shutdown)
+        scope = Stopping.HOST
+    worker.drain(scope, elapsed_s=elapsed_s)

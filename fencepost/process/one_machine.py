@@ -39,12 +39,13 @@ from fencepost.config.layout import (
 )
 from fencepost.errors import Exit, Failure, InputError
 from fencepost.process.daemon_thread import DaemonThread
-from fencepost.process.host_shutdown import extend_stop_timeout, is_host_shutting_down
+from fencepost.process.host_shutdown import extend_stop_timeout, is_host_shutting_down, stop_scope
 from fencepost.process.local_address import is_local
 from fencepost.process.schedule_follower import ScheduleFollower, load_watched_file
 from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.provisioning import init
 from fencepost.provisioning.requirements import require_sqlite
+from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.timing import Timing
 
 BASE_PORTS: Final = range(20_000, 30_000, 10)
@@ -232,8 +233,9 @@ def _supervise_processes(
 
     try:
         programs = {name: ["runner"] for name in voters}
-        # Commands outlive the worker, and its next incarnation reattaches to them.
-        programs["worker"] = ["worker", "--hand-over", *(word for module in modules for word in ("--tasks", module))]
+        # Unless this is a container's main process, commands outlive the worker and its next incarnation reattaches.
+        hand_over = ["--hand-over"] if stop_scope(hands_over=True) is Stopping.PROCESS else []
+        programs["worker"] = ["worker", *hand_over, *(word for module in modules for word in ("--tasks", module))]
         programs["console"] = ["console"]
         for name, words in programs.items():
             argv = [sys.executable, "-m", "fencepost", *words, "--config", str(folder / f"{name}.toml")]

@@ -71,7 +71,7 @@ class EmbeddedWorker(AsyncContextDecorator):
         _before_exit(thread.drain)
 
     def stop(self) -> None:
-        """Drain the worker that `start` started: wait `drain_s` for running tasks, then cancel them. Idempotent."""
+        """Drain the worker that `start` started: wait for running tasks, then cancel the rest. Idempotent."""
         if self._thread is not None:
             self._thread.drain()
 

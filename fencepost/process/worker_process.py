@@ -4,8 +4,11 @@ import asyncio
 import logging
 import os
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
+from typing import NoReturn
 
 import structlog
 
@@ -15,12 +18,15 @@ from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
 from fencepost.process.certificates import open_admission
 from fencepost.process.host_limits import ensure_limits
-from fencepost.process.host_shutdown import drain_for_signal
+from fencepost.process.host_shutdown import drain_for_signal, notify_systemd, stop_scope
 from fencepost.process.ledger_upgrade import await_migrated_voters
+from fencepost.process.orphans import adopt_orphans
 from fencepost.process.pod_engine import check_kubernetes_client, open_pod_engine
 from fencepost.process.shutdown import exit_now, exit_on, log_failures, on_signal
+from fencepost.process.stuck_tasks import LastReport, end_stuck_tasks
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
 from fencepost.process.task_modules import discover_tasks
+from fencepost.startup_signal import remember_sigterm, seconds_since_sigterm
 from fencepost.worker import errors
 from fencepost.worker.engine import cgroup, forks, host
 from fencepost.worker.engine.base import Engine
@@ -39,24 +45,45 @@ from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.file import LOCK, legacy_lineage
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.ledger.recovery import stuck_tasks
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS
+from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.worker import Worker
 
 _log = structlog.get_logger("fencepost.worker")
 
 
+@dataclass(frozen=True, slots=True)
+class _StopPolicy:
+    """How this process stops.
+
+    Attributes:
+        config_file: needed to report tasks that ignore the shutdown; None if they cannot be proved to have ended.
+    """
+
+    hands_over: bool
+    scope: Stopping
+    config_file: Path | None
+
+
 def run(
-    config: WorkerConfig, *, modules: Sequence[str] = (), hands_over: bool = False, own_cgroup: bool = False
+    config: WorkerConfig,
+    *,
+    config_file: Path | None = None,
+    modules: Sequence[str] = (),
+    hands_over: bool = False,
+    own_cgroup: bool = False,
 ) -> int:
     """Run a worker until SIGTERM or SIGINT, drain it, and return the exit code.
 
     Configures logging, raises the soft open file limit, and waits for migrated voters if the ledger is a legacy one.
 
     Args:
+        config_file: where `config` was read from.
         modules: modules with tasks, in addition to installed entry points.
-        hands_over: leave running commands to the next incarnation instead of waiting. Ignored as PID 1, whose exit
-            kills them.
+        hands_over: leave running commands to the next incarnation instead of waiting. In a container's main process,
+            this applies only to pods and remote jobs.
         own_cgroup: run the worker and its commands in a new child cgroup.
 
     Raises:
@@ -64,6 +91,10 @@ def run(
         Unfit: the data folder or a task is unusable, resource limits are too low, or the cgroup is not delegated;
             nothing on disk was changed.
     """
+    remember_sigterm()
+    notify_systemd(os.environ, b"READY=1")  # a shutdown of the host may follow, now that the signal is not fatal
+    policy = _StopPolicy(hands_over, stop_scope(hands_over=hands_over), config_file and config_file.absolute())
+    forks.reset_signals_in_children()
     if not structlog.is_configured():  # under manage.py, the project may have configured it
         log_to_stderr(worker=config.name)
     if logging.lastResort:  # prints task tracebacks unless a task module configures logging
@@ -77,8 +108,7 @@ def run(
         asyncio.run(check_kubernetes_client(config.kubernetes, clock))
     try:
         tasks = discover_tasks(modules) if config.serves is None or "task" in config.serves else {}
-        lineage = None if config.copies else legacy_lineage(config.data_dir)
-        if lineage is not None and not asyncio.run(await_migrated_voters(config, lineage, clock)):
+        if not _await_ledger_upgrade(config, clock):
             return 0
         check_importable(tasks)
         ledger, folder = _open_ledger(config, clock, randomness)
@@ -88,16 +118,24 @@ def run(
         _log.warning("runs_as_root", why=warning)
     if not tasks:  # user code may rely on the collector to close connections and files
         raise_gc_threshold()
-    forks.reset_signals_in_children()
     try:
-        hands_over = hands_over and os.getpid() != 1
-        asyncio.run(_run_worker(config, ledger, folder, tasks, this_host, clock, randomness, hands_over=hands_over))
+        asyncio.run(_run_worker(config, ledger, folder, tasks, this_host, clock, randomness, policy))
     except BaseExceptionGroup as error_group:
         log_failures(error_group)
         return 1
     finally:
         ledger.close()
     return 0
+
+
+def _await_ledger_upgrade(config: WorkerConfig, clock: SystemClock) -> bool:
+    """Wait until a legacy ledger may be converted; return False if a stop signal comes first."""
+    lineage = None if config.copies else legacy_lineage(config.data_dir)
+    if lineage is None:
+        return True
+    may_convert = seconds_since_sigterm() is None and asyncio.run(await_migrated_voters(config, lineage, clock))
+    remember_sigterm()  # closing that event loop removed the handler
+    return may_convert
 
 
 def _enter_own_cgroup() -> str | None:
@@ -139,29 +177,24 @@ async def _run_worker(
     this_host: Host,
     clock: SystemClock,
     randomness: SystemRandom,
-    *,
-    hands_over: bool,
+    policy: _StopPolicy,
 ) -> None:
     """Run the worker until SIGTERM or SIGINT drains it. Exit the process if the ledger breaks or tasks do not stop."""
+    if (tasks or os.getpid() == 1) and not adopt_orphans():
+        policy = replace(policy, config_file=None)
     secrets = SecretFiles(config.secrets)
-    poll_settings = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
+    polling = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
     task_engine = TaskEngine(tasks, clock, folder)
     with _command_engine(config, folder, clock, secrets) as commands:
         async with (
             WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
-            RemoteEngine(
-                secrets, networks=config.networks, proxy=config.proxy, clock=clock, polling=poll_settings
-            ) as remote,
+            RemoteEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock, polling=polling) as remote,
             open_pod_engine(config, ledger.id, folder, clock) as pods,
             open_admission(config, folder.name if config.copies else "", clock) as admission,
         ):
             isolated = IsolatedTaskEngine(tasks, commands, clock, folder, folder / LOCK if config.copies else None)
-            others: dict[str, Engine] = {
-                "webhook": webhooks,
-                "task": task_engine,
-                "remote": remote,
-                ISOLATED_TASK: isolated,
-            }
+            others: dict[str, Engine] = {"webhook": webhooks, "task": task_engine, "remote": remote}
+            others[ISOLATED_TASK] = isolated
             if pods is not None:
                 others["pod"] = pods
             worker = Worker(
@@ -179,13 +212,35 @@ async def _run_worker(
                 users=config.users,
                 code_version=code_version() if tasks else "",
                 host_id=config.host_id,
-                hands_over=hands_over,
+                hands_over=policy.hands_over,
                 host=this_host,
                 pods=pods,
                 output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
             )
-            on_signal(lambda: drain_for_signal(worker, os.environ, config.timing))
+            _drain_on_signal(worker, config, policy.scope)
             _log.info("working", incarnation=worker.incarnation, host=config.host_id, slots=config.slots.total)
             await exit_on(worker.run(), LedgerBroken)
-    if task_engine.calls:  # the loop would wait for their threads, possibly forever
-        exit_now(f"killing tasks that did not stop: {', '.join(sorted(map(str, task_engine.calls)))}")
+    if task_engine.calls or stuck_tasks(ledger.unanswered(), worker.incarnation):
+        _end_tasks(worker, ledger, folder, config, policy, sorted(map(str, task_engine.calls)))
+
+
+def _drain_on_signal(worker: Worker, config: WorkerConfig, scope: Stopping) -> None:
+    """Install the signal handlers. After a SIGTERM during startup, the worker only adopts its jobs and drains."""
+    drain = partial(drain_for_signal, worker, os.environ, config.timing, scope)
+    on_signal(drain)
+    if (elapsed_s := seconds_since_sigterm()) is not None:
+        drain(elapsed_s)
+
+
+def _end_tasks(
+    worker: Worker, ledger: Ledger, folder: Path, config: WorkerConfig, policy: _StopPolicy, calls: Sequence[str]
+) -> NoReturn:
+    """End this process's threads, for which the interpreter could wait forever, and report their tasks if possible."""
+    why = f"killing tasks that did not stop: {', '.join(calls)}"
+    if policy.config_file is None:
+        exit_now(why)
+    _log.error("tasks_did_not_stop", why=why)
+    ledger.close(keep_lock=True)
+    instance = folder.name if config.copies else ""
+    file, flush_s = str(policy.config_file), worker.plan.flush_s
+    end_stuck_tasks(LastReport(file, str(folder.absolute()), ledger.worker, instance, worker.incarnation, flush_s))

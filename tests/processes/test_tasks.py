@@ -148,7 +148,7 @@ def test_tasks_are_routed_to_capable_workers_and_report_shutdowns_and_kills(tmp_
             assert len(begun(killed)) == 1
 
 
-def test_an_unstoppable_task_is_never_reported_as_finished(tmp_path: Path) -> None:
+def test_an_unstoppable_task_is_ended_and_reported_as_interrupted(tmp_path: Path) -> None:
     deaf = """
 import time
 from pathlib import Path
@@ -162,7 +162,7 @@ def deaf(run: Run, name: str) -> None:
 """
     made = Cluster(tmp_path, voters=1)
     with (made.dir / "worker.toml").open("a") as config:
-        config.write("\n[timing]\ndrain_s = 0.2\nflush_s = 1\n")
+        config.write("\n[timing]\ndrain_s = 0.2\nflush_s = 3\n")
     (tmp_path / "jobs.py").write_text(BLOCKS["jobs.py"] + deaf)
     words = [*FENCEPOST, "worker", "--config", str(made.dir / "worker.toml"), "--tasks", "jobs"]
 
@@ -180,9 +180,8 @@ def deaf(run: Run, name: str) -> None:
         running.send_signal(signal.SIGTERM)
         assert running.wait(30) == 1
         assert "killing tasks that did not stop" in (tmp_path / "worker.log").read_text()
-        assert newest(made, "test/deaf")["attempts"][0]["state"] == "Accepted", "nobody can say yet that it has ended"
-        running = worker()
-        wait_for("what is known", lambda: newest(made, "test/deaf")["state"] == "Unknown")
+        (attempt,) = newest(made, "test/deaf")["attempts"]
+        assert (attempt["state"], attempt["reason"]) == ("Quiesced", "interrupted")
     finally:
         running.kill()
         running.wait()

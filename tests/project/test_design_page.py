@@ -24,7 +24,7 @@ def test_documented_deadline_defaults_match_the_code() -> None:
     stated = re.findall(r"^\| `(\w+_s)` \| ([\d.]+) s \|", (DOCS / "design" / "failover.md").read_text(), re.MULTILINE)
     assert len(stated) >= 10
     for key, default in stated:
-        parts = [part for part in (RaftTiming(), OwnerTiming(), WorkerTiming()) if hasattr(part, key)]
+        parts = [part for part in (RaftTiming(), OwnerTiming(), WorkerTiming()) if getattr(part, key, None)]
         assert {getattr(part, key) for part in parts} == {float(default)}, key
 
 

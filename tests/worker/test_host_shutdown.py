@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from fencepost.worker.protocol import HandOver
+from fencepost.worker.shutdown_plan import Stopping
 
 RUN = ("r1", 1)
 
@@ -22,7 +23,7 @@ def shut_down(loop, world, *, work_s, adopted):
                 group.create_task(worker.run())
                 await world.wait_until(lambda: RUN in world.alive and RUN in worker.live)
                 begun_s = loop.time()
-                worker.drain(host_shutdown=True)
+                worker.drain(Stopping.HOST)
             return loop.time() - begun_s
 
     return loop.run_until_complete(scenario())

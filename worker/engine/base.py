@@ -108,6 +108,15 @@ class InterruptibleWork(Work, Protocol):
         ...
 
 
+@runtime_checkable
+class KillableWork(Protocol):
+    """Work in processes of this host."""
+
+    def kill(self) -> None:
+        """After `interrupt`, kill the processes without waiting for the rest of their grace period. Never blocks."""
+        ...
+
+
 class Liveness(Struct, frozen=True):
     """Evidence on whether lost work is still running.
 

@@ -44,7 +44,7 @@ _START_TIMEOUT_S: Final = 10.0  # how long to retry a start while the host is ou
 _RETRY_S: Final = 0.25
 _STOP_CAUSES: Final[Mapping[str | None, StopCause]] = {"stopped": StopCause.CANCEL, "timed_out": StopCause.TIMEOUT}
 _SHUTDOWN_EVIDENCE: Final[Mapping[str | None, str]] = {
-    "stopped": "stopped by a shutdown of its host: it was still running when the worker's host_shutdown_s had passed",
+    "stopped": "stopped by a shutdown of its host or container: it was still running when the worker had to stop",
     "exited": "stopped by the init system with SIGTERM, as at a shutdown of its host",
 }
 
@@ -274,6 +274,11 @@ class CommandWork:
         """Stop the command because its host is shutting down (see `base.InterruptibleWork`)."""
         self._is_interrupted = True
         self._signal_keeper()
+
+    def kill(self) -> None:
+        """Kill the process tree now (see `base.KillableWork`). The keeper still confirms that it is gone."""
+        for each in () if self._is_released else host.descendants(self._record.keeper):
+            host.kill_with_group(each.key)
 
     def _signal_keeper(self) -> None:
         """Ask the keeper to terminate the process tree. Ignored after `release`, when it may run another command.

@@ -62,13 +62,21 @@ def boot_id() -> str:
     return (_PROC / "sys/kernel/random/boot_id").read_text().strip()
 
 
+def is_in_host_pid_namespace() -> bool:
+    """Return False in a container, and in a sandbox that does not identify its namespace."""
+    try:
+        return os.readlink("/proc/self/ns/pid") == _HOST_NAMESPACE  # noqa: PTH115 - the link target is not a path
+    except OSError:
+        return False
+
+
 def machine() -> str | None:
     """Return this machine's identity: its machine ID and hardware network addresses.
 
     Return None if either is missing, or in a container, which could look identical on another machine.
     """
     try:
-        if os.readlink("/proc/self/ns/pid") != _HOST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
+        if not is_in_host_pid_namespace():
             return None
         interfaces = sorted(card for card in Path("/sys/class/net").iterdir() if (card / "device").exists())
         addresses = [(card / "address").read_text().strip() for card in interfaces]
@@ -146,6 +154,14 @@ def descendants(root: Key) -> list[Process]:
         return []
     found = table.get(root[0])
     return _descendants_in(table, root[0]) if found is not None and found.key == root else []
+
+
+def children(parent: int) -> list[Process]:
+    """Return a process's children, including zombies; [] if the scan fails."""
+    try:
+        return [each for each in _process_table().values() if each.parent == parent]
+    except OSError:
+        return []
 
 
 def find_by_environment(run_id: str, attempt: int) -> list[Process]:

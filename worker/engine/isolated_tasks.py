@@ -183,6 +183,10 @@ class IsolatedWork:
         """Do the same because the host is shutting down (see `base.InterruptibleWork`)."""
         self._command.interrupt()
 
+    def kill(self) -> None:
+        """Kill the process tree now (see `base.KillableWork`)."""
+        self._command.kill()
+
     async def observe(self) -> Outcome:
         """Wait until the whole process tree has exited, and return the outcome with the task's stored result."""
         return _conclude(await self._command.final_record(), self._folder, self._key)

@@ -6,9 +6,12 @@ from typing import Final
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import Engine, HostEngine, Work, WorkRef
 from fencepost.worker.engine.engines import ISOLATED_TASK
+from fencepost.worker.engine.outcome_table import RESULTS, Ending
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import LedgerRow, MarkLost, RowState, StoreOutcome, StoreReceipt, outcome_command
+from fencepost.worker.outcome import Outcome
+from fencepost.worker.protocol import INTERRUPTED
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 _RESTARTED: Final = "the host has rebooted, so the job is not running and cannot start"
@@ -16,6 +19,9 @@ _EMPTIED: Final = "the previous worker's cgroup is empty, so the job is not runn
 _ENDS_WITH_WORKER: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.is_delivery)
 _RUNS_ON_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_on_host)
 _SENDER_EXITED: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
+_TASK_ENDED: Final = (
+    "stopped by a shutdown of its worker: the task ignored the stop request, so its threads and processes were killed"
+)
 
 _log = get_logger("worker.recovery")
 
@@ -53,6 +59,27 @@ def recover_rows(
         commands.append((key, loss))
         _log.warning("attempt_lost", run_id=key[0], attempt=key[1], evidence=loss.evidence)
     return resumed, commands
+
+
+def stuck_tasks(rows: Iterable[LedgerRow], incarnation: str) -> list[Key]:
+    """Return an incarnation's in-process tasks that were called, and have neither a result nor a proof of their stop."""
+    unfinished = (row for row in rows if row.receipt is not None and row.outcome is None and not row.quiet)
+    own = (row.binding for row in unfinished if row.kind == "task" and row.binding.incarnation == incarnation)
+    return list(dict.fromkeys((binding.run_id, binding.attempt) for binding in own))
+
+
+def interrupt_tasks(keys: Iterable[Key], now_ms: int) -> list[tuple[Key, StoreOutcome | MarkLost]]:
+    """Return the commands that record `stuck_tasks` as interrupted, once their threads and processes are gone."""
+    outcome = Outcome(
+        succeeded=False,
+        reason=INTERRUPTED,
+        exit_code=None,
+        ended_ms=now_ms,
+        evidence=_TASK_ENDED,
+        before_stop=True,
+        result=RESULTS[Ending.NO_RESULT],
+    )
+    return [(key, outcome_command(outcome)) for key in keys]
 
 
 def recheck_lost(

@@ -15,6 +15,7 @@ from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.protocol.slots import Places
+from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.worker import Worker
 from tests import promises
 from tests.explore.simulate.engine import SimulatedEngine
@@ -136,7 +137,7 @@ class WorkerProcess:
         """Begin draining, as on SIGTERM. After a `host_shutdown`, the host reboots."""
         self.is_host_shutdown |= host_shutdown and not self.stop_requested
         self.stop_requested = True
-        self.worker.drain(host_shutdown=host_shutdown)
+        self.worker.drain(Stopping.HOST if host_shutdown else Stopping.PROCESS)
 
     async def _run(self) -> None:
         """Run the worker until it exits, check that the exit had a cause, and kill the process."""

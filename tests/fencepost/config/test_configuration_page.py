@@ -90,7 +90,7 @@ def test_every_key_is_documented_with_its_type_and_default(heading: str) -> None
 @pytest.mark.parametrize("heading", TIMINGS)
 def test_every_timing_key_has_its_row_and_its_default(heading: str) -> None:
     usual = {field.name: field.default for record in TIMINGS[heading] for field in dataclasses.fields(record)}
-    assert {key: written(default) for key, (_, default) in rows(heading).items()} == usual
+    assert {key: None if each == "none" else written(each) for key, (_, each) in rows(heading).items()} == usual
 
 
 def test_every_configuration_struct_has_a_section_and_vice_versa() -> None:

@@ -47,7 +47,7 @@ def test_the_defaults_are_those_of_the_table() -> None:
     assert (TIMING.claim_s, TIMING.acquire_s, TIMING.poll_s, TIMING.contact_s) == (15.0, 2.0, 5.0, 30.0)
     assert (TIMING.stop_grace_s, TIMING.stop_deadline_s, TIMING.drain_s, TIMING.stalled_s) == (10.0, 30.0, 30.0, 1.0)
     theirs = WorkerTiming()
-    assert (theirs.grant_expiry_s, theirs.drain_s, theirs.poll_wait_s, MAX_POLL_S) == (60.0, 30.0, 5.0, 5.0)
+    assert (theirs.grant_expiry_s, theirs.poll_wait_s, MAX_POLL_S) == (60.0, 5.0, 5.0)
     assert Limits().stop_grace_s == TIMING.stop_grace_s, "what the engine gives is what the owner waits for"
 
 

@@ -45,7 +45,7 @@ class Command(BaseCommand):
             loaded = load_worker(Path(config))
             users = loaded.users & {"root"} if os.geteuid() == 0 else frozenset[str]()  # only affects the root warning
             settings = replace(loaded, serves=("task",), copies=True, users=users, default_user=None)
-            status = worker_process.run(settings, hands_over=hand_over)
+            status = worker_process.run(settings, config_file=Path(config), hands_over=hand_over)
         except InputError as error:
             raise CommandError("\n".join(error.lines), returncode=Exit.USAGE) from error
         except Unfit as error:

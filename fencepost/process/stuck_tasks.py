@@ -1,0 +1,123 @@
+"""Ends the in-process tasks that ignored a standalone worker's shutdown, and reports them as interrupted.
+
+A thread cannot be killed, but execve(2) destroys all other threads and keeps the process with its children. The worker
+replaces itself with `main`, which kills those children, waits until the kernel shows none, and then reports. If any
+step fails, the attempts stay open in the ledger and become Unknown, as after a crash.
+"""
+
+import asyncio
+import os
+import sys
+from contextlib import suppress
+from pathlib import Path
+from secrets import SystemRandom
+from typing import Final, NoReturn
+
+import msgspec
+import structlog
+
+from fencepost.cluster.errors import Unfit
+from fencepost.config.files import WorkerConfig, load_worker
+from fencepost.errors import InputError
+from fencepost.process.certificates import open_admission
+from fencepost.process.orphans import kill_descendants
+from fencepost.process.shutdown import exit_now
+from fencepost.process.system import SystemClock, flush_log, log_to_stderr
+from fencepost.worker import errors
+from fencepost.worker.admission.client import RequestFailed
+from fencepost.worker.admission.reports import command_for_answer, key_of, pending_reports
+from fencepost.worker.engine.keeper_pool import read_record
+from fencepost.worker.ledger.ledger import Ledger
+from fencepost.worker.ledger.recovery import interrupt_tasks, stuck_tasks
+from fencepost.worker.protocol import VERSION, AnyReport, FenceRequest, Reports
+
+_PROGRAM: Final = (
+    "import sys; sys.path[:] = sys.argv[2:]; from fencepost.process.stuck_tasks import main; main(sys.argv[1])"
+)
+_KILL_S: Final = 2.0
+_RETRY_S: Final = 0.1
+_BATCH: Final = 100
+
+_log = structlog.get_logger("fencepost.worker")
+
+
+class LastReport(msgspec.Struct, frozen=True):
+    """What `main` needs. An upgrade may have replaced the program on disk, so this may only gain optional fields.
+
+    Attributes:
+        config: the configuration file.
+        folder: the ledger's directory.
+        instance: the instance ID among workers that share a credential; "" for a single worker.
+        flush_s: how long to keep trying to report.
+    """
+
+    config: str
+    folder: str
+    worker: str
+    instance: str
+    incarnation: str
+    flush_s: float
+
+
+def end_stuck_tasks(report: LastReport) -> NoReturn:
+    """Replace this process, which must have been a subreaper since before its first task, with `main`."""
+    flush_log()
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(AttributeError, OSError, ValueError):
+            stream.flush()
+    argv = [sys.executable, "-I", "-c", _PROGRAM, msgspec.json.encode(report).decode(), *map(str, sys.path)]
+    try:
+        os.execv(sys.executable, argv)  # noqa: S606 - this program
+    except OSError as fault:
+        exit_now(f"cannot end the tasks that did not stop ({fault}), so their runs become Unknown")
+
+
+def main(encoded: str) -> NoReturn:
+    """Kill the tasks' processes, record and report the interruption, and exit with status 1."""
+    report = msgspec.json.decode(encoded, type=LastReport)
+    log_to_stderr(worker=report.worker)
+    try:
+        records = filter(None, map(read_record, Path(report.folder, "keepers").iterdir()))
+        if not kill_descendants({each.keeper for each in records}, _KILL_S):
+            exit_now("a process that a task started could not be killed, so the unfinished tasks become Unknown")
+        asyncio.run(_record_and_report(report))
+    except TimeoutError:
+        exit_now("no voter acknowledged the interrupted tasks; a worker on this data directory will report them")
+    except (InputError, Unfit, errors.Unfit, errors.LedgerBroken, OSError) as error:
+        exit_now(f"cannot report the interrupted tasks: {error}")
+    exit_now("the tasks that did not stop were killed, and reported as interrupted")
+
+
+async def _record_and_report(report: LastReport) -> None:
+    clock = SystemClock()
+    ledger = Ledger.open(
+        Path(report.folder), worker=report.worker, clock=clock, randomness=SystemRandom(), is_copy=bool(report.instance)
+    )
+    try:
+        keys = stuck_tasks((*ledger.unanswered(), *ledger.lost()), report.incarnation)
+        _log.warning("tasks_interrupted", attempts=[f"{run_id}.{attempt}" for run_id, attempt in keys])
+        async with asyncio.timeout(report.flush_s):
+            while keys:  # a row that was lost earlier accepts this only after its pending report is answered
+                await ledger.steps(interrupt_tasks(keys, clock.wall_ms()))
+                await _send_reports(ledger, load_worker(Path(report.config)), report.instance, clock)
+                keys = stuck_tasks(ledger.lost(), report.incarnation)
+    finally:
+        ledger.close()
+
+
+async def _send_reports(ledger: Ledger, config: WorkerConfig, instance: str, clock: SystemClock) -> None:
+    """Send the ledger's reports until each has a final answer. It does not poll, so nothing else is disturbed."""
+    lineage = (ledger.lineage.cluster_id, ledger.lineage.generation)
+    async with open_admission(config, instance, clock) as admission:
+        while due := _due_reports(ledger):
+            with suppress(RequestFailed):
+                answers = await admission.reports(Reports(VERSION, 0, due, *lineage))
+                changes = ((key_of(each), command_for_answer(each, to)) for each, to in zip(due, answers, strict=True))
+                await ledger.steps([(key, command) for key, command in changes if command is not None])
+            if _due_reports(ledger) == due:
+                await asyncio.sleep(_RETRY_S)
+
+
+def _due_reports(ledger: Ledger) -> list[AnyReport]:
+    pending = (each for row in ledger.unanswered() for each in pending_reports(row))
+    return [each for each in pending if not isinstance(each, FenceRequest)][:_BATCH]

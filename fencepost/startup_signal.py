@@ -1,0 +1,44 @@
+"""Remembers a SIGTERM that arrives while a worker starts. It imports nothing slow, so that it can be installed early.
+
+Without a handler, the signal would kill the worker before it adopts its jobs, and PID 1 would not receive it at all.
+"""
+
+import os
+import signal
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+_received_mono_s: Final[list[float]] = []
+
+
+def remember_sigterm() -> None:
+    """Record the first SIGTERM, and exit at the second. Does nothing outside the main thread."""
+    if threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGTERM, _record)
+
+
+@contextmanager
+def remembering_sigterm() -> Iterator[None]:
+    """Call `remember_sigterm`, and restore the previous handler if the block fails."""
+    previous = signal.getsignal(signal.SIGTERM)
+    remember_sigterm()
+    try:
+        yield
+    except BaseException:
+        if signal.getsignal(signal.SIGTERM) is _record:
+            signal.signal(signal.SIGTERM, previous)
+        raise
+
+
+def seconds_since_sigterm() -> float | None:
+    """Return the age of the remembered signal, or None if there was none."""
+    return time.monotonic() - _received_mono_s[0] if _received_mono_s else None
+
+
+def _record(*_: object) -> None:
+    if _received_mono_s:
+        os._exit(1)
+    _received_mono_s.append(time.monotonic())

@@ -1,0 +1,74 @@
+"""Runs a program as a container runtime does: as PID 1 of a new PID namespace, whose exit kills all other processes."""
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.processes import ENVIRON, HANG_S, wait_for
+
+UNSHARE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
+INIT = [
+    sys.executable,
+    "-S",
+    "-c",
+    """
+import os, signal, sys
+main = os.posix_spawn(sys.argv[1], sys.argv[1:], os.environ)
+signal.signal(signal.SIGTERM, lambda *_: os.kill(main, signal.SIGTERM))
+while (child := os.wait())[0] != main:
+    pass
+sys.exit(os.waitstatus_to_exitcode(child[1]))
+""",
+]
+"""Like `docker run --init`: forwards SIGTERM, reaps orphans and exits with its child."""
+
+
+def require_pid_namespaces():
+    if subprocess.run([*UNSHARE, "true"], capture_output=True, check=False).returncode:
+        pytest.skip("PID namespaces need root")
+
+
+def children(pid):
+    return [int(each) for path in Path(f"/proc/{pid}/task").glob("*/children") for each in path.read_text().split()]
+
+
+class Container:
+    """A running PID namespace. Leaving its block kills it.
+
+    Attributes:
+        init: its first process, by its PID on the host.
+    """
+
+    def __init__(self, argv, folder, log):
+        with log.open("ab") as output:
+            self._runtime = subprocess.Popen(
+                [*UNSHARE, *argv], cwd=folder, env=ENVIRON, stdin=subprocess.DEVNULL, stdout=output, stderr=output
+            )
+        (self.init,) = wait_for("the container's init", lambda: children(self._runtime.pid))
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+
+    def terminate(self):
+        os.kill(self.init, signal.SIGTERM)
+
+    def wait(self, grace_s=HANG_S):
+        """Return the exit status; None if the container had to be killed after `grace_s`."""
+        try:
+            return self._runtime.wait(grace_s)
+        except subprocess.TimeoutExpired:
+            self.kill()
+            return None
+
+    def kill(self):
+        """Send SIGKILL, and wait until the kernel has emptied the namespace."""
+        if self._runtime.poll() is None:
+            os.kill(self.init, signal.SIGKILL)
+            self._runtime.wait()
