@@ -10,14 +10,15 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
+from zlib import crc32
 
 from tests.support.cgroups import CAN_CREATE_CGROUPS, MOUNTS
 from tests.support.processes import wait_for
 
 ROOT: Final = Path(__file__).parents[2]
-BASE: Final = ROOT / "build" / "debian"
+PACKAGES: Final = "systemd-sysv,libpam-systemd,dbus,python3,adduser,libstdc++6,iproute2,openssh-server,sudo"
+BASE: Final = ROOT / "build" / f"debian-{crc32(PACKAGES.encode()):08x}"
 """Minimal Debian with ssh, sudo and the package's dependencies preinstalled, since the hosts cannot reach a mirror."""
-PACKAGES: Final = "systemd-sysv,dbus,python3,adduser,libstdc++6,iproute2,openssh-server,sudo"
 _TOOLS: Final = ("mmdebstrap", "dpkg-buildpackage", "dh", "lintian", "ip", "ssh-keygen")
 _SHUTDOWN_S: Final = 240
 _OVERLAY_PROBE: Final = "cd $0 && mkdir a b c d && mount -t overlay overlay -o lowerdir=a,upperdir=b,workdir=c d"

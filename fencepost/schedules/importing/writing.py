@@ -24,6 +24,7 @@ from fencepost.schedules.importing.encoding import guess_legacy_bytes
 from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_OUTPUT_BYTES, check_limit
 from fencepost.schedules.importing.placeholders import review_placeholders
+from fencepost.worker.protocol.login_sessions import login_session_warning
 
 MAX_NAME_CHARS: Final = 60
 """Leaves space for a numeric suffix."""
@@ -152,6 +153,8 @@ def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> s
         review.block(error)
     if schedule.command is not None and schedule.command.user is not None:
         review.note(f"workers must list {schedule.command.user} in `users`")
+    if schedule.command is not None and (warning := login_session_warning(schedule.command.argv)):
+        review.note(warning)
     text = entry_text("schedule", schedule)
     review_placeholders(f"{job.origin}\n{text}", review)  # cron splits a command at the % of a placeholder
     if review.blockers:

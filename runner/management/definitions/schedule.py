@@ -32,6 +32,7 @@ from fencepost.runner.management.definitions.triggers import (
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
 from fencepost.worker.protocol.kinds import TARGET_KEYS, TARGET_KINDS, kind_of
+from fencepost.worker.protocol.login_sessions import login_session_warning
 from fencepost.worker.protocol.pod_rules import first_violation, probe_warning
 from fencepost.worker.protocol.targets import PodTarget
 
@@ -193,7 +194,7 @@ def _check_argument(
 
 
 def target_warning(spec: ScheduleSpec) -> str | None:
-    """Return a warning if a pod has a risky probe or `argv` looks like a shell command line. Both are valid."""
+    """Return a warning about a valid target: a risky probe, shell syntax in `argv`, or a login session."""
     if isinstance(spec.target, PodTarget) and (warning := probe_warning(spec.target)):
         return f"{spec.namespace}/{spec.name}: {warning}"
     if isinstance(spec.target, CommandTarget) and len(spec.target.argv) == 1 and " " in spec.target.argv[0]:
@@ -202,6 +203,8 @@ def target_warning(spec: ScheduleSpec) -> str | None:
     if isinstance(spec.target, CommandTarget) and (found := {"|", "||", "&&", ">", ">>", "2>&1"} & {*spec.target.argv}):
         fix = "use command.shell for pipes and redirections"
         return f'{spec.namespace}/{spec.name}: command.argv passes "{min(found)}" to the program as an argument; {fix}'
+    if isinstance(spec.target, CommandTarget) and (warning := login_session_warning(spec.target.argv)):
+        return f"{spec.namespace}/{spec.name}: {warning}"
     return None
 
 
