@@ -18,6 +18,7 @@ class Timing:
         contact_s: silence after which a worker is lost, counted only while the owner can commit.
         stop_grace_s: time between SIGTERM and SIGKILL.
         stop_deadline_s: further time after which an unconfirmed stop is unresolved.
+        retry_elsewhere_s: how long a retry that is due waits for a worker on which its run has not failed.
         drain_s: how long an owner without a successor waits for running attempts at shutdown.
         clock_seen_s: maximum age of a peer's clock reading.
         clock_step_s: a larger step of the median clock suspends run creation.
@@ -37,6 +38,7 @@ class Timing:
     contact_s: float = 30.0
     stop_grace_s: float = 10.0
     stop_deadline_s: float = 30.0
+    retry_elsewhere_s: float = 60.0
     drain_s: float = 30.0
     clock_seen_s: float = 2.0
     clock_step_s: float = 5.0

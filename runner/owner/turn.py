@@ -98,6 +98,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         connected=owned.connected_workers(timing.contact_s),
         awaits_workers=owned.first_head.epoch > 0 and not owned.has_met_workers(timing),
         survey=owned.stranded if owned.has_met_workers(timing) and served_s >= owned.stranded.next_s else None,
+        retry_overdue_ms=now_ms - round(timing.retry_elsewhere_s * 1000),
         refusals=refusals_among(entry.op for entry in entries),
         successes=successes_among(entry.op for entry in entries),
     )

@@ -80,6 +80,7 @@ class TurnQuery:
         quarantined_claims: how many of those runs may be unusable.
         connected: latest polls of all workers in contact.
         awaits_workers: others may not have polled this owner yet.
+        retry_overdue_ms: retries that were due by then no longer wait for another worker.
         refusals: queued reports of refused attempts.
         successes: queued reports of success. They precede the turn's claims, which can use their pools' slots.
         survey: set if its next slice is due, which the read then counts.
@@ -105,6 +106,7 @@ class TurnQuery:
     notification_cursors: NotificationCursors = (ScanCursor(), None)
     connected: tuple[Contact, ...] = ()
     awaits_workers: bool = False
+    retry_overdue_ms: int = 0
     refusals: tuple[ReportOp, ...] = ()
     successes: tuple[ReportOp, ...] = ()
     survey: StrandedWatch | None = None
@@ -235,7 +237,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
 
 
 def _history(db: sqlite3.Connection, query: TurnQuery) -> AttemptHistory:
-    return AttemptHistory(db, query.connected, awaits_workers=query.awaits_workers)
+    return AttemptHistory(db, query.connected, awaits_workers=query.awaits_workers, overdue_ms=query.retry_overdue_ms)
 
 
 def _support(db: sqlite3.Connection, query: TurnQuery, capacities: Sequence[WorkerCapacity]) -> TargetSupport:

@@ -101,10 +101,12 @@ def worker_capacities(
 def acceptance_check(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
     """Return a predicate: does any of these workers accept a run's arguments, user and target extensions?
 
-    A run with none of these always passes, even without workers.
+    A run with none of these always passes, even without workers, unless it avoids some.
     """
     workers = tuple(contacts)
-    return lambda run: not (run.call or run.user or run.extensions) or any(can_run(contact, run) for contact in workers)
+    return lambda run: (
+        not (run.call or run.user or run.extensions or run.avoided) or any(can_run(contact, run) for contact in workers)
+    )
 
 
 def claimable_with(
@@ -242,7 +244,7 @@ def _choose_worker(
 ) -> WorkerCapacity | None:
     """Return the eligible worker with the most free slots; None if no slot is free or the last one is reserved.
 
-    If the run has failed to start, only the workers on which that happened longest ago, or never, are considered.
+    If the run has failed before, only the workers on which that happened longest ago, or never, are considered.
     """
     kind, pool = candidate.kind, candidate.pool
     eligible = [
@@ -279,6 +281,8 @@ def _namespace_queues(
 
 def can_run(contact: Contact, candidate: Claimable) -> bool:
     """Return whether the worker supports the run's target and serves its pool and namespace, ignoring slots."""
+    if contact.worker in candidate.avoided:
+        return False
     if not candidate.extensions <= contact.extensions:
         return False
     if not contact.may_allow(candidate.user):

@@ -1,22 +1,24 @@
-"""Routes a run by its attempts that never started (docs/reference/python-tasks.md, Failures before the call)."""
+"""Routes a run by its earlier attempts: away from workers on which it failed, and code versions that refused it."""
 
 import sqlite3
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import cache, partial
 from itertools import takewhile
 
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
-from fencepost.runner.checkpoint.records import Attempt
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
 from fencepost.runner.checkpoint.states.attempt import was_launched
-from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED, REFUSED
+from fencepost.runner.checkpoint.states.attempt_commands import NOT_CONSUMED, REFUSED
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.workers.assignment import can_run, claimable_with
 from fencepost.runner.workers.registry import AttemptKey, Contact
 from fencepost.worker.protocol import Finish
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 
 class AttemptHistory:
@@ -26,20 +28,54 @@ class AttemptHistory:
     refusal is final.
     """
 
-    def __init__(self, db: sqlite3.Connection, connected: Collection[Contact], *, awaits_workers: bool) -> None:
-        """`awaits_workers` means that some workers may not have polled this owner yet."""
-        self._db, self._connected, self._awaits_workers = db, connected, awaits_workers
+    def __init__(
+        self, db: sqlite3.Connection, connected: Collection[Contact], *, awaits_workers: bool, overdue_ms: int
+    ) -> None:
+        """Read from `db`.
+
+        Args:
+            awaits_workers: some workers may not have polled this owner yet.
+            overdue_ms: a retry that was due by then has waited long enough for another worker.
+        """
+        self._db, self._connected, self._awaits_workers, self._overdue_ms = db, connected, awaits_workers, overdue_ms
+        self._attempts = cache(partial(queries.attempts, db))
+        self._is_excluded = cache(partial(queries.is_drained_or_retired, db))
 
     def with_history(self, run: Claimable) -> Claimable:
         """Return the run with `failed_on` and `rejected_by` filled in."""
-        if run.attempt == 1 or run.kind == "webhook":
+        if run.attempt == 1:
             return run
-        attempts = _since_last_launch(queries.attempts(self._db, run.run_id))
-        failed_on = tuple(each.worker for each in attempts if each.reason == NOT_STARTED)
-        routed = replace(run, failed_on=failed_on, rejected_by=_rejected_by(attempts))
+        if TARGET_KINDS[run.kind].is_delivery:  # it may have hundreds of attempts
+            last = queries.attempts_where(self._db, "run_id = ? AND n = ?", (run.run_id, run.attempt - 1))
+            return replace(run, failed_on=tuple(each.worker for each in last))
+        attempts = self._attempts(run.run_id)
+        failed_on = tuple(each.worker for each in reversed(attempts) if _has_failed(each))
+        routed = replace(run, failed_on=failed_on, rejected_by=_rejected_by(_since_last_launch(attempts)))
         if routed.rejected_by and not self._has_candidate(routed):
             return replace(routed, rejected_by=frozenset())
         return routed
+
+    def with_avoided(self, run: Claimable) -> Claimable:
+        """Return the run with `avoided` filled in: a retry waits for a host, or else a worker, where it has not failed.
+
+        A worker that fails quickly always has free slots, so a mere preference would let it use up the retries.
+        """
+        if not run.failed_on or len(self._connected) <= 1 or TARGET_KINDS[run.kind].is_delivery:
+            return run
+        row = queries.run(self._db, run.run_id)
+        failures = [] if row is None else retried_failures(row, self._attempts(run.run_id))
+        if row is None or not failures or row.not_before_ms <= self._overdue_ms:
+            return run
+        workers = {each.worker for each in failures}
+        hosts = {each.host for each in failures if each.host and not TARGET_KINDS[each.kind].runs_elsewhere}
+        untried = [each for each in self._connected if each.worker not in workers and self._may_take(each, run)]
+        awaited = {each.worker for each in [one for one in untried if one.host not in hosts] or untried}
+        return replace(run, avoided=frozenset(each.worker for each in self._connected) - awaited) if awaited else run
+
+    def _may_take(self, contact: Contact, run: Claimable) -> bool:
+        """Return whether the worker would take the run once it has a free slot."""
+        is_taking = not (contact.leaves or contact.takes_nothing or contact.revoked)
+        return is_taking and can_run(contact, run) and not self._is_excluded(contact.worker, contact.incarnation)
 
     def rejections(self, refusals: Iterable[ReportOp]) -> dict[AttemptKey, str]:
         """Return the refusing code version for each refused attempt that another version may accept."""
@@ -68,6 +104,20 @@ class AttemptHistory:
     def _has_candidate(self, run: Claimable) -> bool:
         """Return whether a worker could take the run. Busy and drained workers count."""
         return self._awaits_workers or any(can_run(each, run) and not each.leaves for each in self._connected)
+
+
+def retried_failures(run: Run, attempts: Iterable[Attempt]) -> list[Attempt]:
+    """Return the failed attempts that used one of the run's retries, if those wait for another worker.
+
+    Webhooks and notifications do not wait, and nor does a rerun that a person asked for.
+    """
+    if run.is_delivery or run.is_notification:
+        return []
+    return [each for each in attempts if each.n > run.reopened_after and _has_failed(each) and was_launched(each)]
+
+
+def _has_failed(attempt: Attempt) -> bool:
+    return attempt.state is AttemptState.FAILED and attempt.reason != NOT_CONSUMED
 
 
 def refusals_among(ops: Iterable[Op]) -> tuple[ReportOp, ...]:

@@ -32,7 +32,10 @@ class TargetSupport:
 
     def with_requirements(self, run: Claimable) -> Claimable:
         """Return the run with all that decides which workers can take it. A corrupt target requires nothing."""
-        run = self._versions.with_preference(self._history.with_history(run))
+        run = self._with_target(self._versions.with_preference(self._history.with_history(run)))
+        return self._history.with_avoided(run)  # last, so that it waits only for a worker that meets the others
+
+    def _with_target(self, run: Claimable) -> Claimable:
         if self._all_current and not run.may_name_user:
             return run
         (digest,) = self._db.execute("SELECT digest FROM runs WHERE run_id = ?", (run.run_id,)).fetchone()

@@ -108,7 +108,8 @@ class Claimable(Struct, frozen=True, gc=False):
         endpoint_slots: how many deliveries to its endpoint may start now, across lanes; None for other work.
         is_probe: its endpoint's circuit breaker is open.
         user: the user that a command names.
-        failed_on: the workers on which its latest attempts did not start, newest first.
+        failed_on: the workers on which its attempts failed, newest first. They are chosen last.
+        avoided: the workers that may not take it yet, because it waits for one on which it has not failed.
         rejected_by: the code versions to avoid, because they refused it.
         worse_forms: the signatures to avoid, because another fits its arguments better.
     """
@@ -129,6 +130,7 @@ class Claimable(Struct, frozen=True, gc=False):
     is_probe: bool = False
     user: str | None = None
     failed_on: tuple[str, ...] = ()
+    avoided: frozenset[str] = frozenset()
     rejected_by: frozenset[str] = frozenset()
     worse_forms: frozenset[TaskForm] = frozenset()
 

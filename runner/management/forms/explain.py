@@ -82,6 +82,7 @@ def waiting_reason(
     now_ms: int,
     problem: TargetProblem | None = None,
     shared: bool = False,
+    is_retry: bool = False,
 ) -> WaitingForm | None:
     """Return what a Pending run waits for; None for any other run.
 
@@ -92,6 +93,7 @@ def waiting_reason(
         first_queued: the schedule's oldest Pending run.
         problem: why workers cannot run its target.
         shared: another namespace plans work for the same pool.
+        is_retry: it may be waiting for a worker on which it has not failed.
     """
     if run.state is not RunState.PENDING:
         return None
@@ -107,7 +109,10 @@ def waiting_reason(
         return WaitingForm("backoff", f"its next attempt, at {format_timestamp(run.not_before_ms)}")
     if pool is not None and pool.held >= pool.limit:
         return WaitingForm("pool_full", f"a slot in pool {pool.name}: {pool.held} of {pool.limit} are in use")
-    return WaitingForm("no_worker", _describe_needed_worker(run, problem, shared=shared), "fencepost status")
+    elsewhere = "; for a limited time, a retry waits for one on which it has not failed" if is_retry else ""
+    return WaitingForm(
+        "no_worker", _describe_needed_worker(run, problem, shared=shared) + elsewhere, "fencepost status"
+    )
 
 
 def waiting_text(waiting: WaitingForm) -> str:

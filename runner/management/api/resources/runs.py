@@ -73,6 +73,7 @@ from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form
+from fencepost.runner.workers.attempt_history import retried_failures
 
 router: Final = Router()
 
@@ -243,6 +244,7 @@ def _read_waiting_reason(
         now_ms=now_ms,
         problem=problem,
         shared=any(each.pool == run.pool and each.namespace != run.namespace for each in scopes_with_work(db)),
+        is_retry=bool(retried_failures(run, queries.attempts(db, run.run_id))),
     )
 
 
