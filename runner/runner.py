@@ -8,6 +8,7 @@ from fencepost.cluster.ports import Clock
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.owner.epoch_history import RollbackReport
 from fencepost.runner.owner.loop import Loop
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.ownership import Ownership
@@ -152,6 +153,11 @@ class Runner:
         """Return, by credential, why workers of another cluster or generation are refused; empty on a non-owner."""
         owned = self._loop.owned
         return {} if owned is None else owned.workers.lineage_errors
+
+    def rollback_reports(self) -> Mapping[str, RollbackReport]:
+        """Return, by worker, the evidence of a rollback for which it gets no work; empty on a non-owner."""
+        owned = self._loop.owned
+        return {} if owned is None else owned.rollback_reports()
 
     def fleet(self, drained: Collection[str] = ()) -> Fleet:
         """Return the connected workers. On a non-owner, which knows of none, it diagnoses no problem."""

@@ -39,6 +39,7 @@ from fencepost.worker.outcome import Receipt, refused_outcome
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
 from fencepost.worker.protocol.frozen_target import DIGEST_MISMATCH, target_digest
+from fencepost.worker.protocol.history import RollbackProof
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.timing import Timing
 
@@ -86,6 +87,7 @@ class Invocation:
         self._is_isolated = is_isolated(claim, context.isolated_tasks)
         self._context = context
         self._reservation = random_id(context.randomness)
+        self._token_before = context.ledger.witnessed.token
         self._lock = asyncio.Lock()
         self._work: Work | None = None
         self._stopping = self._is_interrupted = False
@@ -217,6 +219,10 @@ class Invocation:
         if answer.kind != "granted" or answer.token is None:
             await self._fence(f"its permit was refused: {answer.reason or answer.kind}")
             return None
+        if self._is_barred_by_rollback(answer.token):
+            await self._fence("the cluster's data was rolled back", permit_known=True)
+            return None
+        self._context.ledger.record_position(token=answer.token, mark=answer.mark or None)
         waited_s = self._context.clock.mono_s() - asked_mono_s
         command = Consume(self._context.incarnation.id, answer.token, waited_s, self._context.timing.grant_expiry_s)
         capability = await self._context.ledger.consume(*self.key, command, asked_mono_s=asked_mono_s, receipt=receipt)
@@ -224,6 +230,16 @@ class Invocation:
             await self._fence(f"its grant was dropped: {capability.reason.value}", permit_known=True)
             return None
         return capability
+
+    def _is_barred_by_rollback(self, token: int) -> bool:
+        """Return whether a rollback forbids the launch, after recording one that this permit's token proves.
+
+        The reservation is newer than `_token_before`, so an intact cluster answers it with a higher token.
+        """
+        ledger = self._context.ledger
+        if token <= self._token_before and self._claim.binding.generation == ledger.lineage.generation:
+            ledger.record_rollback(RollbackProof("token", *self.key))
+        return ledger.witnessed.proof is not None and not self._claim.binding.is_notification
 
     async def _fence(self, why: str, *, permit_known: bool = False) -> None:
         """Durably bar the row from launching, log it and wake the reporter, unless it is fenced or consumed already."""

@@ -28,6 +28,7 @@ from fencepost.worker.protocol import (
     Poll,
     PollReply,
     Reports,
+    history,
     task_form,
 )
 
@@ -131,7 +132,7 @@ def document() -> dict[str, Any]:
     kinds = (Poll, PollReply, Permits, Fences, Outputs, Reports, Answers, NotOwner)
     refs, forms = msgspec.json.schema_components(kinds, ref_template="#/components/schemas/{name}")
     assert len(refs) == len(kinds)
-    structs = structs_of((protocol, task_form))
+    structs = structs_of((protocol, history, task_form))
     schemas = {name: with_descriptions(form, structs[name]) for name, form in sorted(forms.items())}
     return {
         "openapi": "3.1.0",

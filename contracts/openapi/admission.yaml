@@ -558,6 +558,9 @@ components:
           - type: integer
           - type: 'null'
           default: null
+        mark:
+          description: covers `token`, for `Poll.witnessed`.
+          $ref: '#/components/schemas/HistoryMark'
     Answers:
       description: 'Reply to permits, fences and reports: one answer per item, in order.'
       type: object
@@ -1107,6 +1110,37 @@ components:
         observable:
           description: this process can still observe the work or its recorded result.
           type: boolean
+    HistoryMark:
+      description: An owner's signed statement that the fencing token had reached `token` during its epoch.
+      type: object
+      required:
+      - generation
+      - epoch
+      - acquired_ms
+      - token
+      - signature
+      properties:
+        generation:
+          type: integer
+          minimum: 0
+          maximum: 9007199254740991
+        epoch:
+          type: integer
+          minimum: 0
+          maximum: 9007199254740991
+        acquired_ms:
+          description: when the epoch began. After a rollback, two owners can have the same epoch number.
+          type: integer
+          minimum: 0
+          maximum: 9007199254740991
+        token:
+          type: integer
+          minimum: 0
+          maximum: 9007199254740991
+        signature:
+          description: only voters can verify it.
+          type: string
+          maxLength: 64
     Interruption:
       description: A timeout or shutdown stopped the work, which may or may not have finished.
       type: object
@@ -1628,6 +1662,12 @@ components:
             pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
           - type: 'null'
           default: null
+        witnessed:
+          description: what its ledger has seen in `generation`; None before release 0.4.
+          anyOf:
+          - $ref: '#/components/schemas/Witnessed'
+          - type: 'null'
+          default: null
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'
@@ -1678,6 +1718,16 @@ components:
           items:
             type: string
           default: []
+        mark:
+          description: the owner's position in the history, for `Poll.witnessed`.
+          anyOf:
+          - $ref: '#/components/schemas/HistoryMark'
+          - type: 'null'
+          default: null
+        rollback:
+          description: history was lost; the worker must launch only notifications until the next generation.
+          type: boolean
+          default: false
     Quiet:
       description: The host proves that the work is not running and cannot start; its result is unknown.
       type: object
@@ -1785,6 +1835,27 @@ components:
           maxLength: 64
           default: ''
         generation:
+          type: integer
+          minimum: 0
+          maximum: 9007199254740991
+          default: 0
+    RollbackProof:
+      description: Why a worker is certain that the cluster has lost history.
+      type: object
+      required:
+      - kind
+      properties:
+        kind:
+          description: '`claim` (a claim for a run whose consumed permit is lost), `token` (a new permit with a
+            token that was already used) or `reported` (an owner confirmed it).'
+          type: string
+          maxLength: 64
+        run_id:
+          description: of the claim or permit.
+          type: string
+          maxLength: 64
+          default: ''
+        attempt:
           type: integer
           minimum: 0
           maximum: 9007199254740991
@@ -1973,6 +2044,36 @@ components:
           type: object
           additionalProperties:
             $ref: '#/components/schemas/SecretName'
+    Witnessed:
+      description: The committed history that a ledger has seen in its current generation.
+      type: object
+      required: []
+      properties:
+        epoch:
+          description: the highest owner epoch.
+          type: integer
+          minimum: 0
+          maximum: 9007199254740991
+          default: 0
+        token:
+          description: the highest fencing token.
+          type: integer
+          minimum: 0
+          maximum: 9007199254740991
+          default: 0
+        mark:
+          description: the latest signed position; None if only voters before 0.4 have answered.
+          anyOf:
+          - $ref: '#/components/schemas/HistoryMark'
+          - type: 'null'
+          default: null
+        proof:
+          description: once set, the worker launches only notifications, and nothing here changes until the next
+            generation.
+          anyOf:
+          - $ref: '#/components/schemas/RollbackProof'
+          - type: 'null'
+          default: null
     Problem:
       description: RFC 9457.
       type: object

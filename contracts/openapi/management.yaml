@@ -6415,6 +6415,26 @@ components:
           type: array
           items:
             type: string
+    RollbackForm:
+      description: A worker's evidence that the voters have lost committed history.
+      type: object
+      required:
+      - worker
+      - evidence
+      - detected
+      - message
+      properties:
+        worker:
+          type: string
+        evidence:
+          description: '`token`, `epoch`, `claim` or `reported`. Clients must tolerate other values.'
+          type: string
+        detected:
+          description: when the owner confirmed it.
+          type: string
+        message:
+          description: the problem and its fix, in full sentences.
+          type: string
     RotateCredentialBody:
       description: Body of POST /v1/credentials/rotate; `invitation` as in `AddCredentialBody`.
       type: object
@@ -7283,6 +7303,8 @@ components:
       - now
       - tzdata
       - frozen
+      - rollback
+      - rollback_reports
       - backup
       - timing
       - unresolved
@@ -7404,6 +7426,18 @@ components:
           anyOf:
           - $ref: '#/components/schemas/FreezeForm'
           - type: 'null'
+        rollback:
+          description: null unless lost history has frozen the cluster until a restore.
+          anyOf:
+          - $ref: '#/components/schemas/RollbackForm'
+          - type: 'null'
+        rollback_reports:
+          description: workers that get no work because they report a rollback; null unless this voter is the owner.
+          type:
+          - array
+          - 'null'
+          items:
+            $ref: '#/components/schemas/RollbackForm'
         backup:
           description: when the latest verified backup was recorded; null if there is none.
           type:

@@ -196,6 +196,21 @@ class FreezeForm(Struct, frozen=True):
     because: str | None
 
 
+class RollbackForm(Struct, frozen=True):
+    """A worker's evidence that the voters have lost committed history.
+
+    Attributes:
+        evidence: `token`, `epoch`, `claim` or `reported`. Clients must tolerate other values.
+        detected: when the owner confirmed it.
+        message: the problem and its fix, in full sentences.
+    """
+
+    worker: str
+    evidence: str
+    detected: str
+    message: str
+
+
 class CallerForm(Struct, frozen=True):
     """The request's credential; `namespaces` is null if it is unrestricted."""
 
@@ -226,6 +241,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         clock: `ok`, `clock_stepped` or `clock_behind`; null unless this voter is the owner.
         now: timestamp of the latest command; never decreases.
         frozen: null unless the cluster is frozen.
+        rollback: null unless lost history has frozen the cluster until a restore.
+        rollback_reports: workers that get no work because they report a rollback; null unless this voter is the owner.
         backup: when the latest verified backup was recorded; null if there is none.
         timing: effective timing settings, in seconds.
         unresolved: attempts in the caller's namespaces that await attestation; `fencepost unknown` lists them.
@@ -263,6 +280,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     now: str
     tzdata: str
     frozen: FreezeForm | None
+    rollback: RollbackForm | None = None
+    rollback_reports: list[RollbackForm] | None = None
     backup: str | None
     timing: dict[str, float]
     unresolved: int

@@ -27,6 +27,7 @@ class FileCredentials:
     Attributes:
         callers: tokens of users and workers.
         voters: cluster tokens.
+        cluster_tokens: the same as last loaded; the first is the one sent.
         principals: the callers in the files as last loaded, with their tokens.
     """
 
@@ -35,7 +36,7 @@ class FileCredentials:
     ) -> None:
         """Start with the credentials in `config`. A reload calls `load`, and updates the token of `relay` and `peers`."""
         self._config, self._load, self._relay, self._peers = config, load, relay, peers
-        self.principals = config.principals
+        self.principals, self.cluster_tokens = config.principals, config.cluster_tokens
         self.callers = Authenticator(config.principals)
         self.voters = Authenticator((VOTER, token) for token in config.cluster_tokens)
 
@@ -58,7 +59,7 @@ class FileCredentials:
         except (InputError, Unfit) as error:
             _log.error("credential reload failed; keeping the current credentials", why=str(error))
             return
-        self.principals = config.principals
+        self.principals, self.cluster_tokens = config.principals, config.cluster_tokens
         self.voters.set_local((VOTER, token) for token in config.cluster_tokens)
         self._relay.token = self._peers.token = config.cluster_tokens[0]
         others = replace(config, principals=self._config.principals, cluster_tokens=self._config.cluster_tokens)

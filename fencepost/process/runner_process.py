@@ -151,7 +151,13 @@ async def _serve(config: NodeConfig, config_file: Path, open_input: _BoundInput 
             certificates=dict if tls is None else tls.expiry_times_ms,
         )
         admission = Admission(
-            runner=runner, node=node, memory=machine, clock=clock, urls=addresses.admission_urls, timing=config.timing
+            runner=runner,
+            node=node,
+            memory=machine,
+            clock=clock,
+            urls=addresses.admission_urls,
+            timing=config.timing,
+            keys=lambda: credentials.cluster_tokens,
         )
         refusals = RefusalAuditor(name=config.name, owner=runner, send_summary=relay.send_refusals)
         invitations = _open_invitations(config, config_file, node, addresses, credentials, management)

@@ -1,8 +1,14 @@
-"""Checks that a worker's ledger belongs to this cluster and restore generation."""
+"""Checks that a worker's ledger belongs to this cluster, restore generation and history. Pure."""
 
-from typing import Protocol
+import hmac
+from collections.abc import Callable, Iterable
+from typing import Final, Protocol
 
 from fencepost.runner.checkpoint.records import Head
+from fencepost.runner.owner.epoch_history import EpochHistory, RollbackEvidence
+from fencepost.worker.protocol.history import HistoryMark, Witnessed
+
+_SIGNATURE_BYTES: Final = 16
 
 
 class LineageRefused(Exception):
@@ -40,3 +46,53 @@ def check_lineage(head: Head, message: WorkerMessage) -> None:
             f" generation {head.generation} and is running on outdated data; stop its voters, and restore the newest backup"
             f" with --generation {message.generation + 1}"
         )
+
+
+def sign_mark(key: bytes, history: EpochHistory, token: int) -> HistoryMark:
+    """Return the signed statement that the fencing token reached `token` by the end of this epoch."""
+    position = (history.inherited.generation, history.epoch, history.acquired_ms, token)
+    return HistoryMark(*position, _signature(key, history.inherited.cluster_id, position))
+
+
+def is_authentic(keys: Iterable[bytes], history: EpochHistory, mark: HistoryMark) -> bool:
+    """Return whether an owner of this cluster and generation signed the mark with one of `keys`."""
+    position = (mark.generation, mark.epoch, mark.acquired_ms, mark.token)
+    return mark.generation == history.inherited.generation and any(
+        hmac.compare_digest(_signature(key, history.inherited.cluster_id, position).encode(), mark.signature.encode())
+        for key in keys
+    )
+
+
+def _signature(key: bytes, cluster_id: str, position: tuple[int, ...]) -> str:
+    text = " ".join(("fencepost history mark", cluster_id, *map(str, position)))
+    return hmac.digest(key, text.encode(), "sha256")[:_SIGNATURE_BYTES].hex()
+
+
+def find_rollback(
+    history: EpochHistory, seen: Witnessed, verify: Callable[[HistoryMark], bool]
+) -> RollbackEvidence | None:
+    """Return the strongest evidence that a worker of this generation saw history which this epoch lacks, or None.
+
+    Workers see only committed values. The result is therefore a proof if `history` is current, which requires a
+    barrier after the poll arrived: a deposed owner lacks history too.
+    """
+    if seen.mark is not None and (kind := _mark_evidence(history, seen.mark)) is not None and verify(seen.mark):
+        return RollbackEvidence(kind, is_signed=True)
+    if seen.token > history.token:
+        return RollbackEvidence("token")
+    if seen.epoch > history.epoch:
+        return RollbackEvidence("epoch")
+    if seen.proof is not None:
+        return RollbackEvidence(seen.proof.kind if seen.proof.kind in {"claim", "token"} else "reported")
+    return None
+
+
+def _mark_evidence(history: EpochHistory, mark: HistoryMark) -> str | None:
+    """Return how a mark contradicts the epoch, or None.
+
+    Another owner's token is compared with the one that this epoch inherited, so later permits do not hide the loss.
+    """
+    if mark.epoch > history.epoch:
+        return "epoch"
+    is_own = (mark.epoch, mark.acquired_ms) == (history.epoch, history.acquired_ms)
+    return "token" if mark.token > (history.token if is_own else history.inherited_token) else None

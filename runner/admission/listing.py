@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from fencepost.runner import ids
 from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.apply.freeze import current_rollback
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ports import CheckpointCache
@@ -42,6 +43,7 @@ class Listing:
     Attributes:
         resumed: attempts that the worker is monitoring, but that are recorded as lost or handed over.
         corrupt: claims withheld because their stored target does not match its digest.
+        is_halted: a rollback has halted the cluster.
     """
 
     head: Head
@@ -50,6 +52,7 @@ class Listing:
     retired: bool
     resumed: tuple[AttemptKey, ...] = ()
     corrupt: tuple[AttemptKey, ...] = ()
+    is_halted: bool = False
 
     @property
     def keys(self) -> frozenset[PollItem]:
@@ -141,6 +144,7 @@ def read_listing(
         resumed=tuple(sorted(resumed)),
         corrupt=tuple(key for key, claim in listed.items() if claim is None),
         head=head,
+        is_halted=head.frozen and current_rollback(db) is not None,
         claims=tuple(claim for claim in listed.values() if claim is not None),
         stops=tuple(stops[:MAX_ITEMS]),
         retired=queries.is_retired(db, worker, incarnation),

@@ -11,6 +11,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, Report
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.states.stop_result import result_from_evidence
 from fencepost.worker.protocol import Answer, Answers, AnyReport, ConfirmStopped, FenceRequest, PermitRequest
+from fencepost.worker.protocol.history import HistoryMark
 
 AnswerKind = Literal["granted", "denied", "permit_exists", "fenced", "recorded", "evidence", "no_such_run"]
 
@@ -48,6 +49,16 @@ def report_op(worker: str, report: AnyReport) -> ReportOp:
     return ReportOp(worker, report)
 
 
-def to_answers(results: Iterable[OpResult], *, refused: AnswerKind) -> Answers:
-    """Convert results to protocol answers. Result kinds that the protocol lacks become `refused`."""
-    return Answers([Answer(_ANSWER_KINDS.get(result.kind, refused), result.reason, result.token) for result in results])
+def to_answers(results: Iterable[OpResult], *, refused: AnswerKind, mark: HistoryMark | None = None) -> Answers:
+    """Convert results to protocol answers. Result kinds that the protocol lacks become `refused`; permits get `mark`."""
+    return Answers(
+        [
+            Answer(
+                _ANSWER_KINDS.get(result.kind, refused),
+                result.reason,
+                result.token,
+                mark if mark and result.token else UNSET,
+            )
+            for result in results
+        ]
+    )

@@ -2,10 +2,12 @@
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 from weakref import WeakValueDictionary
+
+from msgspec.structs import replace
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
@@ -13,8 +15,10 @@ from fencepost.cluster.ports import Clock
 from fencepost.runner.admission.lineage import LineageRefused, WorkerMessage, check_lineage
 from fencepost.runner.admission.listing import Listing, poll_hold_s, read_listing
 from fencepost.runner.admission.operations import fence_op, permit_op, report_op, to_answers
+from fencepost.runner.admission.witnesses import Witnesses, note_halt
 from fencepost.runner.checkpoint.ops.attempt_ops import ResumeOp
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import fencing_token
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.quarantine import next_claim_key
 from fencepost.runner.ports import CheckpointCache, Node
@@ -67,11 +71,20 @@ class Admission:
     """Handles workers' requests on the owner. On other voters, it responds with `NotOwner`."""
 
     def __init__(
-        self, *, runner: Runner, node: Node, memory: CheckpointCache, clock: Clock, urls: Sequence[str], timing: Timing
+        self,
+        *,
+        runner: Runner,
+        node: Node,
+        memory: CheckpointCache,
+        clock: Clock,
+        urls: Sequence[str],
+        timing: Timing,
+        keys: Callable[[], Sequence[bytes]] = tuple,
     ) -> None:
         """`urls` are all voters' current admission URLs, which workers receive with polls and redirects.
 
         Polls are held for at most `timing.poll_s`, or less if that could make a live worker look lost.
+        `keys` returns the voters' secrets, which sign the history that workers witness.
         """
         self._runner = runner
         self._node = node
@@ -82,6 +95,7 @@ class Admission:
         # Polls are the heartbeat: holding one any longer would make a live worker look lost.
         self._max_hold_s = min(timing.poll_s, timing.contact_s / POLLS_PER_CONTACT_TIMEOUT)
         self._held_polls = 0
+        self._witnesses = Witnesses(runner, node, timing, keys)
         self._queued_by_credential: dict[str, int] = {}
         self._large_poll_locks = WeakValueDictionary[str, asyncio.Lock]()
 
@@ -96,6 +110,7 @@ class Admission:
             IncarnationRefused: another incarnation holds this worker name.
             LineageRefused: its ledger is from another cluster or a later generation. All handlers check this.
             NotApplied: its credential exceeds a quota.
+            NotApplied, OutcomeUnknown: the worker is ahead of this voter, which may have been deposed.
         """
         owned = self._runner.owned
         credential = credential_of(principal.name)
@@ -108,6 +123,7 @@ class Admission:
             owned.workers.lineage_errors[credential] = str(error)
             raise
         owned.workers.lineage_errors.pop(credential, None)
+        report = await self._witnesses.review(owned, principal, message)
         worker, incarnation = principal.name, message.incarnation
         mono_s = self._clock.mono_s()
         previous = owned.workers.get(worker)
@@ -115,19 +131,20 @@ class Admission:
             worker,
             principal.pools,
             principal.namespaces,
-            message,
+            message if report is None else replace(message, slots=0),
             served_s=owned.served.served_s,
             mono_s=mono_s,
             contact_s=self._timing.contact_s,
         )
         if contact is None:  # out of order: respond, but ignore its stale contents
             listing = await self._read_listing(worker, message, {})
-            return self._poll_reply(owned, listing, relist=True)
+            return self._poll_reply(owned, worker, listing, relist=True)
+        is_new_report = owned.record_rollback_report(worker, report)
         if previous is None or previous.incarnation != incarnation:
             owned.deadline_check_mono_s = mono_s  # check the previous incarnation's attempts immediately
         self._runner.request_turn()
         may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the next poll completes a partial list
-        wait_s = min(message.wait_s, self._max_hold_s) if may_wait else 0.0
+        wait_s = min(message.wait_s, self._max_hold_s) if may_wait and not is_new_report else 0.0
         held_poll = owned.workers.polls.hold(worker)
         self._held_polls += 1
         try:
@@ -136,7 +153,7 @@ class Admission:
             self._held_polls -= 1
             owned.workers.polls.release(worker, held_poll)
         owned.workers.record_answer(contact, listing.keys)
-        return self._poll_reply(owned, listing, owned.outputs.take_unsent(worker), relist=not contact.known)
+        return self._poll_reply(owned, worker, listing, owned.outputs.take_unsent(worker), relist=not contact.known)
 
     async def permits(self, principal: Principal, message: Permits) -> Answers | NotOwner:
         """Grant or deny permits. Repeating a reservation returns the same permit while it is valid.
@@ -148,6 +165,8 @@ class Admission:
         if owned is None:
             return self._not_owner()
         await self._check_lineage(message)
+        if principal.name in owned.history.reports and not all(each.binding.is_notification for each in message.items):
+            return Answers([Answer("denied", "rollback")] * len(message.items))
         with self._reserve_queue(principal, len(message.items)):
             if len(owned.workers.permit_requests) + len(message.items) > MAX_PERMIT_REQUESTS:
                 raise NotApplied(NotAppliedReason.QUEUE_FULL, "too many outstanding permit requests")
@@ -157,7 +176,8 @@ class Admission:
                 if item.binding.worker == principal.name:
                     owned.workers.record_permit_request(key, request)
             results = await self._runner.submit_all([permit_op(principal, item) for item in message.items])
-        return to_answers(results, refused="denied")
+        token = max((result.token or 0 for result in results), default=0)
+        return to_answers(results, refused="denied", mark=self._witnesses.sign(owned, token) if token else None)
 
     async def fences(self, principal: Principal, message: Fences) -> Answers | NotOwner:
         """Rule out permits for the listed attempts, unless granted. Idempotent; raises as `Runner.submit_all`."""
@@ -257,12 +277,22 @@ class Admission:
             return listing
 
     def _poll_reply(
-        self, owned: OwnedEpoch, listing: Listing, output_requests: Sequence[OutputWanted] = (), *, relist: bool = False
+        self,
+        owned: OwnedEpoch,
+        worker: str,
+        listing: Listing,
+        output_requests: Sequence[OutputWanted] = (),
+        *,
+        relist: bool = False,
     ) -> PollReply | NotOwner:
         """Return the poll response, or `NotOwner` if the epoch is over and the listing may be another owner's."""
-        if owned.ended:
+        if owned.ended or listing.head.epoch != owned.epoch:
             return self._not_owner()
-        return listing.reply(self._runner.name, owned.epoch, output_requests, relist=relist, urls=self._urls)
+        if listing.is_halted:
+            note_halt(owned)
+        reply = listing.reply(self._runner.name, owned.epoch, output_requests, relist=relist, urls=self._urls)
+        mark = self._witnesses.sign(owned, fencing_token(listing.head.generation, listing.head.token_counter))
+        return replace(reply, mark=mark, rollback=listing.is_halted or worker in owned.history.reports)
 
     def _not_owner(self) -> NotOwner:
         """Build the reply that redirects a worker: the known owner and the voters' URLs."""

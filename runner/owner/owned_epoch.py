@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
+from fencepost.runner.owner.epoch_history import EpochHistory, RollbackReport
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
@@ -105,6 +106,7 @@ class OwnedEpoch:
     outputs: OutputRequests = field(default_factory=OutputRequests)
     attempt_timers: dict[AttemptKey, StateTimer] = field(default_factory=dict)
     fire_times: NextFireTimes = field(init=False)
+    history: EpochHistory = field(init=False)
     time_estimate: TimeEstimate | None = None
     quarantine: Quarantine = field(default_factory=Quarantine)
     batch_limit: int = MIN_BATCH_OPS
@@ -129,6 +131,7 @@ class OwnedEpoch:
 
     def __post_init__(self) -> None:
         self.fire_times = NextFireTimes(self.first_head.cluster_id)
+        self.history = EpochHistory(self.first_head, self.epoch, self.now_ms)
 
     @property
     def may_prune(self) -> bool:
@@ -259,6 +262,18 @@ class OwnedEpoch:
         for number, claim in enumerate(claims, max(self.last_claims.values(), default=0) + 1):
             self.last_claims[claim.namespace] = number
             self.backlogs.record_claim(claim.namespace, claim.op.run_id, self.now_ms)
+
+    def record_rollback_report(self, worker: str, report: RollbackReport | None) -> bool:
+        """Store or clear the evidence in a worker's latest poll, drop that of evicted workers, and return if it is new."""
+        is_new = self.history.reports.pop(worker, None) is None and report is not None
+        if report is not None:
+            self.history.reports = {**self.rollback_reports(), worker: report}
+        return is_new
+
+    def rollback_reports(self) -> dict[str, RollbackReport]:
+        """Return the evidence of known workers whose credentials are still valid."""
+        contacts = {name: self.workers.get(name) for name in self.history.reports}
+        return {name: self.history.reports[name] for name, each in contacts.items() if each and not each.revoked}
 
     def end(self) -> None:
         """Stop proposing under this epoch, and wake the held polls: another voter answers them from now on."""

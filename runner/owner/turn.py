@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import structs
 
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, RecordRollback
 from fencepost.runner.checkpoint.ops.management_ops import (
     ForgetOperations,
     SetFrozen,
@@ -260,7 +260,7 @@ def plan_turn(
             needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
             op = liveness.with_signs_of_life(entry.op, view.attested_runs, owned.workers, owned.served.served_s, timing)
             batch.items.append(BatchItem(op, entry, frozenset(needs)))
-            batch.toggles_freeze = batch.toggles_freeze or isinstance(entry.op, SetFrozen)
+            batch.toggles_freeze = batch.toggles_freeze or isinstance(entry.op, SetFrozen | RecordRollback)
         else:
             batch.put_back.append(entry)
     batch.should_transfer = (

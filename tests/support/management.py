@@ -250,6 +250,9 @@ class FakeOwner:
     def lineage_errors(self) -> dict[str, str]:
         return {}
 
+    def rollback_reports(self):
+        return {}
+
     def fleet(self, drained=()) -> Fleet:
         return Fleet(self.contacts or (), drained, complete=self.contacts is not None)
 

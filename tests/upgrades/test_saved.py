@@ -63,7 +63,7 @@ def outcome(commands: Iterable[bytes]) -> str:
             found = db.execute(f"SELECT * FROM {table}")
             names = [each[0] for each in found.description]
             rows = [{name: each for name, each in zip(names, row, strict=True) if each is not None} for row in found]
-            if rows or table != "routine_events":  # the release lacked this table, so it must stay empty
+            if rows or table not in {"rollbacks", "routine_events"}:  # the release lacked these, so they stay empty
                 seen.update(msgspec.msgpack.encode([table, rows] if rows else None, order="sorted"))
     return seen.hexdigest()
 

@@ -10,6 +10,7 @@ from fencepost.worker.admission.batch_window import BatchWindow
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.held_listing import HeldListing
 from fencepost.worker.admission.reports import poll_entry
+from fencepost.worker.admission.witness import Witness
 from fencepost.worker.ledger.incarnation import Incarnation, lineage_of
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Lineage, LineageRelation
@@ -118,6 +119,7 @@ class Poller:
         )
         self._ledger = ledger
         self._listing = HeldListing(ledger, self._poll_entry)
+        self._witness = Witness(ledger, admission, incarnation, clock)
         self._admission = admission
         self._incarnation = incarnation
         self._backoff = backoff
@@ -170,6 +172,7 @@ class Poller:
         empty_replies = 0  # consecutive immediate replies without new work
         while True:
             await self.window.wait()
+            self._witness.log_if_stopped()
             message = self._build_poll()
             sent_mono_s = self._clock.mono_s()
             try:
@@ -181,7 +184,7 @@ class Poller:
                 continue
             if reply is None:
                 continue  # interrupted
-            relation = self._incarnation.classify_reply(reply)
+            relation = self._incarnation.classify_reply(reply, self._ledger.witnessed.epoch)
             if relation is LineageRelation.FOREIGN or reply.relist:
                 self._listing.restart()
             else:
@@ -212,7 +215,7 @@ class Poller:
             life=self._incarnation.life,
             number=self._incarnation.next_number(),
             epoch=self._incarnation.epoch,
-            slots=min(self._occupied.total_free, at_most),
+            slots=0 if self._witness.is_stopped else min(self._occupied.total_free, at_most),
             reserve=min(self._handler.free_reserve, at_most),
             held=listed,
             wait_s=self._timing.poll_wait_s if is_complete and not announces_shutdown else 0.0,
@@ -228,6 +231,7 @@ class Poller:
             extensions=sorted(supported_extensions()),
             users=self._users,
             code_version=self._code_version,
+            witnessed=self._ledger.witnessed,
             host=self._host,
         )
 
@@ -258,6 +262,7 @@ class Poller:
         A stale owner's reply is ignored.
         """
         if relation is LineageRelation.EARLIER:
+            self._witness.on_stale_reply(reply)
             return False
         if relation is LineageRelation.LATER:
             self._handler.adopt_lineage(lineage_of(reply))
@@ -268,7 +273,7 @@ class Poller:
             self._handler.stop(stop)
         if reply.wanted:
             self._handler.send_output(reply.wanted)
-        claims = [claim for claim in reply.claims if self._should_take(claim)]
+        claims = await self._witness.admit_claims(reply, [claim for claim in reply.claims if self._should_take(claim)])
         if not self._closed:  # during shutdown, all claims are taken in order to fence them
             claims = self._claims_that_fit(claims)
         return bool(claims) and await self._handler.start_claims(claims)

@@ -26,6 +26,7 @@ from fencepost.worker.ledger.legacy import flag_live_attempts
 from fencepost.worker.ledger.lineage import Lineage
 from fencepost.worker.ledger.row import LedgerRow
 from fencepost.worker.ports import Randomness
+from fencepost.worker.protocol.history import Witnessed
 
 FORMAT: Final = 3
 
@@ -80,6 +81,7 @@ class OpenLedgerFile:
     ledger_id: str
     life: int
     lineage: Lineage
+    witnessed: Witnessed
     unanswered: Sequence[LedgerRow]
     lost: Sequence[LedgerRow]
     answered: int
@@ -163,6 +165,12 @@ def decode_valid_rows(found: Iterable[Stored]) -> list[LedgerRow]:
 def update_metadata_checksum(db: sqlite3.Connection) -> None:
     """Update the metadata checksum. Call it in the transaction that changes the metadata."""
     db.execute("INSERT OR REPLACE INTO ledger VALUES ('sum', ?)", (str(_checksum(db.execute(_METADATA).fetchall())),))
+
+
+def write_witnessed(db: sqlite3.Connection, generation: int, witnessed: Witnessed) -> None:
+    """Store what was seen in a generation. Earlier releases keep this entry, but may advance the generation."""
+    value = _encoder.encode({generation: witnessed}).decode()
+    db.execute("INSERT OR REPLACE INTO ledger VALUES ('witnessed', ?)", (value,))
 
 
 def _checksum(values: Sequence[object]) -> int:
@@ -274,7 +282,9 @@ def _initialize_and_load(
     (answered,) = db.execute("SELECT COUNT(*) FROM attempt WHERE answered_ms IS NOT NULL").fetchone()
     db.execute("COMMIT")
     lineage = Lineage(values["cluster_id"], int(values["generation"]))
-    return OpenLedgerFile(db, locks, values["id"], int(values["life"]), lineage, unanswered, lost, answered)
+    by_generation = msgspec.json.decode(values.get("witnessed", "{}"), type=dict[int, Witnessed])
+    witnessed = by_generation.get(lineage.generation, Witnessed())
+    return OpenLedgerFile(db, locks, values["id"], int(values["life"]), lineage, witnessed, unanswered, lost, answered)
 
 
 def _sync_folder(folder: Path) -> None:

@@ -37,10 +37,14 @@ class Incarnation:
         """
         return next(self._numbers)
 
-    def classify_reply(self, reply: PollReply) -> LineageRelation:
-        """Compare a reply's cluster ID and restore generation with ours. A superseded epoch also counts as EARLIER."""
+    def classify_reply(self, reply: PollReply, highest_epoch: int) -> LineageRelation:
+        """Compare a reply's cluster ID and restore generation with ours.
+
+        An epoch below the ledger's `highest_epoch` also counts as EARLIER, unless its owner confirms a rollback.
+        """
         relation = compare_lineages(self.lineage, lineage_of(reply))
-        return LineageRelation.EARLIER if relation is LineageRelation.SAME and reply.epoch < self.epoch else relation
+        is_superseded = reply.epoch < highest_epoch and not reply.rollback
+        return LineageRelation.EARLIER if relation is LineageRelation.SAME and is_superseded else relation
 
     def adopt_epoch_and_lineage(self, reply: PollReply) -> None:
         """Remember a reply's owner epoch, cluster ID and restore generation. The ledger must already have the latter two."""

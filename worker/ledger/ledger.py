@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, Self
 
 import msgspec
+from msgspec.structs import replace
 
 from fencepost.full_disk import full_disk_advice
 from fencepost.worker.capability import MINT, LaunchCapability
@@ -26,8 +27,9 @@ from fencepost.worker.ledger.file import (
     encode_row,
     open_file,
     update_metadata_checksum,
+    write_witnessed,
 )
-from fencepost.worker.ledger.lineage import Lineage
+from fencepost.worker.ledger.lineage import Lineage, advance
 from fencepost.worker.ledger.row import (
     Command,
     Consume,
@@ -41,6 +43,7 @@ from fencepost.worker.ledger.row import (
 )
 from fencepost.worker.outcome import Receipt
 from fencepost.worker.ports import Clock, Randomness
+from fencepost.worker.protocol.history import HistoryMark, RollbackProof, Witnessed
 
 Key = tuple[str, int]
 
@@ -54,6 +57,7 @@ _SELECT_BY_KEYS: Final = (
     f"SELECT {COLUMNS} FROM json_each(?) CROSS JOIN attempt"
     " WHERE run_id = json_extract(value, '$[0]') AND attempt = json_extract(value, '$[1]')"
 )
+_SELECT_BY_RUNS: Final = f"SELECT {COLUMNS} FROM json_each(?) CROSS JOIN attempt WHERE run_id = value"
 
 
 class Ledger:
@@ -67,6 +71,7 @@ class Ledger:
         worker: the name of the worker that owns the ledger.
         life: the start counter, including this start; it orders incarnations.
         lineage: the ledger's cluster and the highest generation seen.
+        witnessed: the history seen in that generation. It is on disk before any launch that follows from it.
         answered_count: the number of rows with a final acknowledgement.
     """
 
@@ -76,6 +81,7 @@ class Ledger:
         self.worker = worker
         self.life = file.life
         self.lineage = file.lineage
+        self.witnessed = self._stored_witnessed = file.witnessed
         self.answered_count = file.answered
         self._db = file.db
         self._data_dir = Path(file.db.execute("PRAGMA database_list").fetchone()[2]).parent
@@ -115,6 +121,11 @@ class Ledger:
             return known
         found = self._select_rows(f"SELECT {COLUMNS} FROM attempt WHERE run_id = ? AND attempt = ?", (run_id, attempt))
         return found[0] if found else None
+
+    def rows_of_runs(self, run_ids: Iterable[str]) -> list[LedgerRow]:
+        """Return the rows of all attempts of these runs."""
+        listed = list(run_ids)
+        return self._select_rows(_SELECT_BY_RUNS, (msgspec.json.encode(listed).decode(),)) if listed else []
 
     def unanswered(self) -> Sequence[LedgerRow]:
         """Return the rows without a final acknowledgement, oldest first."""
@@ -184,9 +195,26 @@ class Ledger:
                 after, _ = step(row, Fence(why), now_ms=now_ms)
                 assert after is not None, "a reserved row can be fenced"
                 fenced[key] = after
+        if lineage.generation != self.lineage.generation:
+            self.witnessed = Witnessed()
         self._write(fenced, lineage)
         self.lineage = lineage
         return list(fenced)
+
+    def record_position(self, *, epoch: int = 0, token: int = 0, mark: HistoryMark | None = None) -> None:
+        """Raise `witnessed` to committed values. They are stored with the next write."""
+        self.witnessed = advance(self.witnessed, self.lineage.generation, epoch=epoch, token=token, mark=mark)
+
+    def store_witnessed(self) -> None:
+        """Store `witnessed` now, if it has changed."""
+        if self.witnessed != self._stored_witnessed:
+            self._write({})
+
+    def record_rollback(self, proof: RollbackProof) -> None:
+        """Store the first proof that the cluster has lost history. It lasts until the next generation."""
+        if self.witnessed.proof is None:
+            self.witnessed = replace(self.witnessed, proof=proof)
+            self._write({})
 
     def answered_rows(self, *, before_ms: int, limit: int) -> list[LedgerRow]:
         """Return up to `limit` rows that were last acknowledged before `before_ms`, oldest first."""
@@ -241,16 +269,19 @@ class Ledger:
         return decision
 
     def _write(self, rows: Mapping[Key, LedgerRow], lineage: Lineage | None = None) -> None:
-        """Commit rows and an optional lineage together, then update the caches and notify subscribers."""
+        """Commit rows, `witnessed` and an optional lineage together, then update the caches and notify subscribers."""
         with self._transaction():
             if lineage is not None:
                 metadata = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]
                 self._db.executemany("UPDATE ledger SET value = ? WHERE name = ?", metadata)
+            if lineage is not None or self.witnessed != self._stored_witnessed:
+                write_witnessed(self._db, (lineage or self.lineage).generation, self.witnessed)
                 update_metadata_checksum(self._db)
             stored = [encode_row(*key, row) for key, row in rows.items()]
             stay_open = rows.keys() <= self._unanswered.keys() and all(row.answered_ms is None for row in rows.values())
             if not stay_open or self._db.executemany(_UPDATE_OPEN, stored).rowcount != len(stored):
                 self._db.executemany(_UPSERT, stored)
+        self._stored_witnessed = self.witnessed
         for changed in self._subscribers:
             changed.update(rows)
         for key, row in rows.items():

@@ -1,7 +1,10 @@
-"""The identities that a ledger records: its lineage (cluster and restore generation) and its host."""
+"""What a ledger records besides attempts: its lineage (cluster and restore generation), history and host. Pure."""
 
 from dataclasses import dataclass
 from enum import Enum
+
+from fencepost.worker.protocol import Binding
+from fencepost.worker.protocol.history import HistoryMark, Witnessed, may_repeat_number
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,3 +60,40 @@ def compare_lineages(known: Lineage, received: Lineage) -> LineageRelation:
     if received.generation < known.generation:
         return LineageRelation.EARLIER
     return LineageRelation.SAME if received == known else LineageRelation.LATER
+
+
+def advance(seen: Witnessed, generation: int, *, epoch: int, token: int, mark: HistoryMark | None) -> Witnessed:
+    """Return `seen` raised to a committed epoch, token and mark. Evidence of a rollback is never overwritten.
+
+    A mark replaces only one that it covers. Marks of other generations are ignored.
+    """
+    if seen.proof is not None:
+        return seen
+    kept = seen.mark
+    if mark is not None and mark.generation == generation:
+        epoch, token = max(epoch, mark.epoch), max(token, mark.token)
+        kept = mark if kept is None or (mark.epoch >= kept.epoch and mark.token >= kept.token) else kept
+    return Witnessed(max(seen.epoch, epoch), max(seen.token, token), kept)
+
+
+def contradicts(claimed: Binding, consumed: Binding, reply_epoch: int) -> bool:
+    """Return whether an open claim proves that the cluster has lost a permit which this ledger consumed for that run.
+
+    An attempt's binding never changes, and a later attempt exists only once the earlier ones are closed. A deposed
+    owner can repeat a claim, or list one that a later epoch has closed; neither proves anything.
+    """
+    if not _is_same_numbering(claimed, consumed):
+        return False
+    if claimed.attempt == consumed.attempt:
+        return claimed != consumed
+    return claimed.attempt < consumed.attempt and consumed.epoch <= reply_epoch
+
+
+def follows(claimed: Binding, consumed: Binding) -> bool:
+    """Return whether a claim is for a later attempt of the same run, so that the cluster must know the consumed one."""
+    return _is_same_numbering(claimed, consumed) and claimed.attempt > consumed.attempt
+
+
+def _is_same_numbering(claimed: Binding, consumed: Binding) -> bool:
+    """Return False if a restore or a forced backfill may have created the run again."""
+    return claimed.generation == consumed.generation and not may_repeat_number(claimed.attempt)

@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from fencepost.worker.protocol.history import HistoryMark, Witnessed
 from fencepost.worker.protocol.kinds import kind_of as kind_of
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
 from fencepost.worker.protocol.targets import LARGEST as LARGEST
@@ -153,6 +154,7 @@ class Poll(Struct, frozen=True):
         extensions: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`.
         reserve: number of notifications that it can accept beyond `slots`.
         users: the users that its commands may name; None if it is too old to list them.
+        witnessed: what its ledger has seen in `generation`; None before release 0.4.
         code_version: equal for workers that have loaded the same code; "" if unknown.
         host: the name or instance ID of its host; None if it is too old to report one.
     """
@@ -180,6 +182,7 @@ class Poll(Struct, frozen=True):
     users: Annotated[list[Id], Meta(max_length=MAX_ITEMS)] | None = None
     code_version: Id = ""
     host: HostName | None = None
+    witnessed: Witnessed | None = None
 
 
 class Stop(Struct, frozen=True):
@@ -215,6 +218,8 @@ class PollReply(Struct, frozen=True):
         retired: a human attested this incarnation quiescent; it must launch nothing more.
         relist: the owner has no state from earlier polls; the next poll must list all held attempts.
         urls: the current admission URLs of all voters.
+        mark: the owner's position in the history, for `Poll.witnessed`.
+        rollback: history was lost; the worker must launch only notifications until the next generation.
     """
 
     version: int
@@ -228,6 +233,8 @@ class PollReply(Struct, frozen=True):
     wanted: list[OutputWanted] = []
     relist: bool = False
     urls: list[str] = []
+    mark: HistoryMark | None = None
+    rollback: bool = False
 
 
 class PermitRequest(Struct, frozen=True, gc=False):
@@ -444,11 +451,13 @@ class Answer(Struct, frozen=True, gc=False):
             `no_such_run`.
         reason: why it was denied, in snake_case. With `evidence`, `resolved` means that a pod is no longer needed.
         token: the fencing token of a granted permit.
+        mark: covers `token`, for `Poll.witnessed`.
     """
 
     kind: Word
     reason: str | None = None
     token: int | None = None
+    mark: HistoryMark | UnsetType = UNSET
 
 
 class Answers(Struct, frozen=True):

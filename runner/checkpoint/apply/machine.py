@@ -34,7 +34,16 @@ from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, mat
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, FenceOp, LoseOp, ReportOp, ResumeOp
+from fencepost.runner.checkpoint.ops.attempt_ops import (
+    AdmitOp,
+    ClaimOp,
+    CloseOp,
+    FenceOp,
+    LoseOp,
+    RecordRollback,
+    ReportOp,
+    ResumeOp,
+)
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED, AcceptClock, ForgetOperations, Note
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
@@ -267,6 +276,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     ReportOp: reports.report,
     LoseOp: reports.mark_lost,
     ResumeOp: reports.resume,
+    RecordRollback: freeze.record_rollback,
     Note: _write_audit_lines,
 }
 """Operations of the owner and workers. Stored state detects their repetition, so they need no key."""

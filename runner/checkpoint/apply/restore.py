@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply.freeze import set_frozen
+from fencepost.runner.checkpoint.apply.freeze import current_rollback, set_frozen
 from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_lost_runs_downstream
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
@@ -60,7 +60,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
     pool slot, because thousands of them would block the pool.
     """
     cache = Cache(db, OpenAttempts(), RunCounts())
-    before = cache.head()
+    before, rollback = cache.head(), current_rollback(db)
     assert declared.generation > before.generation, "generations must increase"
     now_ms = max(before.now_ms, declared.now_ms)
     head = replace(
@@ -70,8 +70,11 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
     cause = Cause(declared.attester, "restore", fact=Fact("restored", generation=declared.generation))
     stated = replace(cause, evidence=declared.statement)
     commit.audit(stated, from_state=f"generation {before.generation}", to_state=f"generation {declared.generation}")
-    if declared.freeze:
-        set_frozen(commit, SetFrozen(Operation(declared.attester, "", ""), frozen=True))
+    operation = Operation(declared.attester, "", "")
+    if rollback is not None:
+        set_frozen(commit, SetFrozen(operation, frozen=False))
+    if declared.freeze or (rollback is not None and rollback.keeps_freeze):
+        set_frozen(commit, SetFrozen(operation, frozen=True))
     for schedule_id in jobs.due(db, now_ms):
         create_run_if_due(commit, schedule_id)
     states: Counter[str] = Counter()

@@ -47,6 +47,7 @@ Op = (
     | attempt_ops.LoseOp
     | attempt_ops.ResumeOp
     | attempt_ops.CloseOp
+    | attempt_ops.RecordRollback
     | management_ops.ForgetOperations
     | management_ops.Note
 )

@@ -122,3 +122,14 @@ class CloseOp(Struct, frozen=True, tag="close"):
     """Expire a Pending run; refused before its start deadline."""
 
     run_id: str
+
+
+class RecordRollback(Struct, frozen=True, tag="record_rollback"):
+    """Freeze the cluster until a restore, because a worker proved that committed history is lost.
+
+    Attributes:
+        evidence: `token`, `epoch`, `claim` or `reported`.
+    """
+
+    worker: str
+    evidence: str

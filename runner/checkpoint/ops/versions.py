@@ -7,7 +7,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RenderedNotification, ReportOp
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RecordRollback, RenderedNotification, ReportOp
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, SetWorkerPools
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
@@ -37,6 +37,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     RescheduleJob: Feature.RESCHEDULED_JOBS,
     SetWorkerPools: Feature.WORKER_POOLS,
     PodTarget: Feature.PODS,
+    RecordRollback: Feature.ROLLBACK_HALT,
     PinZone: Feature.PINNED_OFFSETS,
     EndPause: Feature.TIMED_PAUSES,
     (SetEnabled, "until_ms"): Feature.TIMED_PAUSES,

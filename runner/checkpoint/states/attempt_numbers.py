@@ -8,11 +8,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, Head, Run
+from fencepost.worker.protocol import history
 
-PER_GENERATION: Final = 1_000_000
-"""Attempt numbers reserved per generation; more than any run can use."""
-PER_FORCED_BACKFILL: Final = 1_000
-"""How many attempt numbers are reserved for each forced backfill of pruned history."""
+PER_GENERATION: Final = history.ATTEMPTS_PER_GENERATION
+PER_FORCED_BACKFILL: Final = history.ATTEMPTS_PER_FORCED_BACKFILL
 MAX_GENERATION: Final = (2**31 - 1) // PER_GENERATION
 """Attempt numbers must fit in 31 bits."""
 

@@ -65,6 +65,13 @@ CREATE TABLE notices (
 _TROUBLES: Final = """
 CREATE TABLE troubles (kind TEXT NOT NULL, of TEXT NOT NULL, since_ms INTEGER NOT NULL, PRIMARY KEY (kind, of)) STRICT, WITHOUT ROWID"""
 
+# A rollback that a worker proved. `keeps_freeze`: an operator also froze the cluster, so a restore leaves it frozen.
+_ROLLBACKS: Final = """
+CREATE TABLE rollbacks (
+    generation INTEGER PRIMARY KEY, detected_ms INTEGER NOT NULL, worker TEXT NOT NULL, evidence TEXT NOT NULL,
+    keeps_freeze INTEGER NOT NULL
+) STRICT, WITHOUT ROWID"""
+
 _PAYLOADS: Final = """
 CREATE TABLE payloads (
     digest TEXT PRIMARY KEY, target BLOB NOT NULL
@@ -344,6 +351,7 @@ STATEMENTS: Final = (
     _ENDPOINTS,
     _NOTICES,
     _TROUBLES,
+    _ROLLBACKS,
     _PAYLOADS,
     _RUNS,
     _SKIPS,
@@ -418,6 +426,7 @@ TABLES: Final[tuple[str, ...]] = (
     "payloads",
     "pools",
     "retired",
+    "rollbacks",
     "routine_events",
     "runs",
     "schedules",

@@ -12,6 +12,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.owner.epoch_history import RollbackReport
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
 from fencepost.runner.ports import Node
 from fencepost.runner.workers.fleet import Fleet
@@ -145,6 +146,10 @@ class Owner(Protocol):
 
     def lineage_errors(self) -> Mapping[str, str]:
         """Return why workers of another cluster or a later generation are refused, by the names of their credentials."""
+        ...
+
+    def rollback_reports(self) -> Mapping[str, RollbackReport]:
+        """Return, by worker, the evidence of a rollback for which it gets no work."""
         ...
 
     def fleet(self, drained: Collection[str] = ()) -> Fleet:

@@ -34,6 +34,7 @@ from fencepost.runner.management.api.resources.webhooks import undelivered_notif
 from fencepost.runner.management.api.run_totals import run_totals
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
+from fencepost.runner.management.forms.rollback import report_forms, rollback_form
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
 from fencepost.worker.protocol.slots import Places, Taken
 
@@ -212,6 +213,8 @@ def status_form(
         clock=None if owner_view is None else owner_view.clock,
         now=format_timestamp(head.now_ms),
         frozen=None if freeze is None else _freeze_form(freeze, principal),
+        rollback=None if freeze is None or freeze.rollback is None else rollback_form(freeze.rollback),
+        rollback_reports=report_forms(owner.rollback_reports())[:MAX_LISTED] if owner.is_owner else None,
         backup=None if backup_ms is None else format_timestamp(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
         unresolved=totals.unresolved,

@@ -56,8 +56,7 @@ def blocked_form(
             "shadow", Advice("in shadow mode: occurrences are recorded but not run until `shadow` is removed")
         )
     if freeze is not None:
-        summary = f"the cluster was frozen at {format_timestamp(freeze.since_ms)} by {freeze.by}"
-        return _form_from_advice("frozen", Advice(summary, "resume with {}", "fencepost unfreeze"))
+        return _form_from_advice("frozen", _freeze_advice(freeze))
     if uncertain is not None:
         return _form_from_advice("blocked", describe_blocker(uncertain), uncertain.run_id)
     return (
@@ -65,6 +64,15 @@ def blocked_form(
         if problem is not None and problem.waits
         else None
     )
+
+
+def _freeze_advice(freeze: Freeze) -> Advice:
+    if freeze.rollback is not None:
+        return Advice(
+            "the cluster's data was rolled back, so it is frozen until a restore", "see {}", "fencepost status"
+        )
+    summary = f"the cluster was frozen at {format_timestamp(freeze.since_ms)} by {freeze.by}"
+    return Advice(summary, "resume with {}", "fencepost unfreeze")
 
 
 def pause_end(row: Schedule) -> str:

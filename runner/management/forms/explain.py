@@ -138,6 +138,8 @@ def held_waiting_reason(row: Schedule) -> WaitingForm:
 
 def frozen_waiting_reason(freeze: Freeze) -> WaitingForm:
     """Return what every Pending run waits for while the checkpoint is frozen."""
+    if freeze.rollback is not None:
+        return WaitingForm("frozen", "a restore: the cluster's data was rolled back", "fencepost status")
     since = f"frozen since {format_timestamp(freeze.since_ms)} by {freeze.by}"
     return WaitingForm("frozen", f"the unfreeze: {since}", "fencepost unfreeze")
 

@@ -45,6 +45,7 @@ _WHY: Final = {
     "rerun:restored": "[liveness check overridden: {despite}; ]forced: restored",
     "restored": "generation {generation}",
     "resumed": "monitored by {worker}/{incarnation}",
+    "rollback": "rollback detected by {worker} ({reason})",
     "schedule": "{namespace}/{name}[: {keys:, }][, until {until}]",
     "schedule:catch_up": "{namespace}/{name}, catching up",
     "schedule:hold": "{namespace}/{name}, holding its runs[, until {until}]",

@@ -16,6 +16,7 @@ from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.fact_text import report_sentence
 from fencepost.runner.management.forms.param_text import describe_param_error
 from fencepost.runner.params import ParamError
+from fencepost.worker.protocol.history import ROLLBACK_RECOVERY
 
 _ADVICE: Final = {
     "already_ran": Advice(
@@ -144,6 +145,7 @@ _ADVICE: Final = {
         "your role cannot manage this credential",
         "recovery staff manage recovery credentials, and operators manage all others",
     ),
+    "rollback": Advice("the voters' data was rolled back, so work could run twice", ROLLBACK_RECOVERY),
     "row_changed": Advice("the attempt has changed since it was read", "review it again before attesting"),
     "runs_after": Advice(
         "the schedule runs after another schedule and has no calendar of its own",

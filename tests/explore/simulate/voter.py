@@ -164,6 +164,7 @@ class Voter:
             clock=self.clock,
             urls=world.urls,
             timing=world.timing.owner,
+            keys=lambda: [b"cluster token"],
         )
         self._relayed = relay_handler(management, self.bearers)
         routes = {
