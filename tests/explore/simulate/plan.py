@@ -17,6 +17,7 @@ P_CORRUPTION = 0.3  # per plan
 P_SECOND_TENANT = 0.5  # per plan
 P_VERSION_1 = 0.2  # per plan
 P_DEDICATED_SLOTS = 0.5  # per plan
+CACHE_SIZES = (None, None, None, 0, 4, 4, 8, 16)  # per plan; no plan fills a cache of the production size
 
 
 @dataclass(frozen=True)
@@ -40,8 +41,9 @@ class Plan:
     """A scenario.
 
     Attributes:
-        kind: a key of `scenario.DRAW`. All but "faults" use only `version` and `actions`.
+        kind: a key of `scenario.DRAW`. All but "faults" use only `version`, `cache` and `actions`.
         version: the cluster version to start with; None for the latest.
+        cache: the number of rows at which voters trim their row cache; None for the production limit.
         slots: each worker's general slots.
         webhooks: each worker's dedicated webhook slots; 0 for none.
         small: likewise for the pool `small`.
@@ -61,6 +63,7 @@ class Plan:
     tenants: bool = False
     webhooks: int = 0
     small: int = 0
+    cache: int | None = None
     actions: tuple[Action, ...] = ()
 
     def only(self, numbers: list[int]) -> "Plan":
@@ -71,7 +74,7 @@ class Plan:
         """Serialize the plan, so that it can be replayed even if the generator changes."""
         own = {each.name: getattr(self, each.name) for each in fields(self) if each.name != "actions"}
         if self.kind != "faults":
-            own = {key: own[key] for key in ("seed", "kind", "version")}
+            own = {key: own[key] for key in ("seed", "kind", "version", "cache")}
         actions = [[action.at_s, action.kind, *action.args] for action in self.actions]
         return json.dumps({**own, "actions": actions})
 
@@ -100,7 +103,12 @@ def draw(seed: int) -> Plan:
     places = Random(f"{seed} places")
     if places.random() < P_DEDICATED_SLOTS:
         plan = replace(plan, webhooks=places.choice((0, 1, 2)), small=places.choice((0, 1)))
-    return replace(plan, actions=tuple(_actions(random, plan)))
+    return with_cache_size(replace(plan, actions=tuple(_actions(random, plan))))
+
+
+def with_cache_size(plan: Plan) -> Plan:
+    """Return the plan with the row cache size of its seed."""
+    return replace(plan, cache=Random(f"{plan.seed} cache").choice(CACHE_SIZES))
 
 
 def _actions(random: Random, plan: Plan) -> list[Action]:

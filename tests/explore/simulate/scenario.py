@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
+from fencepost.runner.checkpoint.tables import cache
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.simulate.actions import ActionRunner
 from tests.explore.simulate.backlog.plans import draw_backlog
@@ -21,17 +23,17 @@ from tests.explore.simulate.loop import Stuck, Task
 from tests.explore.simulate.operations.plans import draw_operations
 from tests.explore.simulate.operations.scenario import Scenario
 from tests.explore.simulate.overload import OverloadScenario, draw_overload
-from tests.explore.simulate.plan import FAULTY_S, Plan, draw
+from tests.explore.simulate.plan import FAULTY_S, Plan, draw, with_cache_size
 from tests.explore.simulate.timings import permits_expire_early
 from tests.explore.simulate.twins import find_divergence
 from tests.explore.simulate.world import CLUSTER_ID, World
 
 MEMORY = Path("/dev/shm")
 DRAW = {
-    "operations": draw_operations,
+    "operations": lambda seed: with_cache_size(draw_operations(seed)),
     "faults": draw,
-    "jobs": draw_jobs,
-    "backlog": draw_backlog,
+    "jobs": lambda seed: with_cache_size(draw_jobs(seed)),
+    "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
     "overload": draw_overload,
 }
 _SCENARIOS = {"operations": Scenario, "jobs": JobScenario, "backlog": BacklogScenario, "overload": OverloadScenario}
@@ -49,8 +51,11 @@ class ScenarioResult:
 
 def run_plan(plan: Plan) -> Any:
     """Run a plan of any kind. All results have `plan`, `violations` and `transcript`."""
-    if plan.kind != "faults":
-        return _SCENARIOS[plan.kind](plan).run()
+    with patch.object(cache, "MAX_CACHED", cache.MAX_CACHED if plan.cache is None else plan.cache):
+        return _run_fault_plan(plan) if plan.kind == "faults" else _SCENARIOS[plan.kind](plan).run()
+
+
+def _run_fault_plan(plan: Plan) -> ScenarioResult:
     Task.serials = count()
     memory = MEMORY if MEMORY.is_dir() else None
     short = permits_expire_early()

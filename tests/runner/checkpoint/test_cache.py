@@ -106,3 +106,13 @@ def test_a_full_cache_keeps_running_runs_and_the_oldest_pending_ones(monkeypatch
     cached = driver.machine._cache._cached
     assert set(cached.runs) == {run_ids[8], run_ids[0], run_ids[1]}
     assert set(cached.schedules) == {"id8", "id0", "id1"}
+
+
+def test_overlap_limits_hold_after_the_cache_is_trimmed(monkeypatch):
+    driver = owned_checkpoint(*(spec(f"s{n}", schedule_id=f"id{n}", overlap="skip") for n in range(9)))
+    driver.now_ms = 1_000
+    run_ids = [driver.materialise(1_000, name=f"s{n}").detail["runs"][0] for n in range(9)]
+    monkeypatch.setattr(cache, "MAX_CACHED", 12)
+    driver.claim(run_ids[8])
+    driver.now_ms = 2_000
+    assert [driver.materialise(2_000, name=f"s{n}").detail["runs"] for n in (8, 0, 4)] == [[], [], []]
