@@ -171,8 +171,8 @@ def test_a_renamed_task_and_a_foreign_user_are_reported_before_they_are_due(shop
 
 
 @pytest.mark.host
-def test_a_refusal_by_a_worker_of_the_previous_release_goes_to_another_worker(tmp_path):
-    with deployment(tmp_path, new_worker=release_build()) as (cluster, client):
+def test_a_refusal_by_a_worker_of_release_0_2_goes_to_another_worker(tmp_path):
+    with deployment(tmp_path, new_worker=release_build("0.2.0")) as (cluster, client):
         assert cluster.cli("drain", "worker2").returncode == 0
         job = submit(client, "charge", "order", currency="HRK")
         wait_for("the refusal", lambda: any(reasons(cluster, job)))
@@ -182,8 +182,8 @@ def test_a_refusal_by_a_worker_of_the_previous_release_goes_to_another_worker(tm
 
 
 @pytest.mark.host
-def test_voters_of_the_previous_release_retry_an_import_error_and_end_a_refusal(tmp_path):
-    with deployment(tmp_path, voter=release_build()) as (cluster, client):
+def test_voters_of_release_0_2_retry_an_import_error_and_end_a_refusal(tmp_path):
+    with deployment(tmp_path, voter=release_build("0.2.0")) as (cluster, client):
         with missing_dependency(cluster):
             job = submit(client, "isolated", "import")
             wait_for("a failure", lambda: "not_started" in reasons(cluster, job))

@@ -25,7 +25,7 @@ command = { argv = ["sh", "-c", "echo $FENCEPOST_SUBJECT >> paged"] }
 
 @pytest.mark.parametrize(
     ("release", "slots"),
-    [(None, 1), pytest.param("bd6db154", 2, marks=pytest.mark.host)],
+    [(None, 1), pytest.param("0.2.0", 2, marks=pytest.mark.host)],
     ids=["reserve", "old worker"],
 )
 def test_a_job_that_hangs_does_not_block_its_alert(tmp_path, release, slots):

@@ -94,13 +94,13 @@ def test_forks_and_crashes_leave_the_worker_running_and_replaceable(cluster, com
 
 
 def test_previous_voters_accept_the_task_and_a_rolled_back_worker_resumes_it(cluster):
-    cluster.start("node1", program=release_build("3f39708"))
+    cluster.start("node1", program=release_build("0.1.0"))
     cluster.wait_for_owner()
     worker = start_worker(cluster, [*WITH_TASKS, "--hand-over"])
     run_id = start_long_task(cluster)
     worker.terminate()
     assert worker.wait(20) == 0
-    start_worker(cluster, STANDALONE, release_build("3f39708"))
+    start_worker(cluster, STANDALONE, release_build("0.1.0"))
     wait_for("the old worker", lambda: events(cluster, "worker", "attempt_resumed"))
     assert finish_long_task(cluster, run_id)["exit_code"] == 0
 
@@ -110,7 +110,7 @@ def test_a_rolled_back_embedded_worker_does_not_report_a_running_task_as_dead(cl
     start_worker(cluster, EMBEDDED)
     run_id = start_long_task(cluster)
     cluster.kill("worker")
-    start_worker(cluster, EMBEDDED_WITHOUT_JOBS, release_build("3f39708"))
+    start_worker(cluster, EMBEDDED_WITHOUT_JOBS, release_build("0.1.0"))
     wait_for("a worker with a new ledger", lambda: len(cluster.json("status")["workers"]) == 2)
     assert "attempt_lost" not in cluster.log("worker").read_text()
     cluster.processes["old"] = cluster.processes.pop("worker")

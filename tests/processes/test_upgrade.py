@@ -25,7 +25,7 @@ each_release = pytest.mark.parametrize("release", CLUSTER_VERSIONS)
 
 CLIENT, TASKS = (ROOT / "tests" / "upgrades" / name for name in ("shop_client.py", "shop_tasks.py"))
 PAGE = (ROOT / "docs" / "how-to" / "upgrade.md").read_text()
-CORRUPTION = ("checkpoint.db is corrupt", "bytes of checkpoint.db have changed on this disk")  # now, and in 3f39708
+CORRUPTION = ("checkpoint.db is corrupt", "bytes of checkpoint.db have changed on this disk")  # now, and in 0.1.0
 ATTESTATION = ("--attester", "operator", "--statement", "Nothing is running", "--evidence", "checked on the host")
 
 TICK = command_schedule("tick", RECORD_LAUNCH, more='overlap = "allow"\ncatch_up = { policy = "all", limit = 100 }')
@@ -271,8 +271,7 @@ def use_existing_features(cluster, name):
     cluster.run("delete", schedule)
 
 
-@pytest.mark.gate
-@each_release
+@pytest.mark.parametrize("release", [*[*CLUSTER_VERSIONS][:-1], pytest.param(PREVIOUS, marks=pytest.mark.gate)])
 def test_rolling_upgrade_with_the_worker_first(tmp_path, release):
     with under_load(tmp_path, release) as cluster:
         cluster.restart("worker", ROOT)
@@ -299,7 +298,7 @@ def test_rolling_upgrade_with_the_voters_first(tmp_path):
 
 
 def test_a_run_waits_for_a_worker_that_supports_its_target(tmp_path):
-    with under_load(tmp_path, "3f39708") as cluster:
+    with under_load(tmp_path, "0.1.0") as cluster:
         upgrade_voters(cluster)
 
         cluster.apply(NEW_FEATURE)
@@ -325,8 +324,9 @@ def test_rollback_before_the_last_voter(tmp_path, release):
         assert "Upgrade in progress" in cluster.cli("status").stdout
         use_existing_features(cluster, "new-owner")
 
-        refused = cluster.cli("disable", "test/tick", "--hold", retry_for_s=2)
-        assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
+        if cluster.old_version < 3:
+            refused = cluster.cli("disable", "test/tick", "--hold", retry_for_s=2)
+            assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
         if cluster.old_version == 1:
             (tmp_path / "put.toml").write_text(NEW_FEATURE)
             refused = cluster.cli("apply", "-f", str(tmp_path / "put.toml"), retry_for_s=2)
@@ -342,21 +342,31 @@ def test_rollback_before_the_last_voter(tmp_path, release):
     assert restored.returncode == 0, restored.stderr
 
 
+CHARGES = {"use_everything": ["1", "-1", "-1", "4", "5"], "use_additions_of_0_3": ["7", "7"]}
+"""The orders that each program of `shop_client.py` charges."""
+
+
 @pytest.mark.parametrize(
-    ("client", "server"), [pytest.param("old", "new", marks=pytest.mark.gate), ("new", "new"), ("new", "old")]
+    ("program", "client", "server"),
+    [
+        *(pytest.param(program, PREVIOUS, "new", marks=pytest.mark.gate) for program in CHARGES),
+        *((program, "new", server) for program in CHARGES for server in ("new", PREVIOUS)),
+        ("use_everything", "0.2.0", "new"),
+        ("use_everything", "new", "0.2.0"),
+    ],
 )
-def test_a_program_for_the_released_python_client_keeps_working(tmp_path, client, server):
-    builds = {"old": release_build("bd6db154"), "new": ROOT}
+def test_a_program_for_the_released_python_client_keeps_working(tmp_path, program, client, server):
+    builds = {name: ROOT if name == "new" else release_build(name) for name in (client, server)}
     cluster = Cluster(tmp_path, voters=1, init_with=builds[server])
     shutil.copy(TASKS, tmp_path / "shop.py")
     try:
         cluster.start("node1", program=builds[server])
         cluster.start("worker", program=builds[server], options=["--tasks", "shop"])
-        done = run_python(builds[client], CLIENT, "use_everything", cluster.dir / "operator.toml")
+        done = run_python(builds[client], CLIENT, program, cluster.dir / "operator.toml")
     finally:
         cluster.stop()
     assert done.returncode == 0, done.stderr
-    assert (tmp_path / "charges.log").read_text().split() == ["1", "-1", "-1", "4", "5"]
+    assert (tmp_path / "charges.log").read_text().split() == CHARGES[program]
 
 
 @each_release
@@ -387,7 +397,7 @@ def test_the_old_cli_works_against_a_new_cluster(tmp_path, release):
             (["logs", run["run_id"]], "hello world"),
             (["events"], "trigger"),
             (["next", "test/hello"], "02-29"),
-            (["why", "test/hello"], "nothing is planned" if release == "3f39708" else "no occurrences"),
+            (["why", "test/hello"], "nothing is planned" if release == "0.1.0" else "no occurrences"),
             (["unknown"], "test/lost"),
             (["show", unknown["run_id"]], "fencepost attest"),
             (["backup", "--into", "backups"], ".backup"),

@@ -1,6 +1,7 @@
 """Builds of earlier releases, installed from git history. They use the dependencies of the current environment."""
 
 import fcntl
+import re
 import subprocess
 import sys
 import tempfile
@@ -8,14 +9,23 @@ from pathlib import Path
 
 from tests.support.processes import ENVIRON, HANG_S, ROOT
 
-CLUSTER_VERSIONS = {"3f39708": 1, "bd6db154": 2}
+_TABLE = re.findall(r"(?m)^\| ([\d.]+) \| (\w+) \| ([0-9a-f]+) \|$", (ROOT / "docs/how-to/upgrade.md").read_text())
+COMMITS = {release: commit for release, _, commit in _TABLE}
+"""The commit of each release, oldest first, from the table in the upgrade guide."""
+CLUSTER_VERSIONS = {release: int(version) for release, version, _ in _TABLE if version.isdigit()}
 """The releases from which a rolling upgrade is supported, oldest first, and the highest cluster version of each."""
 PREVIOUS = [*CLUSTER_VERSIONS][-1]
 CACHE = ROOT / ".venv" / "releases"
 
 
-def release_build(commit: str = PREVIOUS) -> Path:
-    """Install a release once and return its folder, for use as PYTHONPATH or as `program=` of a `Cluster`."""
+def fixtures_of(release: str) -> Path:
+    """Return the folder with the data that a release wrote."""
+    return ROOT / "tests" / "upgrades" / "releases" / COMMITS[release]
+
+
+def release_build(release: str = PREVIOUS) -> Path:
+    """Install a release or a commit once; return its folder, for use as PYTHONPATH or as `program=` of a `Cluster`."""
+    commit = COMMITS.get(release, release)
     build = CACHE / commit
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / f"{commit}.lock").open("w") as lock:

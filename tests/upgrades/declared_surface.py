@@ -116,13 +116,13 @@ def python_api(name, value):
             yield f"python {name}({each.name} optional)"
 
 
-def client_api():
+def client_api(module, names):
     """Yield each public method of the clients and job handles, with its parameters and the attributes of its result."""
-    for kind in (fencepost.Client, fencepost.AsyncClient, fencepost.Job, fencepost.AsyncJob):
+    for kind in (getattr(module, name) for name in names):
         for member, method in inspect.getmembers(kind, callable):
             if member.startswith("_") and not re.fullmatch("__a?(enter|exit)__", member):
                 continue
-            name = f"fencepost.{kind.__name__}.{member}"
+            name = f"{module.__name__}.{kind.__name__}.{member}"
             yield from (
                 line for line in python_api(name, method) if not re.search(r"\b(self|options|settings)\b", line)
             )
@@ -136,6 +136,15 @@ def client_api():
                 result = typing.get_args(result)[-1] if typing.get_args(result) else result
                 if inspect.isclass(result) and issubclass(result, msgspec.Struct):
                     yield from attributes(msgspec.inspect.type_info(result), f"python {name}()")
+
+
+def testing_api(testing):
+    for name in testing.__all__:
+        yield from python_api(f"fencepost.testing.{name}", getattr(testing, name))
+    yield from client_api(testing, ("Client", "AsyncClient"))
+    for kind in (testing.Client, testing.AsyncClient):
+        properties = inspect.getmembers(kind, lambda each: isinstance(each, property))
+        yield from (f"python fencepost.testing.{kind.__name__}.{name}" for name, _ in properties if name[0] != "_")
 
 
 def attributes(kind, path):
@@ -173,8 +182,10 @@ def declared():
     for name in fencepost.__all__:
         yield from python_api(f"fencepost.{name}", getattr(fencepost, name))
     if hasattr(fencepost, "Client"):
-        yield from client_api()
+        yield from client_api(fencepost, ("Client", "AsyncClient", "Job", "AsyncJob"))
         yield from import_paths()
+    if importlib.util.find_spec("fencepost.testing"):
+        yield from testing_api(load("testing"))
     sdk = importlib.import_module("fencepost_webhooks")
     for name, value in vars(sdk).items():
         if not name.startswith("_") and getattr(value, "__module__", None) == sdk.__name__:

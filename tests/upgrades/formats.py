@@ -7,11 +7,17 @@ import msgspec
 from msgspec import inspect
 
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.tables import schema
 
 
 def describe_formats():
-    return {"version": ops.VERSION, "structs": describe_structs(ops.Command), "sql": describe_sql(schema.STATEMENTS)}
+    return {
+        "version": ops.VERSION,
+        "features": {feature.name: feature.since for feature in Feature},
+        "structs": describe_structs(ops.Command),
+        "sql": describe_sql(schema.STATEMENTS),
+    }
 
 
 def describe_structs(root):

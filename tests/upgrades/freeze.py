@@ -1,4 +1,4 @@
-"""Add the fixtures of a new release: `python -m tests.upgrades.freeze COMMIT`.
+"""Add the fixtures of a new release: `python -m tests.upgrades.freeze VERSION`.
 
 They are written once, by the release's own code (`record.py`), and never regenerated.
 """
@@ -12,12 +12,12 @@ import tempfile
 from pathlib import Path
 
 from tests.support.processes import ENVIRON
-from tests.support.releases import export_source
+from tests.support.releases import COMMITS, export_source, fixtures_of
 
 HERE = Path(__file__).parent
 RELEASES = HERE / "releases"
 MANIFEST = "SHA256SUMS"
-RECORDER = ("formats.py", "log_recorder.py", "messages.py", "record.py", "replay.py", "scenarios.py")
+RECORDER = ("formats", "log_recorder", "messages", "record", "record_replacement", "replay", "scenarios")
 
 
 def checksums(folder: Path) -> str:
@@ -28,34 +28,33 @@ def checksums(folder: Path) -> str:
 
 def install_recorder(source: Path) -> None:
     """Copy the recorder into a release's source tree, where it uses that release's test support package."""
-    support = "tests.support" if (source / "tests" / "support").exists() else "tests.rigs"  # up to bd6db154
     for name in RECORDER:
-        (source / "tests" / "upgrades" / name).write_text((HERE / name).read_text().replace("tests.support", support))
+        shutil.copy(HERE / f"{name}.py", source / "tests" / "upgrades")
 
 
-def run_recorder(commit: str, module: str, out: Path) -> None:
+def run_recorder(release: str, module: str, out: Path) -> None:
     """Run a module of the recorder inside a release's source tree. It writes to the folder `out`."""
     with tempfile.TemporaryDirectory() as work:
         source = Path(work, "source")
-        export_source(commit, source)
+        export_source(COMMITS[release], source)
         install_recorder(source)
         command = [sys.executable, "-m", f"tests.upgrades.{module}", out]
         subprocess.run(command, cwd=source, env={**ENVIRON, "PYTHONPATH": str(source)}, check=True)
 
 
-def freeze(commit: str) -> None:
-    folder = RELEASES / commit
+def freeze(release: str) -> None:
+    folder = fixtures_of(release)
     if folder.exists():
         sys.exit(f"{folder} exists, and a release's fixtures are never regenerated")
     with tempfile.TemporaryDirectory() as work:
         recorded = Path(work, "recorded")
         recorded.mkdir()
-        run_recorder(commit, "record", recorded)
+        run_recorder(release, "record", recorded)
         (recorded / MANIFEST).write_text(checksums(recorded))
         shutil.copytree(recorded, folder)
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("commit", help="the release's abbreviated commit hash")
-    freeze(parser.parse_args().commit)
+    parser.add_argument("release", choices=COMMITS, help="its version, as in docs/how-to/upgrade.md")
+    freeze(parser.parse_args().release)

@@ -10,7 +10,7 @@ from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, 
 from fencepost.worker import protocol as workers
 from fencepost.worker.protocol.slots import Places, Taken
 from fencepost.worker.protocol.targets import PodTarget
-from fencepost.worker.protocol.task_form import Parameter, TaskForm
+from fencepost.worker.protocol.task_form import Parameter, TaskForm, ValueType
 from tests.support.worker import claim
 
 
@@ -63,30 +63,37 @@ def with_workers() -> Iterator[Any]:
             accepted=accepted,
             http_status=500,
             retry_after_ms=1,
+            permanent=True,
         ),
-        workers.ConfirmStopped(**of, consumed=True, exit_code=-15, ended_ms=2, accepted=accepted),
+        workers.ConfirmStopped(**of, consumed=True, exit_code=-15, ended_ms=2, accepted=accepted, result="failed"),
         workers.Forfeit(**of),
         workers.HandOver(**of, by="i"),
         workers.CannotTell(**of, alive=True),
         workers.Quiet(**of),
+        workers.Quiet(**of, interrupted=workers.Interruption("succeeded", 2)),
     ]
     assert {*map(type, reports)} == {*get_args(workers.AnyReport)}
     claims = [
         claim((f"r{n}", 1), incarnation="i", ledger="l", target=target, endpoint=at)
         for n, (target, at) in enumerate(targets)
     ]
-    form = TaskForm("close", (Parameter("day", ("integer",), (1, 2)),))
+    nested = (ValueType(shapes=("array",), items=0), ValueType(shapes=("integer",), choices=(1, 2)))
+    form = TaskForm("close", (Parameter("day", ("integer",), (1, 2), types=(nested,), coerces=True),))
     held = [workers.Held("r9", 1, "accepted", observable=True)]
     taken = [Taken("command", "gpu", 1)]
     places = Places(3, {"command": 2}, {"gpu": 1})
     poll = workers.Poll(1, "i", "l", 2, 3, 4, 5, held, 1.0, ["gpu"], "c", 1, ["command"], [form], 2, places, taken)
-    yield msgspec.structs.replace(poll, extensions=["webhook.method"])
+    yield msgspec.structs.replace(poll, extensions=["webhook.method"], reserve=4, users=["ann"], code_version="v1")
     stops, wanted = [workers.Stop("r8", 1)], [workers.OutputWanted("q", "r9", 1, "out", 7)]
-    yield workers.PollReply(1, "node1", 4, "c", 1, claims, stops, retired=True, wanted=wanted, relist=True)
+    yield workers.PollReply(
+        1, "node1", 4, "c", 1, claims, stops, retired=True, wanted=wanted, relist=True, urls=["https://node1.example"]
+    )
     yield workers.Permits(1, 5, [workers.PermitRequest(claims[0].binding, "x")], "c", 1)
     yield workers.Fences(1, 6, [workers.FenceRequest(claims[0].binding)], "c", 1)
     yield workers.Reports(1, 7, reports, "c", 1)
-    yield workers.Outputs(1, 8, [workers.OutputPiece("q", 7, "aGk=", may_grow=True, is_known=True)], "c", 1)
+    yield workers.Outputs(
+        1, 8, [workers.OutputPiece("q", 7, "aGk=", may_grow=True, is_known=True, loss="disk full")], "c", 1
+    )
     yield workers.Answers([workers.Answer("granted", token=7), workers.Answer("denied", "fenced")])
     yield workers.NotOwner("node2", ["https://node2.example"])
 
@@ -98,5 +105,7 @@ def sent() -> dict[str, Any]:
     assert of_voters.keys() == kinds, f"a message of each kind: {kinds ^ of_voters.keys()}"
     frames = {name: voters.encode_frame(voters.Frame("s", 3, 1, 7, each)).hex() for name, each in of_voters.items()}
     hello = voters.Hello(voters.PROTOCOL_VERSION, "c", 1, "node1", "d" * 32, 3, 7, bytes(16), "life")
+    addresses = {"url": "https://a:7101", "admission_url": "https://a:7201", "peer_urls": {"node2": "https://b:7102"}}
+    hello = msgspec.structs.replace(hello, **addresses)
     bodies = {type(each).__name__: msgspec.to_builtins(each) for each in with_workers()}
     return {"hello": voters.encode_hello(hello).hex(), "frames": frames, "bodies": bodies}

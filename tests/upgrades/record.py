@@ -14,11 +14,13 @@ import pytest
 import fencepost
 from fencepost.worker.protocol import PollReply
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
+from tests.support.pods import PodNamespace
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.side_effects import WAIT_FOR_RELEASE, release_jobs
 from tests.upgrades.formats import describe_formats
 from tests.upgrades.log_recorder import LogRecorder
 from tests.upgrades.messages import sent, with_workers
+from tests.upgrades.record_replacement import record_replacement
 from tests.upgrades.replay import replay, save_logs
 
 SUITES = (
@@ -28,9 +30,10 @@ SUITES = (
         f"tests/runner/owner/test_{name}.py"
         for name in ("accepted_clock", "cancellation", "draining", "health_watch", "loop", "restoring", "timed_pause")
     ),
+    *(f"tests/runner/owner/test_{name}.py" for name in ("failed_starts", "stranded", "task_versions")),
     *(
         f"tests/runner/management/test_{name}.py"
-        for name in ("backfilling", "job_routes", "occurrence_rules", "params", "target_scope")
+        for name in ("backfilling", "job_routes", "joining", "occurrence_rules", "params", "target_scope")
     ),
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
@@ -56,6 +59,15 @@ def render(run):
         time.sleep(0.1)
     open("rendered", "w").close()
     return "rendered"
+
+@fencepost.task("shop.poll")
+def poll(run):
+    while not run.cancelled:
+        time.sleep(0.1)
+
+@fencepost.task("shop.decline")
+def decline(run):
+    raise fencepost.PermanentError("card declined")
 """
 KEPT = {"namespace": "demo", "retention": timedelta(days=3650)}
 
@@ -107,6 +119,20 @@ name = "pod"
 manual = true
 retention = "3650d"
 pod = { image = "registry.example.org/report:4", command = ["report"], resources.limits.memory = "1Gi" }
+
+[[schedule]]
+namespace = "demo"
+name = "running-pod"
+manual = true
+retention = "3650d"
+pod = { image = "debian:13", command = ["sleep", "600"] }
+
+[[schedule]]
+namespace = "demo"
+name = "held"
+manual = true
+retention = "3650d"
+command.argv = ["true"]
 """ + "".join(
     f"""
 [[schedule]]
@@ -165,16 +191,23 @@ def submit_jobs(cluster, out):
         for name in ("Scheduled", "Cancelled"):
             job = client.submit("shop.charge", id=name, args={"order": 2}, delay=timedelta(days=3650), **KEPT)
         job.cancel()
+        postponed = client.submit("shop.charge", id="Postponed", args={"order": 3}, delay=60, **KEPT)
+        postponed.reschedule(delay=timedelta(days=3650))
+        assert client.submit("shop.poll", id="Interrupted", run_timeout=1, **KEPT).wait(60).state == "Quiesced"
+        assert client.submit("shop.decline", id="Permanent", retry={"attempts": 3}, **KEPT).wait(60).state == "Failed"
         wait_for_launch(cluster, client.submit("shop.render", id="Isolated", **KEPT).status().run_id)
     wait_for("the isolated task", (cluster.folder / "rendering").exists)
 
 
 def record_cluster(folder, out):
-    """Save the data folders and a backup of three voters, and of a worker that was killed while its jobs ran."""
+    """Save the data folders and a backup of three voters, and of a worker that was killed while its jobs and a pod ran."""
     cluster = Cluster(folder)
     cluster.program = [sys.executable, "-c", WITHOUT_MACHINE_ID]
     (folder / "shop.py").write_text(TASKS)
-    with running_cluster(folder, workers=0, made=cluster):
+    kube = PodNamespace(folder)
+    with (cluster.dir / "worker.toml").open("a") as config:
+        config.write(kube.worker_table())
+    with kube.kubelet, running_cluster(folder, workers=0, made=cluster):
         cluster.start("worker", options=["--tasks", "shop"])
         cluster.apply(DEFINITIONS)
         assert cluster.cli("disable", "demo/paused", "--until", "3650d").returncode == 0
@@ -185,10 +218,14 @@ def record_cluster(folder, out):
             trigger(cluster, "export", "Failed", "--param", "customer=42"),
             trigger(cluster, "loses-its-keeper", "Unknown"),
             trigger(cluster, "outlives-its-worker", "Active"),
+            trigger(cluster, "running-pod", "Active"),
         ]
-        wait_for_launch(cluster, runs[-1])
+        for run_id in runs[-2:]:
+            wait_for_launch(cluster, run_id)
+        wait_for("the pod's container", lambda: kube.kubelet.starts)
         assert cluster.cli("drain", "worker1").returncode == 0
-        runs += [trigger(cluster, name, "Pending") for name in ("pending", "hook", "pod")]
+        runs += [trigger(cluster, name, "Pending") for name in ("pending", "hook", "pod", "held")]
+        assert cluster.cli("disable", "demo/held", "--hold").returncode == 0
         write_json(out / "runs.json", [cluster.json("show", run_id) for run_id in runs])
         write_json(out / "listings.json", {name: cluster.json(name) for name in ("jobs", "schedules", "credentials")})
         assert cluster.cli("backup", "--into", str(folder / "backups")).returncode == 0
@@ -217,7 +254,12 @@ def record(out):
     write_json(out / "targets.json", record_targets())
     with tempfile.TemporaryDirectory() as folder:
         record_cluster(Path(folder), out)
+    with tempfile.TemporaryDirectory() as folder:
+        write_json(out / "replacement.json", record_replacement(Path(folder)))
     save_logs(out, record_logs())
+    modules = [module for name, module in sys.modules.items() if name.startswith("fencepost.")]
+    foreign = [each for each in modules if not Path(each.__file__).resolve().is_relative_to(Path.cwd())]
+    assert not foreign, f"these modules are not the release's: {foreign}"
 
 
 if __name__ == "__main__":

@@ -12,11 +12,27 @@ from msgspec.structs import replace
 
 from fencepost.models.definitions import RetryBody
 from fencepost.models.params import Param
-from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp, ResumeOp
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs
-from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, NoteBackup, Redeliver, Rerun, SetFrozen
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, EndPause, PinZone, SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs
+from fencepost.runner.checkpoint.ops.management_ops import (
+    CancelOp,
+    ForgetOperations,
+    NoteBackup,
+    Redeliver,
+    Rerun,
+    SetFrozen,
+)
+from fencepost.runner.checkpoint.ops.schedule_ops import (
+    Apply,
+    Backfill,
+    Delete,
+    EndPause,
+    PinZone,
+    SetEnabled,
+    Trigger,
+    WorkStranded,
+)
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import job_name
 from fencepost.runner.schedule_spec import After, Cron, Manual, PoolSpec, Retry
@@ -25,8 +41,11 @@ from fencepost.worker.protocol import (
     CannotTell,
     CommandTarget,
     ConfirmStopped,
+    Finish,
     Forfeit,
     HandOver,
+    Interruption,
+    Quiet,
     RemoteTarget,
     TaskTarget,
     WebhookTarget,
@@ -103,6 +122,12 @@ REPORTS = {
     "newer_reason": partial(fail, reason="interrupted"),
     "stopped_with_0": partial(confirm_stop, consumed=True, exit_code=0, evidence="its own result was success"),
     "stopped_unconsumed": partial(confirm_stop, consumed=False),
+    "permanent": partial(fail, reason="raised", permanent=True),
+    **{
+        f"stopped_{result}": partial(confirm_stop, consumed=True, result=result)
+        for result in ("succeeded", "failed", "not_started")
+    },
+    "interrupted": lambda driver, run_id: driver.report(Quiet, run_id, interrupted=Interruption("succeeded", 1_000)),
 }
 
 
@@ -136,6 +161,8 @@ def cancellation(kind, stage):
 PAUSES = {
     "disable": switch,
     "disable_until": partial(switch, until_ms=HOUR_MS),
+    "hold": partial(switch, hold=True),
+    "hold_until": partial(switch, hold=True, until_ms=HOUR_MS),
     "delete": lambda driver: driver.do(Delete(driver.operation(), "demo", "tick")),
     "freeze": lambda driver: driver.do(SetFrozen(driver.operation(), frozen=True)),
 }
@@ -341,6 +368,57 @@ def resumption(kind, recovery):
     driver.do(NoteBackup(driver.operation(), "node1", 7))
 
 
+def postponement(kind, at_ms, delay_ms):
+    """Reschedule a job before and after it is due, and try to start it at its old and at its new time."""
+    driver = webhook_checkpoint(RULE)
+    op = submission(driver, delay_ms=5_000, deadline_s=60, **JOBS[kind])
+    driver.do(op)
+    for now_ms in (1_000, 5_000, 20_000, 21_000):
+        driver.now_ms = now_ms
+        if now_ms in {1_000, 21_000}:
+            driver.do(RescheduleJob(driver.operation(), "demo", job_name("Order-42"), at_ms, delay_ms))
+        driver.do(StartJobs((op.spec.schedule_id,)))
+
+
+def permit_after_the_deadline(kind):
+    driver = webhook_checkpoint(RULE)
+    run_id = submit(driver, deadline_s=5, **JOBS[kind]).detail["run_id"]
+    driver.claim(run_id)
+    driver.now_ms += 6_000
+    driver.admit(run_id)
+
+
+def cancellation_if_pending(kind, is_claimed):
+    driver, run_id = pending_run(kind)
+    if is_claimed:
+        driver.claim(run_id)
+    driver.do(CancelOp(driver.operation(), run_id, only_pending=True))
+
+
+def failed_starts(kind, reason):
+    """Fail more starts than a run keeps attempts, with refusals by one version of the code, and then succeed."""
+    driver, run_id = pending_run(kind)
+    for n in range(1, 14):
+        driver.now_ms = max(driver.now_ms, driver.run(run_id).not_before_ms)
+        if driver.claim(run_id, n).kind != "claimed":
+            return
+        driver.admit(run_id, n, reservation=f"x{n}")
+        attempt = driver.attempt(run_id, n)
+        origin = {"run_id": run_id, "attempt": n, "incarnation": attempt.incarnation, "ledger": attempt.ledger}
+        report = Finish(**origin, succeeded=n == 13, reason=None if n == 13 else reason, ended_ms=driver.now_ms)
+        rejected = {"rejected_by": f"v{n}"} if report.reason == "refused" else {}
+        driver.do(ReportOp(attempt.worker, report, **rejected))
+
+
+def stranded_work(event):
+    driver = webhook_checkpoint(rows.rule("on-call", event, "recovered"))
+    for is_over in (False, True):
+        driver.do(WorkStranded("demo", "task/charge", 3, is_over))
+        for run_id in notifications(driver):
+            if n := launch(driver, run_id):
+                driver.finish(run_id, n, exit_code=None, http_status=200)
+
+
 BOTH = (False, True)
 SCENARIOS = {
     outcome: product(KINDS, INTERRUPTIONS, REPORTS),
@@ -360,5 +438,10 @@ SCENARIOS = {
     scoped_credential: product(("task", "task:char*", "webhook:ledger")),
     pinned_offsets: product(("Europe/Berlin", "UTC")),
     resumption: product(("command", "pod", "task_job"), RECOVERIES),
+    postponement: product(JOBS, (4_000, 20_000), (None, 10_000)),
+    permit_after_the_deadline: product(JOBS),
+    cancellation_if_pending: product(KINDS, BOTH),
+    failed_starts: product(("task", "task_job"), ("not_started", "refused")),
+    stranded_work: product(("stranded", "failed")),
 }
 """Each scenario, with the arguments of each of its logs."""

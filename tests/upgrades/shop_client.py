@@ -1,6 +1,6 @@
-"""Programs written against the Python client of release bd6db154: `python shop_client.py PROGRAM CONFIG`.
+"""Programs written against the Python client of a release: `python shop_client.py PROGRAM CONFIG`.
 
-They run under that release and every later one, so they must never be adapted to a newer client.
+Unless stated otherwise, that is 0.2.0. They run under it and every later release, so they must never be adapted to a newer client.
 """
 
 import asyncio
@@ -82,6 +82,31 @@ def use_everything(config):
     asyncio.run(use_asyncio(config))
 
 
+def use_additions_of_0_3(config):
+    """Call what release 0.3.0 added, on a cluster as for `use_everything`."""
+    with fencepost.Client.from_config(config) as client:
+        later = client.submit("shop.charge", id="Later", args={"order": 6}, delay=3_600, on_unknown="hold", **SHOP)
+        first_at = later.at
+        assert (later.state, later.reschedule(delay=timedelta(days=1)).at > first_at) == ("Scheduled", True)
+        with pytest.raises(fencepost.Conflict):
+            later.reschedule(delay=60)
+
+        done = client.submit("shop.charge", id="Order-7", args={"order": 7}, **SHOP).wait(WAIT_S)
+        with pytest.raises(fencepost.Conflict):
+            client.rerun(done.run_id)
+        client.rerun(done.run_id, succeeded=True)
+        assert [each.state for each in client.wait(done.run_id, WAIT_S).attempts] == ["Succeeded"] * 2
+        assert [(job.id, job.state) for job in client.jobs(**SHOP)] == [
+            ("Later", "Scheduled"),
+            ("Order-7", "Succeeded"),
+        ]
+        assert [job.id for job in client.jobs(prefix="Order", state="Succeeded", **SHOP)] == ["Order-7"]
+
+        client.put_schedule("shop/unserved", task="shop.absent", manual=True, run_timeout=WAIT_S)
+        client.trigger("shop/unserved")
+        assert client.pause("shop/unserved", hold=True).pending_runs == 1
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -97,4 +122,5 @@ def submit_orders(config):
 
 
 if __name__ == "__main__":
-    {"use_everything": use_everything, "submit_orders": submit_orders}[sys.argv[1]](sys.argv[2])
+    programs = {each.__name__: each for each in (use_everything, use_additions_of_0_3, submit_orders)}
+    programs[sys.argv[1]](sys.argv[2])

@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 
 
 def renamed(owner, name, released_name):
-    """Return an attribute that release 3f39708 has under another name."""
+    """Return an attribute that release 0.1.0 has under another name."""
     return getattr(owner, name if hasattr(owner, name) else released_name)
 
 

@@ -1,4 +1,4 @@
-"""Records the public surface of a release: `python -m tests.upgrades.surface COMMIT`. Snapshots are never replaced.
+"""Records the public surface of a release: `python -m tests.upgrades.surface VERSION`. Snapshots are never replaced.
 
 surface-declared.txt lists what the build and its OpenAPI files declare. surface-observed.txt lists the exit codes, JSON
 fields, stdin replies, metrics and job environment variables that a running cluster of that build produced. Its lines
@@ -19,8 +19,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from fencepost import Client
 from tests.support.processes import ENVIRON, FENCEPOST, ROOT, wait_for
-from tests.support.releases import export_source, release_build, run_python
-from tests.upgrades.freeze import MANIFEST, RELEASES, checksums
+from tests.support.releases import COMMITS, export_source, fixtures_of, release_build, run_python
+from tests.upgrades.freeze import MANIFEST, checksums
 from tests.upgrades.record_052dd86 import HANG, STATEMENT, OldCluster, schedule
 
 LOST = ("a", "b", "c")
@@ -65,6 +65,15 @@ VERSION_2_LINES = (
     "jobs",
     "job show ops/Order-42",
     "job cancel ops/Order-42",
+)
+VERSION_3_COMMANDS = (
+    *("job reschedule ops/Order-43 --at 2h", "job reschedule ops/Order-43 --at 1m", "job show ops/Order-43 --json"),
+    *("cancel --schedule ops/pod --pending --dry-run --json", "cancel --schedule ops/pod --pending"),
+    *("worker pools none default", "voter invite node1"),
+)
+VERSION_3_LINES = (
+    {"command": "disable", "schedule": "ops/export", "hold": True},
+    "job reschedule ops/Order-43 --at 4h",
 )
 SPAN = {"from": "2026-01-03T00:00:00Z", "to": "2026-01-05T00:00:00Z"}
 COMMANDS = (
@@ -159,7 +168,8 @@ def observed(build, folder):
             yield from _metrics(cluster)
             yield from _commands(cluster, COMMANDS, expand)
             yield from _stdin_replies(voter, LINES, expand)
-            if cluster.json("status").get("cluster_version", 1) >= 2:
+            version = cluster.json("status").get("cluster_version", 1)
+            if version >= 2:
                 cluster.define(VERSION_2_SCHEDULES + schedule("again"))
                 cluster.cli("trigger", "ops/again")
                 names["succeeded"] = cluster.wait_state("again", "Succeeded")
@@ -169,6 +179,13 @@ def observed(build, folder):
                 yield from _stdin_replies(voter, VERSION_2_LINES, expand)
                 variables = re.findall(r"(?m)^PARAM_\w+", (folder / "params.txt").read_text())
                 yield from (f"environment {name}" for name in variables)
+            if version >= 3:
+                with Client.from_config(cluster.dir / "operator.toml") as client:
+                    client.submit("charge", namespace="ops", id="Order-43", args={"order": 43}, delay=3_600)
+                cluster.cli("enable", "ops/pod")
+                cluster.cli("trigger", "ops/pod")
+                yield from _commands(cluster, VERSION_3_COMMANDS, expand)
+                yield from _stdin_replies(voter, VERSION_3_LINES, expand)
 
 
 def _commands(cluster, lines, expand):
@@ -219,11 +236,11 @@ def _metrics(cluster):
             yield from (f"metric {each.name} label {label}" for each in family.samples for label in each.labels)
 
 
-def record(commit):
-    build = release_build(commit)
+def record(release):
+    build, folder = release_build(release), fixtures_of(release)
     with tempfile.TemporaryDirectory() as scratch:
         source = Path(scratch, "source")
-        export_source(commit, source)
+        export_source(COMMITS[release], source)
         done = run_python(f"{build}:{source}/sdk/python", ROOT / "tests" / "upgrades" / "declared_surface.py")
         assert done.returncode == 0, done.stderr
         found = {
@@ -231,9 +248,9 @@ def record(commit):
             "observed": {*observed(build, Path(scratch))},
         }
     for kind, lines in found.items():
-        with (RELEASES / commit / f"surface-{kind}.txt").open("x") as file:
+        with (folder / f"surface-{kind}.txt").open("x") as file:
             file.writelines(f"{line}\n" for line in sorted(lines))
-    (RELEASES / commit / MANIFEST).write_text(checksums(RELEASES / commit))
+    (folder / MANIFEST).write_text(checksums(folder))
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from fencepost.runner.management.forms.fact_text import describe_event, evidence
 from fencepost.worker.protocol import CannotTell
 from tests.support import rows
 from tests.support.checkpoint import owned_checkpoint, spec
-from tests.upgrades.freeze import RELEASES
+from tests.support.releases import fixtures_of
 from tests.upgrades.replay import load_logs
 
 AWKWARD = 'pid 7: {name} [x] "by w2/b from its ledger"'
@@ -95,9 +95,9 @@ def test_a_successful_run_stores_less_than_under_version_1(monkeypatch):
     assert shown == old_shown
 
 
-def test_the_text_that_release_3f39708_stored_parses_without_loss():
+def test_the_text_that_release_0_1_stored_parses_without_loss():
     codes = set()
-    for log in load_logs(RELEASES / "3f39708").values():
+    for log in load_logs(fixtures_of("0.1.0")).values():
         for row in log.rows.get("events", ()):
             if row.get("why") and row["op"] in legacy_text._CANDIDATES:
                 fact = legacy_text.parse_event(row["op"], row["why"], row.get("evidence"))

@@ -28,7 +28,7 @@ def stop(cluster, *names):
 
 @pytest.mark.gate
 def test_a_cluster_is_migrated_rolled_back_and_migrated_again(tmp_path):
-    old = release_build("052dd86")
+    old = release_build("0.0.1")
     with OldCluster(tmp_path, old).running() as cluster:
         data = cluster.dir / "data"
         cluster.define(schedule("lost", HANG))

@@ -4,6 +4,8 @@ import json
 import re
 import shutil
 import tarfile
+from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import pytest
 
@@ -11,16 +13,12 @@ from fencepost import Client, Refused
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import Cluster, running_cluster, wait_for
-from tests.support.releases import CLUSTER_VERSIONS
-from tests.upgrades.freeze import RELEASES
+from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
 
-pytestmark = [
-    pytest.mark.host,
-    pytest.mark.processes,
-    pytest.mark.parametrize("release", sorted(path.parent.name for path in RELEASES.glob("*/formats.json"))),
-]
+pytestmark = [pytest.mark.processes, pytest.mark.parametrize("release", CLUSTER_VERSIONS)]
 
 RUN_FIELDS = ("run_id", "schedule", "state", "reason")
+JOB_FIELDS = ("state", "reason", "run_id", "at", "submitted_at", "ended_at")
 ATTEMPT_FIELDS = ("state", "reason", "worker", "incarnation", "exit_code", "tail", "started_at", "ended_at")
 
 
@@ -28,13 +26,13 @@ def saved_cluster(folder, release):
     """Return a stopped cluster with the release's data folders, and its runs as the release showed them."""
     cluster = Cluster(folder).set_timing(sweep_s=3_600)  # retention would prune the saved runs
     shutil.rmtree(cluster.dir / "data")
-    with tarfile.open(RELEASES / release / "folders.tar.xz") as archive:
+    with tarfile.open(fixtures_of(release) / "folders.tar.xz") as archive:
         archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian's Python 3.11.2 has none
         archive.extractall(cluster.dir / "data")
     cluster_id = read_identity(cluster.dir / "data" / "node1").cluster_id
     for path in cluster.dir.glob("*.toml"):
         path.write_text(re.sub(r'(?m)^cluster_id = ".*"', f'cluster_id = "{cluster_id}"', path.read_text()))
-    return cluster, {run["schedule"]: run for run in json.loads((RELEASES / release / "runs.json").read_text())}
+    return cluster, {run["schedule"]: run for run in json.loads((fixtures_of(release) / "runs.json").read_text())}
 
 
 def summary(run):
@@ -53,15 +51,29 @@ def assert_history_kept_and_work_resumes(cluster, saved):
     assert done.returncode == 0, done.stderr
 
 
+def assert_listed_as_before(cluster, release, listing, key, name, fields):
+    listed = json.loads((fixtures_of(release) / "listings.json").read_text())
+    then, now = (next(row for row in rows if row[key] == name) for rows in (listed[listing], cluster.json(listing)))
+    fields = fields or then
+    assert {field: now[field] for field in fields} == {field: then[field] for field in fields}
+
+
+def assert_version_3_features_kept(cluster, release, saved):
+    """Check postponed, interrupted and permanently failed jobs, the hold, and the pod that was running."""
+    for job_id in ("Postponed", "Interrupted", "Permanent"):
+        assert_listed_as_before(cluster, release, "jobs", "id", job_id, JOB_FIELDS)
+    assert_listed_as_before(cluster, release, "schedules", "name", "held", ("enabled", "held"))
+    assert not any(each["worker"] for each in cluster.json("show", saved["held"]["run_id"])["attempts"])
+
+    pod = saved["running-pod"]  # the worker has no access to Kubernetes now, so it cannot learn the result
+    wait_for("the pod's run to be Unknown", lambda: cluster.json("show", pod["run_id"])["state"] == "Unknown")
+    (attempt,) = cluster.json("show", pod["run_id"])["attempts"]
+    assert attempt["execution_id"] == pod["attempts"][0]["execution_id"]
+
+
 def assert_version_2_features_kept(cluster, release, saved):
     """Check jobs, parameters, pods, the timed pause and the scoped credential."""
-    listed = json.loads((RELEASES / release / "listings.json").read_text())
-
-    def assert_same(listing, key, name, fields):
-        then, now = (next(row for row in rows if row[key] == name) for rows in (listed[listing], cluster.json(listing)))
-        fields = fields or then
-        assert {field: now[field] for field in fields} == {field: then[field] for field in fields}
-
+    assert_same = partial(assert_listed_as_before, cluster, release)
     for job_id in ("Charged", "Scheduled", "Cancelled"):
         assert_same("jobs", "id", job_id, None)
     assert_same("schedules", "name", "paused", ("enabled", "disabled_until"))
@@ -75,7 +87,7 @@ def assert_version_2_features_kept(cluster, release, saved):
     assert cluster.json("show", export)["attempts"][-1]["tail"].strip() == "42 as csv"
 
     urls = [f"http://127.0.0.1:{cluster.base + 200 + n}" for n in (1, 2, 3)]
-    with Client(urls, (RELEASES / release / "app.token").read_text()) as client:
+    with Client(urls, (fixtures_of(release) / "app.token").read_text()) as client:
         assert not client.submit("shop.charge", namespace="demo", id="Charged", args={"order": 1}).created
         assert client.job("Scheduled", namespace="demo").cancel().state == "Cancelled"
         with pytest.raises(Refused) as refused:
@@ -94,18 +106,21 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
         ]
         if CLUSTER_VERSIONS[release] >= 2:
             assert_version_2_features_kept(cluster, release, saved)
-            pod = saved["pod"]["run_id"]  # it was Pending, and its catch-up window closed an hour after the freeze
-            wait_for("the pod's run to expire", lambda: cluster.json("show", pod)["reason"] == "missed_window")
+            pod = saved["pod"]  # it was Pending, and its catch-up window closes an hour after the freeze
+            if datetime.now(UTC) > datetime.fromisoformat(pod["created_at"]) + timedelta(hours=1):
+                wait_for("its expiry", lambda: cluster.json("show", pod["run_id"])["reason"] == "missed_window")
             isolated = cluster.json("job", "show", "demo/Isolated")["run_id"]
             wait_for("the isolated task's result", lambda: cluster.json("show", isolated)["state"] == "Succeeded")
             (attempt,) = cluster.json("show", isolated)["attempts"]
             assert attempt["evidence"].endswith("returned 'rendered'")
+        if CLUSTER_VERSIONS[release] >= 3:
+            assert_version_3_features_kept(cluster, release, saved)
 
 
 def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
     cluster, saved = saved_cluster(tmp_path, release)
     attestation = ["--attester", "operator", "--statement", "All old voters are stopped", "--evidence", "never started"]
-    done = cluster.cli("restore", str(RELEASES / release / "cluster.backup"), str(cluster.dir), *attestation)
+    done = cluster.cli("restore", str(fixtures_of(release) / "cluster.backup"), str(cluster.dir), *attestation)
     assert done.returncode == 0, done.stderr
     with running_cluster(tmp_path, made=cluster):
         assert_history_kept_and_work_resumes(cluster, saved)
@@ -114,3 +129,5 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
         assert (pending["state"], pending["reason"]) == ("Unknown", "restored")
         if CLUSTER_VERSIONS[release] >= 2:
             assert_version_2_features_kept(cluster, release, saved)
+        if CLUSTER_VERSIONS[release] >= 3:
+            assert_version_3_features_kept(cluster, release, saved)

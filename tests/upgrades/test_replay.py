@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol.targets import Target, extensions_of
-from tests.support.releases import PREVIOUS
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
 from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze, run_recorder
 from tests.upgrades.log_recorder import LogRecorder
 from tests.upgrades.replay import load_logs, replay
@@ -28,15 +28,16 @@ PINNED = {
     "releases/052dd86": "5d24ffb087c9079257281e4d5d4ff0ddbdddc75fa1e871dfe7c7a321de319611",
     "releases/3f39708": "06789cfc5d57c78cf4c8182f26915752bb04fb3991038dc7300a0725dffc9ab9",
     "releases/bd6db154": "c67b2bcad49764722c4d1f0eda05130047048d52b0b211a0bb9ab0d18ffbf25b",
+    "releases/95503831": "59de7cb909515e5e09996e29228696e185860077ec8dcb204224fa0c152b7181",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
-each_release = pytest.mark.parametrize("release", sorted(path.parent.name for path in RELEASES.glob("*/formats.json")))
+each_release = pytest.mark.parametrize("release", CLUSTER_VERSIONS)
 
 
 @cache
 def logs_of(release):
-    return load_logs(RELEASES / release)
+    return load_logs(fixtures_of(release))
 
 
 def assert_same_replay(logs, prefix=""):
@@ -49,7 +50,7 @@ def assert_same_replay(logs, prefix=""):
             pytest.fail(f"{name}: the results are encoded differently")
 
 
-@each_release
+@pytest.mark.parametrize("release", [*[*CLUSTER_VERSIONS][:-1], pytest.param(PREVIOUS, marks=pytest.mark.slow)])
 def test_logs_replay_to_the_same_results_and_rows(release):
     assert_same_replay(logs_of(release))
 
@@ -59,7 +60,7 @@ def test_scenarios_replay_as_the_previous_release_runs_them(tmp_path, monkeypatc
     run_recorder(PREVIOUS, "log_recorder", tmp_path)
     logs = load_logs(tmp_path)
     assert_same_replay(logs)
-    monkeypatch.setattr(Feature.STALE_SUBMISSIONS, "since", 2)  # which the frozen logs would not reveal
+    monkeypatch.setattr(Feature.STALE_SUBMISSIONS, "since", ops.RELEASED_VERSION + 1)
     with pytest.raises(AssertionError, match="resubmission_after_restore"):
         assert_same_replay(logs, "scenarios::resubmission")
 
@@ -88,12 +89,28 @@ def test_this_build_can_record_the_scenarios():
 def test_replay_detects_a_version_3_behavior_in_version_2(monkeypatch, feature, scenario):
     monkeypatch.setattr(feature, "since", 2)
     with pytest.raises(AssertionError, match=r": (result|rows) of"):
-        assert_same_replay(logs_of("bd6db154"), f"scenarios::{scenario}")
+        assert_same_replay(logs_of("0.2.0"), f"scenarios::{scenario}")
 
 
-@pytest.mark.parametrize(("release", "count"), [("3f39708", 34), ("bd6db154", 40)])
+@pytest.mark.parametrize(
+    ("feature", "scenario"),
+    [
+        (Feature.BOUNDED_ATTEMPTS, "failed_starts"),
+        (Feature.DEADLINE_AT_PERMIT, "permit_after_the_deadline"),
+        (Feature.HELD_RUNS, "pause(command, hold)"),
+        (Feature.STALE_SUBMISSIONS, "resubmission_after_restore"),
+        (Feature.STOP_RESULTS, "outcome(command, cancel, stopped_succeeded)"),
+    ],
+)
+def test_replay_detects_a_behavior_missing_from_version_3(monkeypatch, feature, scenario):
+    monkeypatch.setattr(feature, "since", 4)
+    with pytest.raises(AssertionError, match=r": (result|rows) of"):
+        assert_same_replay(logs_of("0.3.0"), f"scenarios::{scenario}")
+
+
+@pytest.mark.parametrize(("release", "count"), [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43)])
 def test_the_logs_cover_every_operation_type(release, count):
-    structs = json.loads((RELEASES / release / "formats.json").read_text())["structs"]
+    structs = json.loads((fixtures_of(release) / "formats.json").read_text())["structs"]
     released = {op.__name__ for op in get_args(ops.Op)} & structs.keys()
     assert len(released) == count
     assert set().union(*(log.operations() for log in logs_of(release).values())) == released
@@ -104,17 +121,17 @@ def test_replay_detects_a_reworded_notification(monkeypatch):
         legacy_text._TEXTS, "failed", legacy_text._TEXTS["failed"].replace("its run of", "run scheduled for")
     )
     with pytest.raises(AssertionError, match=r"test_notices::.*: (result|rows) of"):
-        assert_same_replay(logs_of("3f39708"), "test_notices")
+        assert_same_replay(logs_of("0.1.0"), "test_notices")
 
 
 def test_replay_detects_a_reworded_audit_event(monkeypatch):
     monkeypatch.setitem(legacy_text.EVENT_EVIDENCE, "blocked", "run {run_id} is unfinished")
     with pytest.raises(AssertionError, match="rows of events"):
-        assert_same_replay(logs_of("3f39708"), "test_stories")
+        assert_same_replay(logs_of("0.1.0"), "test_stories")
 
 
 def test_version_1_notifications_keep_their_text():
-    saved = json.loads((RELEASES / "3f39708" / "notifications.json").read_text())
+    saved = json.loads((fixtures_of("0.1.0") / "notifications.json").read_text())
     news = msgspec.convert(saved["news"], list[NotificationEvent])
     for trigger, body in saved["bodies"]:
         assert legacy_text.notification_body(msgspec.convert(trigger, OnNews).body, "demo/rule", news, 99) == body
@@ -123,7 +140,7 @@ def test_version_1_notifications_keep_their_text():
 
 @each_release
 def test_existing_targets_keep_their_bytes_and_digests(release):
-    saved = json.loads((RELEASES / release / "targets.json").read_text())
+    saved = json.loads((fixtures_of(release) / "targets.json").read_text())
     assert {json.loads(text)["kind"] for text in saved.values()} >= {"command", "webhook", "task", "remote"}
     for digest, text in saved.items():
         target = msgspec.json.decode(text, type=Target)

@@ -1,4 +1,4 @@
-"""The current build reads the logs, messages and data folders in `saved/`, which shipped with release 3f39708.
+"""The current build reads the logs, messages and data folders in `saved/`, which shipped with release 0.1.0.
 
 A failure means that the two builds cannot work together. Fix the code as "Versions" in cluster/DESIGN.md describes; the
 fixtures are never regenerated.

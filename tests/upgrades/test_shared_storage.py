@@ -6,8 +6,8 @@ import pytest
 
 from fencepost.cluster.entry import REGULAR
 from tests.support.processes import ROOT
-from tests.support.releases import CLUSTER_VERSIONS, release_build, run_python
-from tests.upgrades.freeze import HERE, RELEASES
+from tests.support.releases import CLUSTER_VERSIONS, fixtures_of, release_build, run_python
+from tests.upgrades.freeze import HERE
 from tests.upgrades.replay import load_logs
 
 pytestmark = pytest.mark.host
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.host
 
 def covering_logs(release):
     """Return a few logs that together use every operation type and fill every column that any log fills."""
-    logs = [log for log in load_logs(RELEASES / release).values() if all(kind == "command" for kind, _ in log.steps)]
+    logs = [log for log in load_logs(fixtures_of(release)).values() if all(kind == "command" for kind, _ in log.steps)]
     features = [
         log.operations() | {(table, column) for table, rows in log.rows.items() for row in rows for column in row}
         for log in logs

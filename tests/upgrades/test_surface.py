@@ -9,21 +9,21 @@ import pytest
 from fencepost.cli.parser import Parser
 from fencepost.commands import parser
 from tests.support.processes import ROOT
+from tests.support.releases import COMMITS, fixtures_of
 from tests.upgrades.declared_surface import declared
-from tests.upgrades.surface import RELEASES, documented, observed
+from tests.upgrades.surface import documented, observed
 
 
 def snapshot(release, kind):
-    return set((RELEASES / release / f"surface-{kind}.txt").read_text().splitlines())
+    return set((fixtures_of(release) / f"surface-{kind}.txt").read_text().splitlines())
 
 
 def assert_complete(kind, current):
-    releases = [folder.name for folder in RELEASES.iterdir() if folder.is_dir()]
     # `FIELD=VALUE` is still valid if the field is no longer restricted to a list of values.
     unrestricted = current - {line.partition("=")[0] for line in current if "=" in line}
     missing = [
         f"{release}: {line}"
-        for release in releases
+        for release in COMMITS
         for line in sorted(snapshot(release, kind) - current)
         if line.partition("=")[0] not in unrestricted
     ]
@@ -34,7 +34,7 @@ def test_every_declared_interface_of_every_release_exists():
     assert_complete("declared", {*declared(), *documented(ROOT)})
 
 
-@pytest.mark.parametrize("release", sorted(folder.name for folder in RELEASES.iterdir() if folder.is_dir()))
+@pytest.mark.parametrize("release", COMMITS)
 def test_option_abbreviations_keep_their_meaning(release):
     released, root = defaultdict(set), parser()
     for line in snapshot(release, "declared"):
@@ -73,6 +73,6 @@ def test_a_running_cluster_produces_everything_that_every_release_did(tmp_path):
         ("observed", "stdin .*more.command"),
     ],
 )
-def test_the_check_detects_what_release_3f39708_removed(kind, removed):
-    with pytest.raises(AssertionError, match=f"052dd86: {removed}"):
-        assert_complete(kind, snapshot("3f39708", kind))
+def test_the_check_detects_what_release_0_1_removed(kind, removed):
+    with pytest.raises(AssertionError, match=f"0.0.1: {removed}"):
+        assert_complete(kind, snapshot("0.1.0", kind))

@@ -1,6 +1,5 @@
 """Every change to commands and tables since a release follows the rules under "Versions" in cluster/DESIGN.md."""
 
-import hashlib
 import json
 from typing import Annotated, Literal
 
@@ -12,10 +11,10 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, SINCE, required_version
 from fencepost.runner.checkpoint.tables import schema
 from fencepost.runner.schedule_spec import OnNews
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
 from tests.upgrades.formats import describe_sql, describe_structs
-from tests.upgrades.freeze import RELEASES
 
-FORMATS = {path.parent.name: json.loads(path.read_text()) for path in sorted(RELEASES.glob("*/formats.json"))}
+FORMATS = {release: json.loads((fixtures_of(release) / "formats.json").read_text()) for release in CLUSTER_VERSIONS}
 CLOSED = {"Binding", "Command", "Endpoint", "SecretName"}
 """Structs that cannot gain fields: older workers reject them, or the proposer does not check them."""
 
@@ -80,10 +79,14 @@ def test_tables_only_gain_what_the_release_can_ignore(release):
     assert list(table_violations(FORMATS[release]["sql"], describe_sql(schema.STATEMENTS))) == []
 
 
+def test_the_released_version_is_that_of_the_last_release():
+    assert {release: formats["version"] for release, formats in FORMATS.items()} == CLUSTER_VERSIONS
+    assert CLUSTER_VERSIONS[PREVIOUS] == ops.RELEASED_VERSION
+
+
 def test_no_feature_is_added_to_a_released_version():
-    released = sorted((feature.since, feature.name) for feature in Feature if feature.since <= ops.RELEASED_VERSION)
-    digest = hashlib.sha256(repr(released).encode()).hexdigest()[:16]
-    assert digest == "6863188e327aad5a", f"a new feature needs a version above {ops.RELEASED_VERSION}"
+    released = {feature.name: feature.since for feature in Feature if feature.since <= ops.RELEASED_VERSION}
+    assert released == FORMATS[PREVIOUS]["features"], f"a new feature needs a version above {ops.RELEASED_VERSION}"
     assert max(feature.since for feature in Feature) <= ops.VERSION
 
 

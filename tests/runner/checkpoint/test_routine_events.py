@@ -1,7 +1,5 @@
 """The compact encoding of routine events is invisible to readers of the audit log."""
 
-from pathlib import Path
-
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -14,6 +12,7 @@ from fencepost.runner.checkpoint.tables import events, queries, routine_events
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.schema import CHANGES
 from tests.support.checkpoint import CheckpointDriver, owned_checkpoint
+from tests.support.releases import fixtures_of
 from tests.upgrades import replay
 
 RUN = "019b76da-a800-8001-a417-3dc0b004bce8"
@@ -101,7 +100,7 @@ def answers_after_upgrade(log, db, *, use_short_path=True):
 @pytest.mark.slow
 def test_answers_equal_those_from_a_single_table(monkeypatch):
     kinds, db = set(), CheckpointDriver().db
-    for name, log in replay.load_logs(Path(replay.__file__).parent / "releases" / "3f39708").items():
+    for name, log in replay.load_logs(fixtures_of("0.1.0")).items():
         compact, stored = answers_after_upgrade(log, db)
         kinds |= stored
         with monkeypatch.context() as patch:

@@ -1,0 +1,65 @@
+"""The current build reads the unreplicated files of each release: pod rows, learned addresses and invitations."""
+
+import json
+import tarfile
+from contextlib import closing
+from dataclasses import replace
+
+import msgspec
+import pytest
+
+from fencepost.config.files import load_node, load_worker
+from fencepost.config.voter_addresses import current_admission_urls, with_learned_addresses
+from fencepost.main import main
+from fencepost.provisioning.voter_invitations import load_invitations
+from fencepost.worker.ledger.recovery import work_ref
+from fencepost.worker.ledger.row import RowState
+from tests.support.ledger import open_ledger
+from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
+from tests.upgrades.test_saved import holds
+
+pytestmark = pytest.mark.parametrize("release", [name for name, version in CLUSTER_VERSIONS.items() if version >= 3])
+
+
+def unpack_replacement(release, folder):
+    saved = json.loads((fixtures_of(release) / "replacement.json").read_text())
+    for name, text in saved["files"].items():
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_text(text)
+    return saved
+
+
+def test_a_ledger_still_locates_its_running_pod(tmp_path, release):
+    with tarfile.open(fixtures_of(release) / "folders.tar.xz") as archive:
+        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian's Python 3.11.2 has none
+        archive.extractall(tmp_path)
+    runs = json.loads((fixtures_of(release) / "runs.json").read_text())
+    (run,) = (each for each in runs if each["schedule"] == "running-pod")
+    (attempt,) = run["attempts"]
+    with closing(open_ledger(tmp_path / "worker1", worker="worker1")) as ledger:
+        row = ledger.row(run["run_id"], 1)
+    assert (row.state, row.token) == (RowState.ACCEPTED, attempt["permit"])
+    assert (work_ref(row).kind, work_ref(row).execution_id) == ("pod", attempt["execution_id"])
+
+
+def test_a_voter_and_a_worker_keep_the_address_that_they_learned(tmp_path, release):
+    saved = unpack_replacement(release, tmp_path)
+    assert main(["init", str(tmp_path / "new")]) == 0
+    urls = tuple(saved["admission_urls"])
+    voter, worker = load_node(tmp_path / "new" / "node1.toml"), load_worker(tmp_path / "new" / "worker.toml")
+    voter = replace(voter, data_dir=tmp_path / "node1", voters=saved["voters"], admission_urls=urls)
+    worker = replace(worker, data_dir=tmp_path / "worker1", admission_urls=urls)
+
+    def moved(urls):
+        return [url.replace("127.0.0.3", "127.0.0.9") for url in urls]
+
+    assert [*with_learned_addresses(voter).voters.values()] == moved(saved["voters"].values())
+    assert [*with_learned_addresses(voter).admission_urls] == moved(urls) != [*urls]
+    assert [*current_admission_urls(worker)] == moved(urls)
+
+
+def test_open_and_used_voter_invitations_are_kept(tmp_path, release):
+    saved = unpack_replacement(release, tmp_path)
+    invitations = load_invitations(tmp_path / "node1")
+    assert {name: each.closed for name, each in invitations.items()} == {"node2": None, "node3": "it was used"}
+    assert holds(msgspec.to_builtins([*invitations.values()]), json.loads(saved["files"]["node1/invitations.json"]))
