@@ -3,7 +3,7 @@ PYTHON ?= python3
 VENV := .venv
 READY := $(VENV)/.ready
 JOBS ?= 3
-PARTS := seeds mutants storms host python
+PARTS := seeds mutants storms host python lowest
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
@@ -66,6 +66,13 @@ extended-seeds extended-mutants extended-storms extended-host: extended-%: $(VEN
 extended-python:
 	@test -x $(NEWEST_PYTHON) || { echo "$(NEWEST_PYTHON) is missing: run .ci/install --extended, or set NEWEST_PYTHON" >&2; exit 1; }
 	$(MAKE) test test-processes PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/newest
+
+# The lowest version that pyproject.toml allows of each dependency, in an environment of its own.
+extended-lowest:
+	$(MAKE) $(VENV)/lowest/.ready VENV=$(VENV)/lowest
+	$(VENV)/lowest/bin/python -m tests.project.lowest_versions > $(VENV)/lowest/pins.txt
+	$(VENV)/lowest/bin/python -m pip install --quiet --disable-pip-version-check -r $(VENV)/lowest/pins.txt
+	$(MAKE) test VENV=$(VENV)/lowest
 
 # Tests whose result depends on the Python version. Those of eager tasks are skipped before Python 3.12.
 test-processes: $(VENV)/host
