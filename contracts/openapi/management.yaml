@@ -6422,7 +6422,6 @@ components:
       - worker
       - evidence
       - detected
-      - message
       properties:
         worker:
           type: string
@@ -6431,9 +6430,6 @@ components:
           type: string
         detected:
           description: when the owner confirmed it.
-          type: string
-        message:
-          description: the problem and its fix, in full sentences.
           type: string
     RotateCredentialBody:
       description: Body of POST /v1/credentials/rotate; `invitation` as in `AddCredentialBody`.
@@ -7432,7 +7428,7 @@ components:
           - $ref: '#/components/schemas/RollbackForm'
           - type: 'null'
         rollback_reports:
-          description: workers that get no work because they report a rollback; null unless this voter is the owner.
+          description: see `WorkersForm`; null unless this voter is the owner.
           type:
           - array
           - 'null'
@@ -8036,6 +8032,7 @@ components:
       - clock
       - overloaded
       - stranded
+      - rollback_reports
       properties:
         workers:
           description: workers that have polled this owner and still have a valid credential.
@@ -8072,6 +8069,11 @@ components:
           - 'null'
           items:
             $ref: '#/components/schemas/StrandedForm'
+        rollback_reports:
+          description: workers that get no work because they report a rollback; long lists are truncated.
+          type: array
+          items:
+            $ref: '#/components/schemas/RollbackForm'
     Problem:
       description: RFC 9457.
       type: object

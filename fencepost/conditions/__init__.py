@@ -6,13 +6,13 @@
 from collections.abc import Iterable
 from typing import Final
 
-from fencepost.conditions import voters, work, workers
+from fencepost.conditions import history, voters, work, workers
 from fencepost.conditions.definition import Condition, ConditionType, Finding
 from fencepost.models.cluster import StatusForm
 from fencepost.models.wording import MAX_NAMED, abbreviate
 
 TYPES: Final[dict[str, ConditionType]] = {
-    each.name: each for module in (voters, workers, work) for each in module.catalog.types
+    each.name: each for module in (history, voters, workers, work) for each in module.catalog.types
 }
 """By name, in the order in which they are shown."""
 

@@ -78,8 +78,9 @@ def _worker_refused(status: StatusForm) -> Iterator[Finding]:
     next_step="Check its log and disk space.",
 )
 def _worker_no_capacity(status: StatusForm) -> Iterator[Finding]:
+    stopped = {report.worker for report in status.rollback_reports or ()}
     for worker in status.workers or ():
-        if health.worker_state(worker, status) is WorkerState.NO_CAPACITY:
+        if health.worker_state(worker, status) is WorkerState.NO_CAPACITY and worker.name not in stopped:
             yield Finding(f"{worker.name} is idle but accepts no work.", worker.name)
 
 

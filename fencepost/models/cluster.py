@@ -166,6 +166,19 @@ class StrandedForm(Struct, frozen=True, kw_only=True):
     says: str
 
 
+class RollbackForm(Struct, frozen=True):
+    """A worker's evidence that the voters have lost committed history.
+
+    Attributes:
+        evidence: `token`, `epoch`, `claim` or `reported`. Clients must tolerate other values.
+        detected: when the owner confirmed it.
+    """
+
+    worker: str
+    evidence: str
+    detected: str
+
+
 class WorkersForm(Struct, frozen=True):
     """Worker and clock status, known only to the owner.
 
@@ -177,6 +190,7 @@ class WorkersForm(Struct, frozen=True):
         clock: `ok`, `clock_stepped` or `clock_behind`.
         overloaded: namespaces with more work than the cluster can start, and since when; long lists are truncated.
         stranded: work that cannot start, or has waited long; long lists are truncated.
+        rollback_reports: workers that get no work because they report a rollback; long lists are truncated.
     """
 
     workers: list[WorkerForm]
@@ -186,6 +200,7 @@ class WorkersForm(Struct, frozen=True):
     clock: str
     overloaded: dict[str, str] = {}
     stranded: list[StrandedForm] | None = None
+    rollback_reports: list[RollbackForm] = []
 
 
 class FreezeForm(Struct, frozen=True):
@@ -194,21 +209,6 @@ class FreezeForm(Struct, frozen=True):
     since: str
     by: str
     because: str | None
-
-
-class RollbackForm(Struct, frozen=True):
-    """A worker's evidence that the voters have lost committed history.
-
-    Attributes:
-        evidence: `token`, `epoch`, `claim` or `reported`. Clients must tolerate other values.
-        detected: when the owner confirmed it.
-        message: the problem and its fix, in full sentences.
-    """
-
-    worker: str
-    evidence: str
-    detected: str
-    message: str
 
 
 class CallerForm(Struct, frozen=True):
@@ -242,7 +242,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         now: timestamp of the latest command; never decreases.
         frozen: null unless the cluster is frozen.
         rollback: null unless lost history has frozen the cluster until a restore.
-        rollback_reports: workers that get no work because they report a rollback; null unless this voter is the owner.
+        rollback_reports: see `WorkersForm`; null unless this voter is the owner.
         backup: when the latest verified backup was recorded; null if there is none.
         timing: effective timing settings, in seconds.
         unresolved: attempts in the caller's namespaces that await attestation; `fencepost unknown` lists them.

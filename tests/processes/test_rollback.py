@@ -50,7 +50,7 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
         restart_voter(cluster, revert)
         rollback = wait_for("the halt", lambda: cluster.json("status")["rollback"])
         assert rollback["evidence"] == ("epoch" if later_epochs else "token")
-        assert "fencepost backup --from" in rollback["message"]
+        assert "fencepost backup --from" in cluster.cli("status").stdout
         refused = cluster.cli("unfreeze")
         assert refused.returncode != 0
         assert "fencepost restore" in refused.stderr

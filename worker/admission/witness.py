@@ -12,14 +12,14 @@ from fencepost.worker.ledger.row import LedgerRow, RowState
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import MAX_ITEMS, VERSION, Claim, PermitRequest, Permits, PollReply
 from fencepost.worker.protocol.history import ROLLBACK_RECOVERY, RollbackProof
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 _log = get_logger("worker.polling")
 REPEAT_S: Final = 60.0
 """The interval between log lines about a lasting problem."""
 DEPOSED_S: Final = 15.0
 """A deposed owner stops answering well within this time."""
-_PERMIT_LOST: Final = frozenset({"fenced", "worker_differs"})
-"""Denials which show that an attempt never had a permit, or not for this worker."""
+_STAYS_WITH_WORKER: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if not row.runs_elsewhere)
 
 
 class Witness:
@@ -81,7 +81,7 @@ class Witness:
         except RequestFailed:
             return {row.binding.run_id for row in rows}
         for row, answer in zip(asked, answers, strict=True):
-            if answer.kind == "denied" and answer.reason in _PERMIT_LOST:
+            if answer.kind == "denied" and _proves_lost_permit(row, answer.reason):
                 self._ledger.record_rollback(RollbackProof("claim", row.binding.run_id, row.binding.attempt))
         return set()
 
@@ -106,3 +106,8 @@ class Witness:
 def _may_be_done(row: LedgerRow) -> bool:
     """Return whether a consumed attempt did anything but fail."""
     return row.state is not RowState.ENDED or row.outcome is None or row.outcome.succeeded
+
+
+def _proves_lost_permit(row: LedgerRow, denial: str | None) -> bool:
+    """Return whether the attempt never had a permit, or had it for another worker, which cannot have adopted it."""
+    return denial == "fenced" or (denial == "worker_differs" and row.kind in _STAYS_WITH_WORKER)

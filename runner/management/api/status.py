@@ -14,6 +14,7 @@ from fencepost.models.cluster import (
     FreezeForm,
     HeldUpForm,
     PlacesForm,
+    RollbackForm,
     StatusForm,
     StrandedForm,
     TroubledForm,
@@ -24,7 +25,7 @@ from fencepost.models.cluster import (
 )
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
-from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
+from fencepost.runner.checkpoint.apply.freeze import Freeze, Rollback, current_freeze
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.ids import format_timestamp
@@ -34,7 +35,6 @@ from fencepost.runner.management.api.resources.webhooks import undelivered_notif
 from fencepost.runner.management.api.run_totals import run_totals
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
-from fencepost.runner.management.forms.rollback import report_forms, rollback_form
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
 from fencepost.worker.protocol.slots import Places, Taken
 
@@ -63,7 +63,11 @@ def workers_form(
     stranded = [_stranded_form(key, groups[key]) for key in waits_last[:MAX_LISTED]]
     visible = (each for each in owner.overloaded().items() if may_access(principal, each[0]))
     overloaded = {name: format_timestamp(since_ms // 1000 * 1000) for name, since_ms in islice(visible, MAX_LISTED)}
-    return WorkersForm(workers, unseen, refused, unserved_tasks, owner.clock_state(), overloaded, stranded)
+    reports = [
+        RollbackForm(name, report.evidence.kind, format_timestamp(report.detected_ms))
+        for name, report in sorted(owner.rollback_reports().items())[:MAX_LISTED]
+    ]
+    return WorkersForm(workers, unseen, refused, unserved_tasks, owner.clock_state(), overloaded, stranded, reports)
 
 
 def _credential(worker: str) -> str:
@@ -146,6 +150,10 @@ def _freeze_form(freeze: Freeze, principal: Principal) -> FreezeForm:
     return FreezeForm(format_timestamp(freeze.since_ms), freeze.by, freeze.because if may_read else None)
 
 
+def _rollback_form(rollback: Rollback | None) -> RollbackForm | None:
+    return rollback and RollbackForm(rollback.worker, rollback.evidence, format_timestamp(rollback.detected_ms))
+
+
 def _voter_forms(status: Status, clock_offsets: Mapping[str, float]) -> list[VoterForm]:
     """Describe each voter for the status response; `clock_offsets` holds clock offsets in seconds."""
     return [
@@ -213,8 +221,8 @@ def status_form(
         clock=None if owner_view is None else owner_view.clock,
         now=format_timestamp(head.now_ms),
         frozen=None if freeze is None else _freeze_form(freeze, principal),
-        rollback=None if freeze is None or freeze.rollback is None else rollback_form(freeze.rollback),
-        rollback_reports=report_forms(owner.rollback_reports())[:MAX_LISTED] if owner.is_owner else None,
+        rollback=_rollback_form(freeze and freeze.rollback),
+        rollback_reports=None if owner_view is None else owner_view.rollback_reports,
         backup=None if backup_ms is None else format_timestamp(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
         unresolved=totals.unresolved,

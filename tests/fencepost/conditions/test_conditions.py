@@ -11,6 +11,7 @@ LOW = {"disk_low": True}
 FULL = LOW | {"disk_full": True}
 SILENT = {"name": "w1", "last_contact_s": 30.0}
 STRANDED = {"namespace": "shop", "cause": "task", "schedules": 0, "jobs": 0, "runs": 3}
+ROLLBACK = {"worker": "w1", "evidence": "token"}
 DRAINED = {"name": "w1", "drained": "2026-01-01T00:00:00Z"}
 
 
@@ -75,6 +76,16 @@ def test_healthy_states(fields):
     ("fields", "codes", "detail"),
     [
         ({"frozen": {"by": "olga", "because": "migration"}}, "frozen", "olga (migration)"),
+        (
+            {"frozen": {"by": "node1"}, "rollback": ROLLBACK, "rollback_reports": [ROLLBACK]},
+            "rollback",
+            "backup --from",
+        ),
+        (
+            {"rollback_reports": [ROLLBACK], "workers": [{"name": "w1", "takes_nothing": True}]},
+            "rollback_reported",
+            "w1 has seen a fencing token",
+        ),
         ({"trouble": "disk full"}, "not_ready", "disk full"),
         ({"faults": [DOWN]}, "voter_unreachable", "One more failure"),
         ({"faults": [DOWN, DOWN]}, "voter_unreachable", "majority"),

@@ -1,0 +1,53 @@
+"""Conditions of voters whose data was rolled back."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from fencepost.conditions.definition import Catalog, Finding
+from fencepost.models.cluster import RollbackForm, StatusForm
+
+_RECOVERY: Final = (
+    "all voters, then run `fencepost backup --from` on the newest data directory and `fencepost restore`"
+    " (docs/recovery.md, section 11)."
+)
+_EVIDENCE: Final = {
+    "token": "has seen a fencing token that the voters have lost",
+    "epoch": "has seen an owner that the voters have no record of",
+    "claim": "has launched an attempt that the voters have no record of",
+}
+
+catalog: Final = Catalog()
+
+
+@catalog.define(
+    "rollback",
+    "critical",
+    subject="cluster",
+    cause="A worker proved that the voters have lost history, as after reverting a VM. No work starts until a restore.",
+    next_step=f"Stop {_RECOVERY}",
+    notify_after_s=0.0,
+)
+def _rollback(status: StatusForm) -> Iterator[Finding]:
+    if (rollback := status.rollback) is not None:
+        yield Finding(
+            f"The voters' data was rolled back: {rollback.worker} {_describe(rollback)}."
+            " No work starts, because it may already have run."
+        )
+
+
+@catalog.define(
+    "rollback_reported",
+    "critical",
+    subject="worker",
+    cause="A restricted worker reports lost history that the cluster cannot authenticate. Only that worker is stopped.",
+    next_step=f"If no voter was reverted, give the worker an empty data directory. Otherwise stop {_RECOVERY}",
+    notify_after_s=0.0,
+)
+def _rollback_reported(status: StatusForm) -> Iterator[Finding]:
+    for report in status.rollback_reports or () if status.rollback is None else ():
+        cause = f"Possible rollback: {{}} {_describe(report)}, and gets no work. Other workers may repeat work."
+        yield Finding(cause, report.worker, label=report.worker)
+
+
+def _describe(rollback: RollbackForm) -> str:
+    return _EVIDENCE.get(rollback.evidence, "has a record of an earlier rollback in this generation")
