@@ -121,7 +121,7 @@ class Invocation:
         if self._stopping:  # let a stop that arrived during the submission reach work that starts in `observe`
             async with self._lock:
                 pass
-        await self._store_and_report(await await_result(work, self.key, self._store_and_report))
+        await self._store_and_report(await await_result(work, self.key, self._context.ledger, self._store_and_report))
         work.release()
 
     async def _store_and_report(self, command: StoreReceipt | StoreOutcome | MarkLost) -> None:

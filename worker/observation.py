@@ -2,13 +2,23 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Protocol, cast
+from typing import Final, Protocol, cast
 
 from fencepost.log import get_logger
-from fencepost.worker.engine.base import InterruptibleWork, KillableWork, OutcomeUnknown, Work
+from fencepost.worker.engine.base import InterruptibleWork, KillableWork, OutcomeUnknown, StillRunning, Work
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.row import LedgerRow, MarkLost, RecordStop, StoreOutcome, StoreReceipt, outcome_command
-from fencepost.worker.outcome import Receipt
+from fencepost.worker.ledger.row import (
+    LedgerRow,
+    MarkLost,
+    RecordStop,
+    RowState,
+    StoreOutcome,
+    StoreReceipt,
+    outcome_command,
+)
+from fencepost.worker.outcome import Outcome, Receipt
+
+_ANSWER_POLL_S: Final = 0.5
 
 _log = get_logger("worker.observation")
 
@@ -65,25 +75,33 @@ def kill_work(work: Work | None) -> bool:
 
 
 async def await_result(
-    work: Work, key: Key, store_receipt: Callable[[StoreReceipt], Awaitable[None]]
+    work: Work, key: Key, ledger: Ledger, store: Callable[[StoreReceipt | MarkLost], Awaitable[None]]
 ) -> StoreOutcome | MarkLost:
     """Wait for work to finish or be lost, and return the ledger command that records it.
 
     Cancellation leaves the work running.
 
     Args:
-        store_receipt: stores a receipt that arrives late because the response to the submission was lost.
+        store: stores a receipt that arrives late because the response to the submission was lost, or an unconfirmed
+            stop. The attempt keeps its slot after the latter.
     """
-    while isinstance(result := await _observe_once(work, key), Receipt):
-        await store_receipt(StoreReceipt(result))
+    while isinstance(result := await _observe_once(work, key), Receipt | StillRunning):
+        await store(StoreReceipt(result) if isinstance(result, Receipt) else MarkLost(result.evidence, alive=True))
+    while _awaits_answer(ledger.row(*key)):  # noqa: ASYNC110 - rare, and the ledger has no notifications
+        await asyncio.sleep(_ANSWER_POLL_S)
     return result
 
 
-async def _observe_once(work: Work, key: Key) -> StoreOutcome | MarkLost | Receipt:
-    """Await `work.observe()` and return its receipt, or the command that stores its outcome or its logged error."""
+def _awaits_answer(row: LedgerRow | None) -> bool:
+    """Return whether a row would deny a result, because the report of its unconfirmed stop is unanswered."""
+    return row is not None and row.state is RowState.LOST and row.answer is None
+
+
+async def _observe_once(work: Work, key: Key) -> StoreOutcome | MarkLost | Receipt | StillRunning:
+    """Await `work.observe()` and return its interim result, or the command that stores its outcome or logged error."""
     try:
         result = await work.observe()
-        return result if isinstance(result, Receipt) else outcome_command(result)
+        return outcome_command(result) if isinstance(result, Outcome) else result
     except OutcomeUnknown as fault:
         _log.error("outcome_unknown", run_id=key[0], attempt=key[1], why=str(fault))
         return MarkLost(f"outcome_unknown: {fault}", fault.alive)
@@ -110,7 +128,7 @@ class ResumedAttempt:
 
     async def run(self) -> None:
         """Wait for the work, store and report its result, then release the engine's resources."""
-        await self._store_and_report(await await_result(self._work, self.key, self._store_and_report))
+        await self._store_and_report(await await_result(self._work, self.key, self._ledger, self._store_and_report))
         self._work.release()
 
     async def _store_and_report(self, result: StoreReceipt | StoreOutcome | MarkLost) -> None:

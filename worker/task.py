@@ -38,12 +38,14 @@ class StopRequest:
         was_seen: the task read `Run.cancelled` as true, or the request reached it in another way.
         has_returned: the function has finished; only its hooks and tracked work can still be running.
         fails_for: `timeout` or `shutdown`, if the request is known to be one of those and so fails the attempt.
+        on_first_read: called when the task first reads `Run.cancelled` as true, unless it was cancelled before that.
     """
 
     is_set = False
     was_seen = False
     has_returned = False
     fails_for = ""
+    on_first_read: Callable[[], None] | None = None
 
 
 EXITING_HOOKS: Final[ContextVar[StopRequest | None]] = ContextVar("fencepost_exiting_hooks", default=None)
@@ -89,13 +91,16 @@ class Run:
         if not request.is_set:
             return False
         if EXITING_HOOKS.get() is not request:
-            request.was_seen = True
+            notify, request.on_first_read, request.was_seen = request.on_first_read, None, True
+            if notify is not None:
+                notify()
         return True
 
     def raise_if_cancelled(self) -> None:
         """Raise `asyncio.CancelledError` if the task should stop. A blocking function must call this regularly.
 
-        The attempt is then Cancelled or, after a timeout or shutdown, Failed and subject to `retry`.
+        The attempt is then Cancelled or, after a timeout or shutdown, Failed and subject to `retry`. If work that the
+        task handed off is running and does not fail, the attempt may be complete and is not retried.
         """
         if self.cancelled:
             from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and blocking tasks rarely need it

@@ -7,20 +7,18 @@ from http import HTTPStatus
 from itertools import count
 from typing import Final, TypeAlias
 
-from msgspec.structs import replace
-
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.workers.assignment import FRESH_POLLS
 from fencepost.testing.memory_voter import NAME, TIMING, ManualClock, MemoryVoter
 from fencepost.testing.prepared_call import PreparedCall
 from fencepost.worker.admission.reports import pending_reports, poll_entry
 from fencepost.worker.engine.base import Refused
-from fencepost.worker.engine.outcome_table import Ending
+from fencepost.worker.engine.outcome_table import StopCause
 from fencepost.worker.engine.signature import Signature, signatures
-from fencepost.worker.engine.task_attempt import accept_arguments, build_run, failure_ending, task_outcome
+from fencepost.worker.engine.task_attempt import accept_arguments, build_run, task_ending, task_outcome
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.webhook_response import response_outcome
-from fencepost.worker.ledger.row import LedgerRow, RowState
+from fencepost.worker.ledger.row import LedgerRow, RowState, outcome_command, step
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.protocol import (
     VERSION,
@@ -37,7 +35,7 @@ from fencepost.worker.protocol import (
     WebhookTarget,
 )
 from fencepost.worker.protocol.targets import method_of, supported_extensions
-from fencepost.worker.task import Function, registered
+from fencepost.worker.task import Function, registered, stop_request
 
 _PRINCIPAL: Final = Principal(NAME, "worker")
 _BUSY: Final = Held(NAME, 1, "ended", observable=True)
@@ -165,16 +163,18 @@ class InlineWorker:
         except Refused as refusal:
             self._report(row, refused_outcome(str(refusal), now_ms))
             return
-        call = PreparedCall(partial(task.function, run, **arguments), run, task.is_async)
+        call = PreparedCall(partial(task.function, run, **arguments), run, task.is_async, task.package)
         result = yield call
-        ending = Ending.COMPLETED if result.succeeded else failure_ending(result)
-        self._report(row, task_outcome(result.with_note(dropped), ending, None, self.clock.now_ms))
+        cause = StopCause.SHUTDOWN if call.interruption is not None and stop_request(run).is_set else None
+        ending = task_ending(result, saw_stop=cause is not None and stop_request(run).was_seen)
+        self._report(row, task_outcome(result.with_note(dropped), ending, cause, self.clock.now_ms))
         if call.interruption is not None:
             raise call.interruption
 
     def _report(self, row: LedgerRow, outcome: Outcome) -> None:
-        (report,) = pending_reports(replace(row, state=RowState.ENDED, outcome=outcome))
-        assert not isinstance(report, FenceRequest), "the attempt has its permit"
+        ended, _ = step(row, outcome_command(outcome), now_ms=self.clock.now_ms)
+        assert ended is not None
+        reports = [each for each in pending_reports(ended) if not isinstance(each, FenceRequest)]
         with self.voter.lock:
-            self.voter.run(self.voter.admission.reports(_PRINCIPAL, Reports(VERSION, next(self._numbers), [report])))
+            self.voter.run(self.voter.admission.reports(_PRINCIPAL, Reports(VERSION, next(self._numbers), reports)))
             del self._rows[row.binding.run_id, row.binding.attempt]

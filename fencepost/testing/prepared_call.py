@@ -6,11 +6,17 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass
+from typing import Final
 
 from fencepost.testing.virtual_loop import close_after, outside_event_loop
-from fencepost.worker.engine.task_hooks import call_async, call_blocking
+from fencepost.worker.engine import instrumentation
+from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.task import Run, registered_hooks
+from fencepost.worker.engine.tracking import Tracker
+from fencepost.worker.task import CURRENT_TRACKER, Run, registered_hooks
+
+_STOP_GRACE_S: Final = 10.0
+_POLL_S: Final = 0.005
 
 
 @dataclass(slots=True)
@@ -20,11 +26,13 @@ class PreparedCall:
     Attributes:
         interruption: what stopped the test during the call, such as Ctrl-C, `pytest.fail` or a cancellation. It fails
             the attempt like any exception, and is raised again once that is recorded.
+        package: the task's top-level package.
     """
 
     function: Callable[[], object]
     run: Run
     is_async: bool
+    package: str
     interruption: BaseException | None = None
 
     def call_blocking(self) -> Result:
@@ -32,19 +40,38 @@ class PreparedCall:
         return copy_context().run(call_blocking, self.function, self.run, hooks)
 
     async def call_async(self) -> Result:
-        """Await an `async def` in its own asyncio task, or any other function in a thread."""
-        hooks = (*registered_hooks(), self._note_interruption)
-        running = asyncio.ensure_future(
-            call_async(self.function, self.run, hooks) if self.is_async else asyncio.to_thread(self.call_blocking)
-        )
+        """Await an `async def` in its own asyncio task, or any other function in a thread.
+
+        A cancellation stops the task as a worker's shutdown does, and waits for the work that it has in flight.
+        """
+        tracker = Tracker(self.package)
+        instrumentation.install()
+        instrumentation.install_on_loop(asyncio.get_running_loop())
+        running = asyncio.ensure_future(self._call_with(tracker))
         try:
             return await asyncio.shield(running)
         except asyncio.CancelledError as cancellation:
             self.interruption = cancellation
-            self.run.cancel()
             if self.is_async:
-                running.cancel()
-            return await running
+                cancel_async(running, self.run, tracker)
+            else:
+                cancel_blocking(self.run, tracker)
+            result = await running
+            for _ in range(round(_STOP_GRACE_S / _POLL_S)):
+                if not (result.gave_up and tracker.is_work_in_flight()):
+                    break
+                await asyncio.sleep(_POLL_S)
+            return result.with_work_of(tracker)
+        finally:
+            tracker.is_closed = True
+
+    async def _call_with(self, tracker: Tracker) -> Result:
+        if not self.is_async:  # the call's own thread is not work in flight
+            context = copy_context()
+            context.run(CURRENT_TRACKER.set, tracker)
+            return await asyncio.to_thread(context.run, self.call_blocking)
+        CURRENT_TRACKER.set(tracker)
+        return await call_async(self.function, self.run, (*registered_hooks(), self._note_interruption))
 
     @contextmanager
     def _note_interruption(self, _run: Run) -> Iterator[None]:

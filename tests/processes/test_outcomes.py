@@ -43,6 +43,7 @@ TASKS = {
     "finishes": {"cancel": SUCCEEDED, "timeout": SUCCEEDED, "shutdown": SUCCEEDED},
     "raises": {"cancel": GAVE_UP, "timeout": TIMED_OUT, "shutdown": State("Pending", "Failed", "raised")},
     "returns": {"cancel": POSSIBLY_COMPLETE, "timeout": INTERRUPTED, "shutdown": INTERRUPTED},
+    "abandons": {"cancel": POSSIBLY_COMPLETE, "timeout": INTERRUPTED, "shutdown": INTERRUPTED},
 }
 
 
@@ -74,7 +75,7 @@ EXPECTED = {
         if (kind, reaction) != ("async", "finishes")
     },
     Case("command", "returns", "cancel"): POSSIBLY_COMPLETE,
-    Case("command", "returns", "timeout"): TIMED_OUT,
+    Case("command", "returns", "timeout"): INTERRUPTED,
     Case("command", "raises", "cancel"): GAVE_UP,
     Case("command", "raises", "timeout"): TIMED_OUT,
     Case("leaves-thread", "finishes", "timeout"): SUCCEEDED,
@@ -155,6 +156,19 @@ def test_each_reaction_to_each_stop_request(tmp_path):
         assert all(run["started"] for run in runs.values() if run["state"] == "Cancelled")
         assert "left running: thread" in runs["leaves-thread", "finishes", "none"]["attempts"][0]["evidence"]
         assert_rerun_needs_override_only_after_success(cluster, runs)
+
+
+@pytest.mark.extended  # waits for the stop deadline
+def test_a_task_that_outlasts_its_timeout_is_unknown_until_its_late_result(tmp_path):
+    case = Case("hangs", "released", "timeout")
+    with cluster_of(tmp_path, [ROOT]) as cluster:
+        cluster.apply(SCHEDULE.format(name=case.name, target=case.target))
+        run_id = start(cluster, [case])[case]
+        wait_for("the unconfirmed stop", lambda: cluster.json("show", run_id)["state"] == "Unknown", within_s=120)
+        assert "stop_app.py:" in cluster.json("show", run_id)["attempts"][0]["evidence"]
+        (tmp_path / "released").touch()
+        wait_for("the late result", lambda: cluster.json("show", run_id)["state"] == "Succeeded")
+        assert len(launches(cluster, case)) == 1
 
 
 @pytest.mark.host

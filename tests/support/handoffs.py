@@ -7,12 +7,13 @@ import os
 import signal
 import subprocess
 import threading
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from multiprocessing.pool import ThreadPool
 
 from anyio.to_thread import run_sync
 from starlette.concurrency import run_in_threadpool
 
+from fencepost import detached
 from tests.support.tasks import start, until
 
 
@@ -35,6 +36,22 @@ class Job:
         self.started.touch()
         await until(self.release.exists)
         self.finished.touch()
+
+
+class OwnExecutor(Executor):
+    """Runs each job in a thread that is not tracked."""
+
+    def submit(self, job):
+        future = Future()
+        future.set_running_or_notify_cancel()
+        with detached():
+            threading.Thread(target=lambda: future.set_result(job())).start()
+        return future
+
+
+async def task_group(job):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(asyncio.to_thread(job.block))
 
 
 async def nested_executor(job):
@@ -118,6 +135,8 @@ def wait_for_start(job):
 HANDOFFS = {
     "to_thread": lambda job: asyncio.to_thread(job.block),
     "executor": lambda job: asyncio.get_running_loop().run_in_executor(job.pool, job.block),
+    "own_executor": lambda job: asyncio.get_running_loop().run_in_executor(OwnExecutor(), job.block),
+    "gather": lambda job: asyncio.gather(asyncio.to_thread(job.block), asyncio.sleep(600)),
     "anyio": lambda job: run_sync(job.block),
     "anyio_abandoned": lambda job: run_sync(job.block, abandon_on_cancel=True),
     "starlette": lambda job: run_in_threadpool(job.block),
@@ -127,7 +146,7 @@ HANDOFFS = {
     for each in (
         *(process_pool, nested_executor, asyncio_subprocess, killed_shell, shell_killed_earlier, shell_killed_by_pid),
         *(terminated_thread_pool, open_multiprocessing_pool, popen, thread, nested_thread, asyncio_task),
-        anyio_in_thread,
+        *(anyio_in_thread, task_group),
     )
 }
 SLOW_HANDOFFS = ("process_pool", "open_multiprocessing_pool")

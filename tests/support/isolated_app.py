@@ -129,6 +129,30 @@ def leave(run, place: Path, what: str):
     return "charged"
 
 
+@task("hands-off", isolation="process")
+async def hands_off(run, place: Path, how: str):
+    """Wait for work that writes `started`, and finishes once the function has been cancelled."""
+
+    def charge():
+        (place / "started").write_text(f"{os.getpid()}\n")
+        while how == "hung thread" or not run._cancelled.has_returned:
+            time.sleep(0.01)
+        if how == "failing thread":
+            raise ValueError
+
+    async def shielded():
+        (place / "started").write_text(f"{os.getpid()}\n")
+        while not run._cancelled.has_returned:  # noqa: ASYNC110 - nothing signals it
+            await asyncio.sleep(0.01)
+
+    if how.endswith("process"):
+        trap = "trap 'sleep 0.3; exit 0' TERM;" if how == "process" else ""
+        script = f"{trap} echo $$ > {place}/started; while :; do sleep 0.1; done"
+        await (await asyncio.create_subprocess_shell(script)).wait()
+        await asyncio.Event().wait()
+    await (asyncio.shield(shielded()) if how == "shield" else asyncio.to_thread(charge))
+
+
 @task("unaware", isolation="process")
 def unaware(_run, place: Path, how: str):
     """Return early because of SIGTERM, without reading `run.cancelled`."""

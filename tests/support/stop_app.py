@@ -4,6 +4,7 @@ import asyncio
 import os
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -29,12 +30,21 @@ def wait_for_request(run):
         time.sleep(0.02)
 
 
+def outlast_function(run, name):
+    note_start(name)
+    while not run._cancelled.has_returned:
+        time.sleep(0.02)
+
+
 @task("stop.blocking")
 @task("stop.blocking-isolated", isolation="process")
 def blocking(run, name: str, reaction: str):
-    note_start(name)
+    if reaction == "abandons":
+        ThreadPoolExecutor().submit(outlast_function, run, name)
+    else:
+        note_start(name)
     wait_for_request(run)
-    if reaction == "raises":
+    if reaction in {"raises", "abandons"}:
         run.raise_if_cancelled()
     return run.cancelled if reaction == "returns" else "finished"
 
@@ -42,12 +52,21 @@ def blocking(run, name: str, reaction: str):
 @task("stop.async")
 @task("stop.async-isolated", isolation="process")
 async def awaiting(run, name: str, reaction: str):
+    if reaction == "abandons":
+        await asyncio.to_thread(outlast_function, run, name)
     note_start(name)
     if reaction == "finishes":  # only possible without an `await`, and so only in its own process
         wait_for_request(run)
         return
     with suppress(*([asyncio.CancelledError] if reaction == "returns" else [])):
         await asyncio.Event().wait()
+
+
+@task("stop.hangs")
+def hangs(_run, name: str, reaction: str):
+    note_start(name)
+    while not Path(reaction).exists():
+        time.sleep(0.02)
 
 
 @task("stop.leaves-thread", isolation="process")

@@ -52,6 +52,13 @@ class OutcomeUnknown(Exception):
 
 
 @dataclass(frozen=True, slots=True)
+class StillRunning:
+    """Work has not stopped long after a request, and cannot be killed. It can still be observed."""
+
+    evidence: str
+
+
+@dataclass(frozen=True, slots=True)
 class WorkRef:
     """The ledger data by which an engine finds work that was, or may have been, submitted earlier.
 
@@ -84,11 +91,11 @@ class Work(Protocol):
         """Ask that the work be stopped; `observe` returns when it is. Idempotent, never blocks."""
         ...
 
-    async def observe(self) -> Outcome | Receipt:
+    async def observe(self) -> Outcome | Receipt | StillRunning:
         """Wait until all of the work has stopped and return its outcome. Cancellation leaves the work running.
 
-        Call it once. The exception is work without a `receipt`: it returns one as soon as the engine confirms
-        acceptance, and the caller stores that and calls again.
+        Call it until it returns an outcome, and store any other result first. Work without a `receipt` returns one as
+        soon as the engine confirms acceptance.
 
         Raises:
             OutcomeUnknown: the work could not be killed or can no longer be observed.

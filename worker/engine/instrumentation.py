@@ -8,24 +8,25 @@ the call outside a task, and `Thread.run` and the loop's task factory and defaul
 
 import asyncio
 import inspect
+import socket
 import subprocess
 import sys
 import threading
 from asyncio.base_subprocess import BaseSubprocessTransport
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import cache, partial, wraps
 from importlib import import_module
-from multiprocessing.pool import TERMINATE, ApplyResult, IMapIterator
+from multiprocessing.pool import TERMINATE, ApplyResult, IMapIterator, ThreadPool
 from multiprocessing.process import BaseProcess
 from pathlib import Path
-from types import CodeType
+from types import CodeType, SimpleNamespace
 from typing import Any, Final
 
-from fencepost.worker.engine import forks
+from fencepost.worker.engine.task_result import exit_status
 from fencepost.worker.engine.tracking import Tracker
-from fencepost.worker.task import CURRENT_TRACKER
+from fencepost.worker.task import CURRENT_TRACKER, detached
 
 Original = Callable[..., Any]
 
@@ -52,22 +53,29 @@ def install() -> None:
 
     Children that a task forks also get the default SIGTERM and SIGINT handling.
     """
-    # `multiprocessing.Pool` forks replacement workers from an untracked thread.
-    forks.reset_signals_in_children(
-        lambda: CURRENT_TRACKER.get() is not None or hasattr(threading.current_thread(), _MARK)
-    )
     _patch_with_tracking(ThreadPoolExecutor, "submit", _submit_to_thread)
-    _patch_with_tracking(ProcessPoolExecutor, "submit", _submit_to_process)
+    _patch_with_tracking(ProcessPoolExecutor, "submit", partial(_submit_and_track, "process pool job"))
     _patch_with_tracking(threading.Thread, "start", _start_thread)
-    _patch_with_tracking(subprocess.Popen, "__init__", _start_process)
-    _patch_with_tracking(BaseProcess, "start", _start_process)
     _patch_with_tracking(ApplyResult, "__init__", _submit_to_pool)
     _patch_with_tracking(IMapIterator, "__init__", _submit_to_pool)
-    _patch_with_tracking(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
+    if sys.platform == "linux":  # `fencepost.testing` also runs elsewhere
+        _install_for_processes()
     with suppress(ImportError):  # imported now, because a task may import anyio only when it runs
         backend = import_module("anyio._backends._asyncio")
         owner = getattr(backend, "AsyncIOBackend", backend)  # anyio 3 has module-level functions
         _patch_with_tracking(owner, "run_sync_in_worker_thread", _run_in_anyio_thread)
+
+
+def _install_for_processes() -> None:
+    from fencepost.worker.engine import forks  # noqa: PLC0415 - only for Linux
+
+    # `multiprocessing.Pool` forks replacement workers from an untracked thread.
+    forks.reset_signals_in_children(
+        lambda: CURRENT_TRACKER.get() is not None or hasattr(threading.current_thread(), _MARK)
+    )
+    _patch_with_tracking(subprocess.Popen, "__init__", _start_process)
+    _patch_with_tracking(BaseProcess, "start", _start_process)
+    _patch_with_tracking(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
 
 
 def install_on_loop(loop: asyncio.AbstractEventLoop) -> None:
@@ -112,10 +120,12 @@ def _patch_with_tracking(owner: object, name: str, tracked: Original) -> None:
 
 def _run_with_tracker(tracker: Tracker, function: Original, /, *args: Any, **kwargs: Any) -> Any:
     """Call a function in this thread with `tracker` as the current one, so that work it starts is tracked too."""
-    token = CURRENT_TRACKER.set(tracker)
+    token, thread_id = CURRENT_TRACKER.set(tracker), threading.get_ident()
+    tracker.threads.add(thread_id)
     try:
         return function(*args, **kwargs)
     finally:
+        tracker.threads.discard(thread_id)
         CURRENT_TRACKER.reset(token)
 
 
@@ -148,15 +158,18 @@ def _run_unless_cancelled(gate: Future[None], job: Original, /, *args: Any, **kw
     if not gate.set_running_or_notify_cancel():
         return None
     try:
-        return job(*args, **kwargs)
-    finally:
-        gate.set_result(None)
+        result = job(*args, **kwargs)
+    except BaseException:
+        gate.set_exception(RuntimeError("the job raised"))  # its own exception would keep its frames alive
+        raise
+    gate.set_result(None)
+    return result
 
 
-def _submit_to_process(tracker: Tracker, submit: Original, /, *args: Any, **kwargs: Any) -> Any:
-    """Submit a process pool job and track its future."""
+def _submit_and_track(name: str, tracker: Tracker, submit: Original, /, *args: Any, **kwargs: Any) -> Any:
+    """Submit a job that may run in another process, and track its future."""
     future = submit(*args, **kwargs)
-    tracker.add_future(future, "process pool job")
+    tracker.add_future(future, name)
     return future
 
 
@@ -166,7 +179,8 @@ def _submit_to_pool(tracker: Tracker, init: Original, result: Any, pool: Any, /,
     Terminating a `ThreadPool` does not stop its threads.
     """
     init(result, pool, *args, **kwargs)
-    tracker.add_pool_job(partial(_pool_job_is_running, pool, result._job, list(pool._pool)))  # noqa: SLF001
+    is_running = partial(_pool_job_is_running, pool, result._job, list(pool._pool))  # noqa: SLF001
+    tracker.add_pool_job(is_running, partial(_pool_job_has_failed, pool, result))
 
 
 def _pool_job_is_running(pool: Any, job: int, first_workers: list[Any]) -> bool:
@@ -181,6 +195,13 @@ def _pool_job_is_running(pool: Any, job: int, first_workers: list[Any]) -> bool:
     return not any(each.exitcode for each in first_workers)
 
 
+def _pool_job_has_failed(pool: Any, result: Any) -> bool:
+    """Return whether a `multiprocessing` pool's finished job raised, or was killed with its process."""
+    if result._job in pool._cache:  # noqa: SLF001
+        return not isinstance(pool, ThreadPool)
+    return isinstance(result, ApplyResult) and result.ready() and not result.successful()
+
+
 async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /, *args: Any, **kwargs: Any) -> Any:
     """Run a job in an anyio thread and track it until it returns, even if the caller is cancelled."""
     future = Future[None]()
@@ -193,12 +214,29 @@ async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /
 
 def _start_thread(tracker: Tracker, start: Original, thread: Any, /, *args: Any, **kwargs: Any) -> Any:
     """Start a thread; if application code started it, track it and the work that it starts."""
-    is_tracked = _called_by_application(tracker)
+    reaps_a_child = any(module == "asyncio.unix_events" for module, _ in _callers())  # the child itself is tracked
+    is_tracked = not reaps_a_child and _called_by_application(tracker)
     vars(thread).setdefault(_MARK, tracker if is_tracked else None)
+    if not is_tracked:
+        return start(thread, *args, **kwargs)
+    has_failed = _observe_failure(thread)
     result = start(thread, *args, **kwargs)
-    if is_tracked:
-        tracker.add_thread(thread)
+    tracker.add_thread(thread, has_failed)
     return result
+
+
+def _observe_failure(thread: threading.Thread) -> Callable[[], bool]:
+    """Return a test of whether a thread ended with an exception. `threading.excepthook` stays the application's own."""
+    failed, report = threading.Event(), vars(thread).get("_invoke_excepthook")
+
+    def note_and_report(itself: threading.Thread) -> None:
+        if (fault := sys.exception()) is not None and exit_status(fault):
+            failed.set()
+        if report is not None:
+            report(itself)
+
+    vars(thread)["_invoke_excepthook"] = note_and_report
+    return failed.is_set
 
 
 def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
@@ -207,7 +245,8 @@ def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: An
     if _called_by_application(tracker) or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
         _observe_signals()
         is_joined = isinstance(process, BaseProcess) and not process.daemon
-        tracker.add_process(process.pid, background=True, delays_exit=is_joined)
+        handle = getattr(process, "_popen", process)  # `exitcode` would reap it, and fails after `close`
+        tracker.add_process(process.pid, handle, background=True, delays_exit=is_joined)
 
 
 def _start_asyncio_process(
@@ -220,7 +259,7 @@ def _start_asyncio_process(
         _observe_signals()
         if not isinstance(transport, BaseSubprocessTransport):
             _wrap_native_signals()
-        tracker.add_process(process.pid, background=False)
+        tracker.add_process(process.pid, process, background=False)
 
 
 @cache
@@ -232,7 +271,7 @@ def _observe_signals() -> None:
 
     def audit(event: str, args: tuple[Any, ...]) -> None:
         if event in {"os.kill", "os.killpg"} and args[1] != 0 and (tracker := _current_tracker()) is not None:
-            tracker.add_descendants(args[0])
+            tracker.add_descendants(args[0], orphans=event == "os.kill")
 
     sys.addaudithook(audit)
 
@@ -242,7 +281,7 @@ def _wrap_native_signals() -> None:
     """Do what `_observe_signals` does for uvloop, which signals its subprocesses from C without an audit event."""
 
     def signal_process(tracker: Tracker, send: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
-        tracker.add_descendants(process.pid)
+        tracker.add_descendants(process.pid, orphans=True)
         send(process, *args, **kwargs)
 
     for name in ("send_signal", "terminate", "kill"):
@@ -250,8 +289,19 @@ def _wrap_native_signals() -> None:
 
 
 def _run_in_executor(run: Original, pool: Executor, /, executor: Executor | None, func: Original, *args: Any) -> Any:
-    """Use `pool` as a task's default executor, so that tasks and the application never queue behind each other."""
-    return run(pool if executor is None and _current_tracker() is not None else executor, func, *args)
+    """Use `pool` as a task's default executor, so that tasks and the application never queue behind each other.
+
+    The job of an executor whose `submit` is not patched is tracked here.
+    """
+    tracker = _current_tracker()
+    if tracker is None or isinstance(executor, ThreadPoolExecutor | ProcessPoolExecutor):
+        return run(executor, func, *args)
+    if executor is None:
+        with detached() if func is socket.getaddrinfo else nullcontext():  # a name lookup has no effects
+            return run(pool, func, *args)
+    return run(
+        SimpleNamespace(submit=partial(_submit_and_track, "executor job", tracker, executor.submit)), func, *args
+    )
 
 
 def _create_task(create: Original, /, coro: Any, **options: Any) -> Any:
@@ -267,7 +317,8 @@ def _create_task(create: Original, /, coro: Any, **options: Any) -> Any:
     guarded.__qualname__ = name = getattr(coro, "__qualname__", "coroutine")
     task = create(guarded, **options)
     task.add_done_callback(lambda _: coro.close())  # never awaited if the task is cancelled before its first step
-    tracker.add_task(task, name, tracked=_called_by_application(tracker))
+    is_plumbing = name == "BaseSubprocessTransport._connect_pipes"  # the process itself is tracked
+    tracker.add_task(task, name, tracked=not is_plumbing and _called_by_application(tracker))
     return task
 
 
@@ -291,10 +342,15 @@ def _called_by_application(tracker: Tracker) -> bool:
         if module in {"asyncio.events", "asyncio.runners"}:
             break
         if not module.startswith(_FORWARDERS) and module != "subprocess":
-            package = module.partition(".")[0]
-            is_library = package in sys.stdlib_module_names or _is_installed(package, code.co_filename)
-            return package == tracker.package or not is_library
+            return is_application_code(module, code, tracker.package)
     return False
+
+
+def is_application_code(module: str, code: CodeType, task_package: str) -> bool:
+    """Return whether code is in the task's package, or outside the standard library and installed distributions."""
+    package = module.partition(".")[0]
+    is_library = package in sys.stdlib_module_names or _is_installed(package, code.co_filename)
+    return package == task_package or not is_library
 
 
 @cache

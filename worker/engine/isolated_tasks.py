@@ -39,7 +39,7 @@ class _StoredResult(msgspec.Struct):
     """The result file. Releases before 0.3 wrote only the first three fields.
 
     Attributes:
-        logged: as in `Result`, like `permanent`.
+        logged: as in `Result`, like `permanent` and `possibly_completed`.
         signalled: the process received SIGTERM before the task finished.
         saw_stop: that request reached the task.
         finished_mono_s: when the task finished, on `CLOCK_MONOTONIC`.
@@ -53,6 +53,7 @@ class _StoredResult(msgspec.Struct):
     signalled: bool = False
     saw_stop: bool = False
     finished_mono_s: float = float("inf")
+    possibly_completed: str = ""
 
 
 class _StoredRequest(msgspec.Struct):
@@ -234,6 +235,7 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
     if record.stopped_mono_s is not None and stored.finished_mono_s < record.stopped_mono_s:
         cause = None
     result = Result(stored.succeeded, "; ".join(filter(None, (stored.evidence, *notes))), stored.tail)
+    result = result._replace(possibly_completed=stored.possibly_completed)
     outcome = task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
     return replace(outcome, output_sizes=process.output_sizes, output_loss=process.output_loss)
 
@@ -261,6 +263,8 @@ def _classify_result(stored: _StoredResult, cause: StopCause | None) -> tuple[En
     intercepted = cause is not None and not stored.signalled  # the application handles SIGTERM itself
     if cause is None and stored.signalled:
         cause = StopCause.SHUTDOWN
+    if stored.possibly_completed and cause is not None:
+        return Ending.WORK_IN_FLIGHT, cause
     if not stored.succeeded:
         return Ending.PERMANENT if stored.permanent else Ending.FAILED, cause
     saw_stop = cause is not None and (stored.saw_stop or intercepted)

@@ -32,6 +32,8 @@ class Ending(Enum):
     """It reported success, and no stop request can have cut it short."""
     SUCCESS_AFTER_STOP = "success_after_stop"
     """It reported success after a stop request reached it, so it may have finished or given up."""
+    WORK_IN_FLIGHT = "work_in_flight"
+    """A task raised after a stop request, but work that it had in flight did not fail and may have completed."""
     FAILED = "failed"
     PERMANENT = "permanent"
     """It failed, and declared that a retry cannot help."""
@@ -68,10 +70,11 @@ CAUSES: Final = (None, StopCause.CANCEL, StopCause.TIMEOUT, StopCause.SHUTDOWN)
 
 _ALL: Final = tuple(TARGET_KINDS)
 _V = Verdict
+_MAY_BE_COMPLETE: Final = (None, _V.POSSIBLY_COMPLETE, _V.INTERRUPTED, _V.INTERRUPTED)
 ROWS: Final = (
     Row(_ALL, Ending.COMPLETED, (_V.SUCCEEDED, _V.SUCCEEDED, _V.SUCCEEDED, _V.SUCCEEDED)),
-    Row(("task", "pod"), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.INTERRUPTED, _V.INTERRUPTED)),
-    Row(("command",), Ending.SUCCESS_AFTER_STOP, (None, _V.POSSIBLY_COMPLETE, _V.FAILED, _V.INTERRUPTED)),
+    Row(("command", "task", "pod"), Ending.SUCCESS_AFTER_STOP, _MAY_BE_COMPLETE),
+    Row(("task",), Ending.WORK_IN_FLIGHT, _MAY_BE_COMPLETE),
     Row(_ALL, Ending.FAILED, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
     Row(("task",), Ending.PERMANENT, (_V.PERMANENT, _V.CANCELLED, _V.PERMANENT, _V.PERMANENT)),
     Row(("webhook",), Ending.NO_RESULT, (_V.FAILED, _V.CANCELLED, _V.FAILED, _V.FAILED)),
@@ -97,6 +100,7 @@ VERDICTS: Final[Mapping[tuple[Kind, Ending, StopCause | None], Verdict]] = Mappi
 RESULTS: Final[Mapping[Ending, WorkResult]] = {
     Ending.COMPLETED: "succeeded",
     Ending.SUCCESS_AFTER_STOP: "succeeded",
+    Ending.WORK_IN_FLIGHT: "succeeded",  # the result by which every release requires an override for a rerun
     Ending.FAILED: "failed",
     Ending.PERMANENT: "failed",
     Ending.NO_RESULT: "unknown",

@@ -51,8 +51,12 @@ def log_if_failed(run: task_log.Attempt, outcome: Outcome) -> None:
         )
 
 
-def failure_ending(result: Result) -> Ending:
-    """Classify a result that did not succeed."""
+def task_ending(result: Result, *, saw_stop: bool) -> Ending:
+    """Classify a function's result. `saw_stop`: a stop request reached it or its tracked work."""
+    if result.succeeded:
+        return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED
+    if result.possibly_completed:
+        return Ending.WORK_IN_FLIGHT
     if result.permanent:
         return Ending.PERMANENT
     return Ending.FAILED if result.called else Ending.NOT_STARTED
@@ -63,6 +67,10 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
     if cause is not None and result.succeeded:
         noticed = "without seeing" if ending is Ending.COMPLETED else "after seeing"
         result = result.with_note(f"finished {noticed} the stop request ({cause.value})")
+    if cause is not None and ending is Ending.WORK_IN_FLIGHT:
+        result = result.with_note(
+            f"{result.possibly_completed} was running at the {cause.value}, and may have completed"
+        )
     reason = "not_started" if ending is Ending.NOT_STARTED else "raised"
     observed = Outcome(
         succeeded=False, reason=reason, exit_code=None, ended_ms=ended_ms, tail=result.tail, evidence=result.evidence

@@ -1,98 +1,189 @@
 """Stores an isolated task's result and ends its process, so that interpreter shutdown cannot decide the outcome."""
 
 import atexit
+import gc
+import io
 import json
 import os
+import stat
 import sys
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from importlib import import_module
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.task import Run, stop_request
+from fencepost.worker.task import Run, detached, stop_request
 
 if TYPE_CHECKING:
+    import asyncio
+
     from fencepost.worker.engine.tracking import Tracker
 
 RESULT: Final = "result.json"
 RETURNED: Final = "returned"
 """A marker file: the function has returned, but its tracked work was still running."""
 EXIT_SAW_STOP: Final = 117
-"""The exit status of a task that saw a stop request and returned. It counts only if `RESULT` cannot be written."""
+"""The exit status of a task that was asked to stop and may be complete. It counts only if `RESULT` cannot be written."""
 EXIT_PERMANENT: Final = 118
 """Likewise, for a task that raised `PermanentError`."""
 _LEFTOVER_GRACE_S: Final = 5.0
-_POLL_S: Final = 0.02
+"""Less than the keeper's grace period, so that a process that was asked to stop can still exit normally."""
+_POLL_S: Final = 0.01
+_AFTER_JOINING: Final = -1
+_WRITERS: Final = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 
 class TaskExit:
-    """The end of a task's process, after its function has finished.
+    """The end of a task's process. Create it before the call.
 
-    The interpreter waits for every non-daemon thread, including a library's that never ends. A watchdog thread waits
-    only for tracked work, stores the result and, if the interpreter is still waiting after a grace period, exits.
+    The main thread waits for tracked work, because an exiting interpreter disables every executor. It then exits
+    normally. The interpreter waits for every non-daemon thread, including a library's that never ends, so a watchdog
+    thread forces the exit after a grace period.
     """
 
-    def __init__(self, folder: Path, run: Run, result: Result, tracker: "Tracker | None" = None) -> None:
+    def __init__(self, folder: Path, run: Run, tracker: "Tracker | None" = None) -> None:
         """`tracker` is None if the task could not be loaded."""
-        self._folder, self._run, self._result, self._tracker = folder, run, result, tracker
+        self._folder, self._run, self._tracker = folder, run, tracker
+        self._result = Result(succeeded=False)
         self._pid = os.getpid()
-        self._storing = threading.Lock()
         self._exiting = threading.RLock()  # never released by the thread that runs the exit handlers
+        self._function_finished, self._threads_joined = threading.Event(), threading.Event()
         self._stop_facts: dict[str, object] | None = None
+        _end_main_thread_at(self._function_finished)
 
-    def begin(self) -> int:
-        """Store the result, now or once the tracked work has finished; return the status to exit with."""
-        if self._result.succeeded and self._is_busy():
+    def finish(self, result: Result, loop: "asyncio.AbstractEventLoop | None" = None) -> int:
+        """Wait for tracked work, store the result and return the status to exit with.
+
+        Args:
+            loop: the task's event loop, which keeps running meanwhile because that work may use it.
+        """
+        self._result, tracker = result, self._tracker
+        self._function_finished.set()
+        if result.succeeded and tracker is not None and tracker.delays_exit():
             with suppress(OSError):
                 (self._folder / RETURNED).touch()
         else:
-            self._store()
-        atexit.register(self._before_exit_handlers)
-        with suppress(RuntimeError):  # out of threads
-            threading.Thread(target=self._watch, name="fencepost-exit", daemon=True).start()
+            self._store()  # now, in case the process is killed while it waits
+        if tracker is not None:
+            self._wait_for_work(tracker, loop)
+        self._start_watchdog()
         return self._exit_status()
 
+    def _wait_for_work(self, tracker: "Tracker", loop: "asyncio.AbstractEventLoop | None") -> None:
+        """Wait for the work in this process, and store the result unless that is final.
+
+        `multiprocessing` joins its processes itself, after the exit handlers that may tell them to stop.
+        """
+        is_final = self._stop_facts is not None and not self._result.gave_up
+        if self._result.gave_up:
+            _wait_while(tracker.is_work_in_flight, loop, _LEFTOVER_GRACE_S)
+        if loop is not None:
+            _cancel_leftover_tasks(loop)
+        if self._result.gave_up:
+            self._store()
+        _wait_while(lambda: tracker.delays_exit(processes=False), loop)
+        if not is_final and tracker.delays_exit():
+            import_module("multiprocessing.util").Finalize(None, self._store, exitpriority=_AFTER_JOINING)
+        elif not is_final:
+            self._store()
+
     def _exit_status(self) -> int:
+        if self._result.possibly_completed:
+            return EXIT_SAW_STOP
         if not self._result.succeeded:
             return EXIT_PERMANENT if self._result.permanent else 1
         return EXIT_SAW_STOP if stop_request(self._run).was_seen else 0
 
-    def _is_busy(self) -> bool:
-        return self._tracker is not None and self._tracker.delays_exit()
+    def _start_watchdog(self) -> None:
+        watchdog = threading.Thread(target=self._watch, name="fencepost-exit", daemon=True)
+        with suppress(RuntimeError), detached():  # out of threads
+            watchdog.start()
+            atexit.register(self._stop_watchdog, watchdog)
 
-    def _before_exit_handlers(self) -> None:
-        if os.getpid() == self._pid:  # a forked child inherits this handler
+    def _stop_watchdog(self, watchdog: threading.Thread) -> None:
+        """As the first exit handler, end the thread. Its frame would keep the application's open files from closing."""
+        if os.getpid() == self._pid and threading.current_thread() is not watchdog:  # a forked child inherits this
             self._exiting.acquire()
-            if not self._is_busy():  # `multiprocessing` joins its processes in a later handler
-                self._store()
+            self._threads_joined.set()
+            watchdog.join()
 
     def _watch(self) -> None:
-        while self._is_busy():
-            time.sleep(_POLL_S)
-        self._store()
-        time.sleep(_LEFTOVER_GRACE_S)
-        if not self._exiting.acquire(blocking=False):
+        if self._threads_joined.wait(_LEFTOVER_GRACE_S) or not self._exiting.acquire(blocking=False):
             return
         threads = (each for each in threading.enumerate() if not each.daemon and each is not threading.main_thread())
         if names := ", ".join(f"thread {each.name}" for each in threads):
-            self._store(f"left running: {names}")
+            self._result = self._result.with_note(f"left running: {names}")
+            if self._stop_facts is not None:
+                self._store()
         atexit._run_exitfuncs()  # noqa: SLF001 - no public function runs them, and they flush logs and error reports
-        for stream in (sys.stdout, sys.stderr):
-            with suppress(AttributeError, OSError, ValueError):
-                stream.flush()
+        _flush_open_files()
         os._exit(self._exit_status())
 
-    def _store(self, note: str = "") -> None:
-        """Write the result file atomically, ignoring I/O errors. A later call can only add a note."""
-        with self._storing:
-            if self._stop_facts is None:
-                now_s, request = time.monotonic(), stop_request(self._run)
-                self._stop_facts = {"finished_mono_s": now_s, "signalled": request.is_set, "saw_stop": request.was_seen}
-            elif not note:
-                return
-            draft = self._folder / f"{RESULT}.draft"
-            with suppress(OSError):
-                draft.write_text(json.dumps(self._result.with_note(note)._asdict() | self._stop_facts), "ascii")
-                draft.replace(self._folder / RESULT)
+    def _store(self) -> None:
+        """Write the result file atomically, ignoring I/O errors. Only the first call records the stop request."""
+        if self._stop_facts is None:
+            now_s, request = time.monotonic(), stop_request(self._run)
+            self._stop_facts = {"finished_mono_s": now_s, "signalled": request.is_set, "saw_stop": request.was_seen}
+        if self._tracker is not None:
+            self._result = self._result.with_work_of(self._tracker)
+        draft = self._folder / f"{RESULT}.draft"
+        with suppress(OSError):
+            draft.write_text(json.dumps(self._result._asdict() | self._stop_facts), "ascii")
+            draft.replace(self._folder / RESULT)
+
+
+def _end_main_thread_at(finished: threading.Event) -> None:
+    """Make the main thread appear finished once `finished` is set, as a script's would when its last line returns.
+
+    A tracked thread that waits for the main thread would otherwise wait forever.
+    """
+    main, pid = threading.main_thread(), os.getpid()
+    join, is_alive = main.join, main.is_alive
+
+    def join_function(timeout: float | None = None) -> None:
+        if os.getpid() == pid and threading.current_thread() is not main:
+            finished.wait(timeout)
+        else:
+            join(timeout)
+
+    vars(main).update(
+        join=join_function, is_alive=lambda: is_alive() and not (os.getpid() == pid and finished.is_set())
+    )
+
+
+def _wait_while(is_busy: Callable[[], bool], loop: "asyncio.AbstractEventLoop | None", limit_s: float = inf) -> None:
+    """Poll until `is_busy` is false or `limit_s` has passed, running `loop` meanwhile."""
+    until_s = time.monotonic() + limit_s
+    while is_busy() and time.monotonic() < until_s:
+        if loop is None:
+            time.sleep(_POLL_S)
+        else:
+            loop.call_later(_POLL_S, loop.stop)
+            loop.run_forever()
+
+
+def _cancel_leftover_tasks(loop: "asyncio.AbstractEventLoop") -> None:
+    """Cancel the loop's tasks as `asyncio.run` does, and give them a grace period to clean up."""
+    import asyncio  # noqa: PLC0415 - see `task_process._call`
+
+    leftovers = asyncio.all_tasks(loop)
+    for each in leftovers:
+        each.cancel()
+    _wait_while(lambda: not all(each.done() for each in leftovers), loop, _LEFTOVER_GRACE_S)
+
+
+def _flush_open_files() -> None:
+    """Flush the standard streams and regular files, which a normal exit would close. Other streams could block."""
+    files = [each for each in gc.get_objects() if issubclass(type(each), _WRITERS)]
+    for each in files:
+        with suppress(Exception):
+            if each.writable() and stat.S_ISREG(os.fstat(each.fileno()).st_mode):
+                each.flush()
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(AttributeError, OSError, ValueError):
+            stream.flush()

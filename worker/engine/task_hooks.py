@@ -7,16 +7,21 @@ import os
 import sys
 from collections.abc import Callable, Iterable
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from fencepost.worker.engine import task_log, task_result
 from fencepost.worker.engine.task_result import Result
-from fencepost.worker.task import CURRENT_RUN, EXITING_HOOKS, Hook, Run, stop_request
+from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS, Hook, Run, stop_request
 
 if TYPE_CHECKING:
     import asyncio
 
+    from fencepost.worker.engine.tracking import Tracker
+
 ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
+
+_DELIVERY_TURNS: Final = 24
+"""A result takes up to three turns of the loop to pass each `gather`, `shield` or task group on its way to the task."""
 
 
 def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook]) -> Result:
@@ -79,14 +84,34 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
     return result
 
 
-def cancel_async(body: "asyncio.Task[Any]", run: Run) -> None:
-    """Cancel the asyncio task that runs `call_async`, from its loop.
+def cancel_blocking(run: Run, tracker: "Tracker") -> None:
+    """Set `run.cancelled`. The request reaches the task when it reads that."""
+    if not stop_request(run).is_set:
+        stop_request(run).on_first_read = tracker.mark_in_flight
+        run.cancel()
+
+
+def cancel_async(body: "asyncio.Task[Any]", run: Run, tracker: "Tracker") -> None:
+    """Set `run.cancelled` and cancel the asyncio task that runs `call_async`, from its loop.
 
     A function that is still running gets CancelledError at its `await`, so it has seen the request even if it returns.
+    The loop first delivers the results of work that has already finished, which that error would otherwise discard.
     """
     request = stop_request(run)
-    if body.cancel() and not request.has_returned:
-        request.was_seen = True
+
+    def cancel_after(turns: int) -> None:
+        if turns:
+            body.get_loop().call_soon(cancel_after, turns - 1)
+            return
+        request.on_first_read = None
+        run.cancel()
+        if body.cancel() and not request.has_returned:
+            request.was_seen = True
+            tracker.mark_in_flight(and_new_work=False)
+
+    if not request.has_returned:
+        tracker.mark_in_flight(and_new_work=True)
+    cancel_after(_DELIVERY_TURNS if tracker.has_had_work and not request.has_returned else 0)
 
 
 def _begin_hook_exit(run: Run) -> None:
@@ -98,7 +123,14 @@ def _begin_hook_exit(run: Run) -> None:
 def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool) -> tuple[Result, ExcInfo]:
     """Return an exception's result and the info for the hooks, logging a failure. A forked child exits instead."""
     _exit_if_forked(pid, task_result.exit_status(fault))
+    request, tracker = stop_request(run), CURRENT_TRACKER.get()
+    gave_up = called and request.is_set and tracker is not None
+    if gave_up:
+        tracker.mark_in_flight(and_new_work=True)
+        if tracker.possibly_completed():
+            request.fails_for = ""  # not known yet, so the engine logs it
     result = task_result.from_exception(fault, run, exit_succeeds=called)
+    result = result._replace(gave_up=gave_up and not result.succeeded)
     if not called:
         result = result.with_note("a hook raised this before the task was called")._replace(called=False)
     return result, (None, None, None) if result.succeeded else sys.exc_info()

@@ -18,12 +18,12 @@ from functools import partial
 from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
-from typing import Final, NamedTuple, NoReturn, NotRequired, TypedDict
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from fencepost.worker.engine import forks, task_result
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_exit import TaskExit
-from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async
+from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
 from fencepost.worker.engine.task_log import IN_TASK_PROCESS
 from fencepost.worker.task import (
     CURRENT_TRACKER,
@@ -35,6 +35,9 @@ from fencepost.worker.task import (
     registered_hooks,
     stop_request,
 )
+
+if TYPE_CHECKING:
+    from fencepost.worker.engine.tracking import Tracker
 
 REQUEST: Final = "request.json"
 UNCALLED: Final = "uncalled"
@@ -80,8 +83,9 @@ def main(folder: str) -> NoReturn:
     try:
         call = _load(request, run, Path(folder, UNCALLED))
     except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
-        sys.exit(TaskExit(Path(folder), run, task_result.from_exception(fault, run, exit_succeeds=False)).begin())
-    _call_and_exit(call, run, Path(folder))
+        failure = task_result.from_exception(fault, run, exit_succeeds=False)
+        sys.exit(TaskExit(Path(folder), run).finish(failure))
+    sys.exit(_call(call, run, Path(folder)))
 
 
 def import_object(reference: str) -> Function:
@@ -134,8 +138,8 @@ def _delete_marker(marker: Path, _run: Run) -> nullcontext[None]:
     return nullcontext()
 
 
-def _call_and_exit(call: _Call, run: Run, folder: Path) -> NoReturn:
-    """Call the task and its hooks with work tracking and SIGTERM handlers, then exit.
+def _call(call: _Call, run: Run, folder: Path) -> int:
+    """Call the task and its hooks with work tracking and SIGTERM handlers; return the status once its work is done.
 
     Imports late: a setup function must be able to patch `ssl` before asyncio loads it, as gevent does.
     """
@@ -146,18 +150,20 @@ def _call_and_exit(call: _Call, run: Run, folder: Path) -> NoReturn:
     instrumentation.install()
     tracker = tracking.Tracker(call.package)
     CURRENT_TRACKER.set(tracker)
+    ending = TaskExit(folder, run, tracker)
     if not call.is_async:
-        _cancel_on_sigterm(run)
-        sys.exit(TaskExit(folder, run, call_blocking(call.function, run, call.hooks), tracker).begin())
+        _cancel_on_sigterm(run, tracker)
+        return ending.finish(call_blocking(call.function, run, call.hooks))
     with asyncio.Runner() as runner:  # closing it waits for leftover asyncio tasks, which may ignore cancellation
         loop = runner.get_loop()
         body = loop.create_task(call_async(call.function, run, call.hooks))
-        loop.add_signal_handler(signal.SIGTERM, cancel_async, body, run)  # delivered through the wakeup descriptor
-        _cancel_on_sigterm(run)  # works even while the task blocks the loop
-        sys.exit(TaskExit(folder, run, loop.run_until_complete(body), tracker).begin())
+        instrumentation.install_on_loop(loop)
+        loop.add_signal_handler(signal.SIGTERM, cancel_async, body, run, tracker)  # through the wakeup descriptor
+        _cancel_on_sigterm(run, tracker)  # works even while the task blocks the loop
+        return ending.finish(loop.run_until_complete(body), loop)
 
 
-def _cancel_on_sigterm(run: Run) -> None:
+def _cancel_on_sigterm(run: Run, tracker: "Tracker") -> None:
     """Make SIGTERM set `run.cancelled`.
 
     The signal also goes to the task's subprocesses, and a task may return only because one of them died. By the time
@@ -169,7 +175,7 @@ def _cancel_on_sigterm(run: Run) -> None:
         request = stop_request(run)
         if not request.is_set and (_has_children() or resource.getrusage(resource.RUSAGE_CHILDREN) != reaped_before):
             request.was_seen = True
-        run.cancel()
+        cancel_blocking(run, tracker)
 
     signal.signal(signal.SIGTERM, on_sigterm)
 

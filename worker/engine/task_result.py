@@ -6,10 +6,13 @@ import reprlib
 import traceback
 from contextlib import suppress
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from fencepost.worker.engine import task_log
 from fencepost.worker.task import PermanentError, Run, stop_request
+
+if TYPE_CHECKING:
+    from fencepost.worker.engine.tracking import Tracker
 
 _DEFERRED: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
 _MAX_LINE: Final = 400
@@ -43,6 +46,8 @@ class Result(NamedTuple):
         called: False only if a hook raised before the function was called.
         logged: the failure is already in the application's log.
         permanent: it raised `PermanentError`.
+        gave_up: it raised after a stop request.
+        possibly_completed: names tracked work that was then in flight and did not fail (`tracking.Tracker`).
     """
 
     succeeded: bool
@@ -51,6 +56,12 @@ class Result(NamedTuple):
     called: bool = True
     logged: bool = False
     permanent: bool = False
+    gave_up: bool = False
+    possibly_completed: str = ""
+
+    def with_work_of(self, tracker: "Tracker") -> "Result":
+        """Return the result with what is now known of the work that was in flight when the function gave up."""
+        return self._replace(possibly_completed=one_line(tracker.possibly_completed())) if self.gave_up else self
 
     def with_note(self, note: str) -> "Result":
         """Return the same outcome with more evidence."""
@@ -100,7 +111,7 @@ def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True
     permanent = _is_permanent(fault)
     reason = "permanent" if permanent else request.fails_for or "raised"
     logged = is_failure and task_log.log_failure(run, reason, evidence, fault=fault)
-    tail = _escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
+    tail = escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
     return Result(succeeded=False, evidence=evidence, tail=tail, logged=logged, permanent=permanent)
 
 
@@ -135,7 +146,7 @@ class EscapingFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the message and traceback, with control characters other than tab and newline escaped."""
-        return _escape(super().format(record))
+        return escape(super().format(record))
 
 
 def _reject_unstarted(value: object) -> None:
@@ -150,9 +161,9 @@ def _reject_unstarted(value: object) -> None:
 
 def one_line(text: str) -> str:
     """Collapse whitespace, escape the text and truncate it to _MAX_LINE characters."""
-    return _escape(" ".join(text[: 10 * _MAX_LINE].split()))[:_MAX_LINE]
+    return escape(" ".join(text[: 10 * _MAX_LINE].split()))[:_MAX_LINE]
 
 
-def _escape(text: str) -> str:
+def escape(text: str) -> str:
     """Escape control characters, and lone surrogates such as those in an undecodable file name."""
     return text.encode(errors="backslashreplace").decode().translate(_CONTROLS)

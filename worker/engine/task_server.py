@@ -74,6 +74,7 @@ def preload() -> None:
     """Import what every task needs. Raises RuntimeError if sitecustomize or a .pth file has made forking unsafe."""
     if not any(map(find_spec, _PATCHERS)):
         import_module("fencepost.worker.engine.instrumentation")
+        import_module("fencepost.worker.engine.tracked_process")
         with suppress(ImportError):
             import_module("anyio._backends._asyncio")
     if _has_threads():

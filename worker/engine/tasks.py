@@ -7,12 +7,13 @@ import threading
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
+from threading import get_ident
 from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine import instrumentation
-from fencepost.worker.engine.base import Liveness, TemporarilyRefused, WorkRef
+from fencepost.worker.engine import instrumentation, stuck_code
+from fencepost.worker.engine.base import Liveness, StillRunning, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.loop_watchdog import LoopWatchdog
@@ -22,12 +23,12 @@ from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_attempt import (
     accept_arguments,
     build_run,
-    failure_ending,
     log_if_failed,
+    task_ending,
     task_outcome,
 )
-from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async
-from fencepost.worker.engine.task_result import Result
+from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
+from fencepost.worker.engine.task_result import Result, escape
 from fencepost.worker.engine.tracking import Tracker
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
@@ -36,6 +37,8 @@ from fencepost.worker.task import CURRENT_TRACKER, Run, registered_hooks, stop_r
 
 STOP_GRACE_S: Final = Limits().stop_grace_s
 """How long after a timeout or cancellation leftover asyncio tasks are cancelled; they may have been shielded."""
+STOP_DEADLINE_S: Final = STOP_GRACE_S + 30.0
+"""How long after a request a stop is unconfirmed. The owner's default for a cancellation is the same."""
 _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
@@ -110,8 +113,10 @@ class TaskEngine:
     def check_liveness(self, ref: WorkRef) -> Liveness:
         """Report that the function died with its process. Work that it started elsewhere may continue.
 
-        Without a receipt, report instead that it was provably never called.
+        Without a receipt, report instead that it was provably never called. A call of this process is alive.
         """
+        if any(each.key == (ref.run_id, ref.attempt) for each in self.calls):
+            return Liveness(f"the task is still running in process {os.getpid()}", alive=True)
         if ref.execution_id is None:
             return Liveness("the task was never called: no receipt was stored", alive=False, quiet=True)
         process = ref.execution_id.removeprefix("process ")
@@ -164,6 +169,7 @@ class Call:
         Args:
             note: added to the outcome's evidence.
         """
+        self.key = run.id, run.attempt
         self._note = note
         self.receipt = _receipt(clock)
         self._function = function
@@ -179,7 +185,10 @@ class Call:
         self._cause: StopCause | None = None
         self._grace_until_s = float("inf")
         self._blocked_at = ""
-        self._outcome: asyncio.Future[Outcome] = self._loop.create_future()
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_started = False
+        self._next_report: asyncio.Future[Outcome | StillRunning] = self._loop.create_future()
+        self._outcome: Outcome | None = None
 
     def __str__(self) -> str:
         """Return `RUN_ID.ATTEMPT`."""
@@ -196,11 +205,23 @@ class Call:
     def release(self) -> None:
         """Do nothing: a call holds no resources (see `base.Work`)."""
 
-    async def observe(self) -> Outcome:
+    async def observe(self) -> Outcome | StillRunning:
         """Call the function once; return the outcome when it and its tracked work have finished (see `base.Work`).
 
         A blocking function gets its own thread. At the timeout, the function is asked to stop.
         """
+        if not self._is_started:
+            self._is_started = True
+            self._start()
+        if self._outcome is not None:
+            return self._outcome
+        report = await self._next_report
+        self._next_report = self._loop.create_future()
+        return report
+
+    def _start(self) -> None:
+        if self._timeout_s is not None and self._cause is None:
+            self._timer = self._loop.call_later(self._timeout_s, self._request_stop, StopCause.TIMEOUT)
         context = contextvars.copy_context()
         context.run(CURRENT_TRACKER.set, self._tracker)
         if self._is_async:
@@ -214,17 +235,28 @@ class Call:
             try:
                 thread.start()
             except RuntimeError as fault:
-                return refused_outcome(
-                    f"cannot start a thread for the task: {fault}", self._clock.wall_ms(), job_at_fault=False
-                )
-            self._calls.add(self)
-        timer = None
-        if self._timeout_s is not None:
-            timer = self._loop.call_later(self._timeout_s, self._request_stop, StopCause.TIMEOUT)
-        outcome = await self._outcome
-        if timer is not None:
-            timer.cancel()
-        return outcome
+                why = f"cannot start a thread for the task: {fault}"
+                self._publish(refused_outcome(why, self._clock.wall_ms(), job_at_fault=False))
+            else:
+                self._calls.add(self)
+
+    def _publish(self, outcome: Outcome) -> None:
+        self._outcome = outcome
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self._next_report.done():
+            self._next_report.set_result(outcome)
+
+    def _report_unconfirmed_stop(self, cause: StopCause) -> None:
+        """Log where the task is stuck, and report that unless the owner is itself waiting for a cancellation."""
+        tasks = [*filter(None, [self._body]), *self._tracker.children.copy()]
+        location = stuck_code.locate(self._tracker.busy_threads(), tasks, self._tracker.package)
+        state = f"it is at {location}" if location else f"it waits for {self._tracker.running_work()}"
+        why = f"the task has not stopped {STOP_DEADLINE_S:.0f} s after its {cause.value}; {state}"
+        fix = 'restart this worker to stop it; set isolation="process" to have it killed in future'
+        _log.error("task_did_not_stop", task=self._run.task, run_id=self._run.id, why=why, fix=fix)
+        if cause is not StopCause.CANCEL and not self._next_report.done():
+            self._next_report.set_result(StillRunning(escape(why)))
 
     def report_if_blocking(self, culprit: "asyncio.Task[object]", location: str) -> None:
         """If `culprit` belongs to this call, warn and keep `location` for its outcome. Runs in the watchdog thread."""
@@ -238,14 +270,18 @@ class Call:
 
         Tracks its subprocesses' descendants, sets `run.cancelled` and cancels its asyncio task, if any.
         """
-        if self._cause is None and not self._tracker.is_closed:
+        if self._cause is None and self._outcome is None:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = self._loop.call_later(STOP_DEADLINE_S, self._report_unconfirmed_stop, cause)
             self._cause = cause
             self._grace_until_s = self._clock.mono_s() + STOP_GRACE_S
             self._tracker.add_descendants()
             stop_request(self._run).fails_for = "" if cause is StopCause.CANCEL else cause.value
-            self._run.cancel()
-            if self._body is not None:
-                cancel_async(self._body, self._run)
+            if self._body is None:
+                cancel_blocking(self._run, self._tracker)
+            else:
+                cancel_async(self._body, self._run, self._tracker)
 
     def _may_start(self) -> bool:
         """Return whether the call is not interrupted and its permit, which a stall may outlast, is still valid."""
@@ -264,7 +300,9 @@ class Call:
 
     def _run_blocking(self) -> None:
         """Run the task and its hooks in this thread if it may still start, then pass the result to the event loop."""
+        self._tracker.threads.add(get_ident())
         result = call_blocking(self._function, self._run, registered_hooks()) if self._may_start() else None
+        self._tracker.threads.discard(get_ident())
         try:
             self._loop.call_soon_threadsafe(self._finish_when_idle, result, self._cause)
         except RuntimeError:  # the loop is closed; the next incarnation reports the attempt
@@ -279,8 +317,10 @@ class Call:
         running = self._tracker.close_if_idle(ignore_background=completed)
         if self._tracker.is_closed:
             self._calls.discard(self)
-            if not self._outcome.done():
-                self._outcome.set_result(self._build_outcome(result, cause, running))
+            if not self._next_report.cancelled():  # otherwise nobody observes the call any more
+                self._publish(self._build_outcome(result, cause, running))
+            elif self._timer is not None:
+                self._timer.cancel()
             return
         if self._clock.mono_s() >= self._grace_until_s and not completed:
             self._tracker.cancel_tasks()
@@ -290,10 +330,7 @@ class Call:
 
     def _ending(self, result: Result) -> Ending:
         """Classify the function's result. Its tracked work can still see a stop request after it has returned."""
-        if not result.succeeded:
-            return failure_ending(result)
-        saw_stop = self._cause is not None and stop_request(self._run).was_seen
-        return Ending.SUCCESS_AFTER_STOP if saw_stop else Ending.COMPLETED
+        return task_ending(result, saw_stop=self._cause is not None and stop_request(self._run).was_seen)
 
     def _build_outcome(self, result: Result | None, cause: StopCause | None, left_running: str) -> Outcome:
         """Build the outcome, noting leftover work and a blocked loop; no result means the task was never called.
@@ -304,8 +341,10 @@ class Call:
         if result is None:
             refusal = refused_outcome(_NOT_CALLED, self._clock.wall_ms(), job_at_fault=False)
             return apply_verdict(refusal, "task", Ending.NOT_STARTED, cause)
+        if self._cause is not None:  # otherwise only the task itself can have called `run.cancel`
+            result = result.with_work_of(self._tracker)
         ending = self._ending(result)
-        cause = self._cause if ending is Ending.SUCCESS_AFTER_STOP else cause
+        cause = self._cause if ending in {Ending.SUCCESS_AFTER_STOP, Ending.WORK_IN_FLIGHT} else cause
         if self._note:
             result = result.with_note(self._note)
         if cause is StopCause.SHUTDOWN and not result.succeeded:

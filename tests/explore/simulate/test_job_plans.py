@@ -30,6 +30,7 @@ def test_fixed_seeds():
         *("unfinished and due at a restore", "runs with an attempt that did not start"),
         *("rescheduled", "rescheduling refused: job_already_due", "rescheduling refused: job_due_later"),
         *("reruns with --succeeded", "reruns of Quiesced", "rerun refused: has_succeeded"),
+        "unconfirmed timeouts",
     }
 
 
@@ -94,6 +95,23 @@ def test_invariant_21_fails_under_the_rules_of_bd6db154(monkeypatch, name, viola
     monkeypatch.setattr(outcome_table, "VERDICTS", {**outcome_table.VERDICTS, **released})
     with logs_silenced():
         assert f"invariant 21: {violation}" in run_plan(replace(saved_plan(name), version=2)).violations
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "behaviour", "violation"),
+    [
+        ("tracking.Tracker.possibly_completed", lambda _: "", "hands off", "completed work was repeated without"),
+        ("tasks.STOP_DEADLINE_S", 10**7, "hangs", "outlasts its timeout, but is Accepted"),
+    ],
+)
+def test_oracle_detects_the_false_timeouts_of_release_0_3_0(monkeypatch, name, value, behaviour, violation):
+    (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
+    job = submit.args[1] | {"kind": "async", "script": [behaviour], "timeout_s": 12, "attempts": 3}
+    plan = Plan(0, "jobs", actions=(Action(1, "submit", ("a", job, False)), Action(60, "attest", ())))
+    with logs_silenced():
+        assert run_plan(plan).violations == []
+        monkeypatch.setattr(f"fencepost.worker.engine.{name}", value)
+        assert violation in "\n".join(run_plan(plan).violations)
 
 
 def test_oracle_detects_a_refusal_by_one_release_under_cluster_version_2():

@@ -187,6 +187,30 @@ async def test_async_tasks_run_on_the_tests_loop_and_are_cancelled_with_it():
     assert (await job.status()).state == "Failed"
 
 
+async def test_work_in_flight_when_the_test_is_cancelled_is_not_repeated():
+    client, charges, loop = AsyncClient(), [], asyncio.get_running_loop()
+    release = threading.Event()
+
+    def charge():
+        loop.call_soon_threadsafe(advancing.cancel)
+        release.wait(30)
+        charges.append(1)
+
+    @fencepost.task("charge-in-thread")
+    async def charge_in_thread(_run):
+        try:
+            await asyncio.to_thread(charge)
+        finally:
+            release.set()
+
+    job = await client.submit(call(charge_in_thread), namespace="shop", id="a", retry={"attempts": 3})
+    advancing = asyncio.ensure_future(client.advance())
+    with pytest.raises(asyncio.CancelledError):
+        await advancing
+    await client.advance(3600)
+    assert ((await job.status()).state, charges) == ("Quiesced", [1])
+
+
 async def test_clients_share_a_cluster_only_if_asked(client, shop):
     job = await AsyncClient(share=client).submit(call(shop.flaky, 0), namespace="shop", id="a")
     client.advance()

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import signal
 import sys
 from contextlib import nullcontext
 from importlib import import_module
@@ -156,6 +157,23 @@ async def test_a_task_that_sigterm_cut_short_in_another_way_does_not_succeed(fol
     await started(folder)
     work.stop()
     assert (await work.observe()).reason == "possibly_complete"
+
+
+@pytest.mark.parametrize(
+    ("how", "reason"),
+    [
+        *((how, "possibly_complete") for how in ("thread", "shield", "process", "hung thread")),
+        *((how, "raised") for how in ("failing thread", "killed process")),
+    ],
+)
+async def test_giving_up_is_a_failure_unless_work_in_flight_may_have_completed(folder, how, reason):
+    work = await submit(engine(folder), "hands-off", folder.name, place=str(folder), how=how)
+    process = await started(folder)
+    work.stop()
+    if how == "hung thread":
+        await until(commands.output(folder).with_name("result.json").exists)
+        host.send_signal(process, signal.SIGKILL)
+    assert (await work.observe()).reason == reason
 
 
 async def test_a_timeout_stops_the_process(folder):

@@ -43,20 +43,20 @@ def job(tmp_path):
 
 @pytest.mark.parametrize("handoff", HANDOFFS)
 async def test_a_cancelled_attempt_waits_for_its_work(tmp_path, job, handoff):
-    assert not (await cancel_during(tmp_path, job, handoff)).before_stop
+    assert (await cancel_during(tmp_path, job, handoff)).reason == "possibly_complete"
 
 
 @pytest.mark.host
 @pytest.mark.parametrize("handoff", HANDOFFS)
 def test_tracking_works_on_uvloop(tmp_path, job, handoff):
-    assert not import_module("uvloop").run(cancel_during(tmp_path, job, handoff)).before_stop
+    assert import_module("uvloop").run(cancel_during(tmp_path, job, handoff)).reason == "possibly_complete"
 
 
 @pytest.mark.host
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 def test_a_cancelled_attempt_waits_for_sync_to_async(tmp_path, job, loop):
     block = import_module("asgiref.sync").sync_to_async(Job.block)
-    assert not import_module(loop).run(cancel_during(tmp_path, job, block)).before_stop
+    assert import_module(loop).run(cancel_during(tmp_path, job, block)).reason == "possibly_complete"
 
 
 async def test_a_timed_out_attempt_waits_for_its_work(tmp_path, job):
@@ -66,7 +66,7 @@ async def test_a_timed_out_attempt_waits_for_its_work(tmp_path, job):
             threading.Event().wait(0.001)
         await asyncio.wrap_future(future)
 
-    assert (await outcome_after_release(job, *await start(tmp_path, work, timeout_ms=1))).reason == "timeout"
+    assert (await outcome_after_release(job, *await start(tmp_path, work, timeout_ms=1))).is_interrupted
 
 
 async def test_a_failed_gather_waits_for_the_other_coroutines(tmp_path, job):

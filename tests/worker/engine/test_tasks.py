@@ -152,7 +152,7 @@ async def test_a_cancelled_function_is_not_finished_until_its_threads_are(tmp_pa
         async with asyncio.timeout(20):
             outcome = await observer
         assert not is_alive
-        assert outcome.reason == "raised"
+        assert outcome.reason == "possibly_complete"
 
 
 @pytest.mark.parametrize("steps", range(4))

@@ -14,9 +14,10 @@ class Execution:
         completed: the work took full effect.
         saw_stop: the task noticed a stop request.
         end: "returned" (for a request, a 2xx response), "failed" (its own error), "stopped" (CancelledError),
-            "unanswered" or "killed"; None while it runs.
+            "abandoned" (CancelledError, but a job that it had handed off completed), "unanswered" or "killed"; None while it runs.
         cancelled_s: when the first cancellation after its start was accepted.
         shutdown_s: when its worker's drain period ends.
+        worker_died_s: when its worker's process exited or was killed.
     """
 
     token: int | None
@@ -32,6 +33,7 @@ class Execution:
     ended_s: float = math.inf
     cancelled_s: float = math.inf
     shutdown_s: float = math.inf
+    worker_died_s: float = math.inf
 
     @property
     def failed_permanently(self):

@@ -13,11 +13,15 @@ RACE_S = 1.5  # events this close may reach the worker in either order
 RESTART_S = 20  # from SIGTERM until the next process has polled
 OPEN_ATTEMPT = frozenset({"Claimed", "Admitted", "Accepted", "Cancelling", "Unknown"})
 
+COMPLETED_WITHOUT_ERROR = frozenset({"returned", "abandoned"})
+UNCONFIRMED_S = 40  # from a timeout until a task that has not stopped is Unknown
+
 OUTCOMES = {
     # how the task ended: the attempt's state after a cancellation, and after a timeout or shutdown
     "returned unaware": ("Succeeded", "Succeeded"),
     "stopped": ("Cancelled", "Failed"),
     "returned aware": ("Cancelled", "Quiesced"),
+    "abandoned": ("Cancelled", "Quiesced"),
 }
 """The documented outcomes, restated so that they do not depend on the product's table."""
 
@@ -251,7 +255,7 @@ class Oracle:
         for violation in promises.check_completion(
             state,
             completed=execution.completed,
-            returned=execution.end == "returned",
+            returned=execution.end in COMPLETED_WITHOUT_ERROR,
             warns=attempt["reason"] == "possibly_complete",
         ):
             self._report(f"{violation}: {job_id}")
@@ -263,8 +267,10 @@ class Oracle:
 
     def _check_cancelled_fields(self, job_id, execution, run):
         self.require(run["started"] is not False, f"{job_id} ran, but is Cancelled as never started")
-        reported = {"returned": "succeeded", "failed": "failed", "stopped": "failed"}.get(execution.end)
-        has_returned = any(each.end == "returned" for each in self._executions[execution.token])
+        reported = {"returned": "succeeded", "abandoned": "succeeded", "failed": "failed", "stopped": "failed"}.get(
+            execution.end
+        )
+        has_returned = any(each.end in COMPLETED_WITHOUT_ERROR for each in self._executions[execution.token])
         allowed = {reported, "succeeded"} if has_returned else {reported}  # a success of any attempt takes precedence
         self.require(run["reported_result"] in allowed, f"{job_id} is shown with the result {run['reported_result']}")
 
@@ -306,8 +312,32 @@ class Oracle:
 
     def is_settled(self, job_id, shown):
         """Return whether a job will launch no more."""
-        hangs = any(each.behaviour == "hangs" and not each.end for each in self._executions[self.jobs[job_id].token])
-        return hangs or shown.get("state") not in {"Scheduled", "Pending", "Active"}
+        running = [each for each in self._executions[self.jobs[job_id].token] if not each.end]
+        if running:  # an overrun is Unknown until its late result arrives
+            return all(each.behaviour == "hangs" for each in running)
+        return shown.get("state") not in {"Scheduled", "Pending", "Active"}
+
+    def overdue(self):
+        """Return the tasks that are still running well after their timeout should have been reported."""
+        return [
+            each
+            for job in self.jobs.values()
+            for each in self._executions[job.token]
+            if job.kind != "webhook" and job.timeout_s and not each.end and each.started_s > self._restored_s
+            if self._now_s() > max(each.started_s, self._stepped_s) + job.timeout_s + UNCONFIRMED_S + 2 * RACE_S
+        ]
+
+    def check_overdue(self, execution, run):
+        """Check that a task that outlasts its timeout is reported, and is not taken for stopped."""
+        state = run and next(each["state"] for each in run["attempts"] if each["n"] == execution.attempt)
+        self.counts["unconfirmed timeouts"] += 1
+        self.require(state in {"Unknown", "Cancelling"}, f"job {execution.token} outlasts its timeout, but is {state}")
+
+    def check_all_confirmed(self):
+        """Check that late results were accepted, unless their worker died before it could store them."""
+        for each in self.unconfirmed:
+            is_lost = each.end == "killed" or each.worker_died_s < each.ended_s + RESTART_S
+            self.require(each.body or is_lost, f"the result of job {each.token} was never recorded")
 
     def check_final_state(self, job_id, shown):
         """Check a job after all are due; `shown` has no state if the cluster does not have it."""

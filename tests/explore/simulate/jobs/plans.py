@@ -11,6 +11,7 @@ WORKERS = ("w1", "w2")
 _TASKS = (
     *("finishes", "finishes", "finishes anyway", "gives up", "raises", "hangs"),
     *("fails", "fails late", "fails permanently"),
+    *("overruns", "hands off", "hands off", "hands off a failure", "hands off an overrun"),
 )
 _RESPONSES = ("accepts", "accepts", "unavailable", "rejects", "loses reply", "too slow")
 

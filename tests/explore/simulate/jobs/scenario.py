@@ -30,6 +30,8 @@ class JobScenario(Deployment):
         """Compare finished executions with their runs, before those can be pruned."""
         for run_id in dict.fromkeys(each.run_id for each in self.oracle.unconfirmed):
             self.oracle.check_run(run_id, await self._run_details(run_id))
+        for each in self.oracle.overdue():
+            self.oracle.check_overdue(each, await self._run_details(each.run_id))
 
     async def _run_details(self, run_id):
         status, run = await self.cluster.get(f"/v1/runs/{run_id}")
@@ -48,6 +50,9 @@ class JobScenario(Deployment):
             waiting = [each for each in waiting if not self.oracle.is_settled(each, await self._job(each))]
             if not waiting:
                 break
+        await asyncio.sleep(5)  # for the report of work that has just finished
+        await self._inspect()
+        self.oracle.check_all_confirmed()
         for job_id in self.oracle.jobs:
             shown = await self._job(job_id)
             self.oracle.check_final_state(job_id, shown)

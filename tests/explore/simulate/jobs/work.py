@@ -10,13 +10,15 @@ from typing import Annotated
 import aiohttp
 from msgspec import Meta
 
-from fencepost.worker.task import PermanentError
+from fencepost.worker.task import CURRENT_TRACKER, PermanentError
 from tests.explore.simulate.jobs.execution import Execution
 from tests.explore.simulate.loop import INCARNATION
 
 STEP_S = 5
 STEPS = 4
+POLL_S = 0.7
 HANG_S = 10**6
+OVERRUN_S = 80
 
 
 @dataclass(frozen=True)
@@ -26,11 +28,13 @@ class Behaviour:
     Attributes:
         on_stop: "continue", "return" or "raise"; None if it neither reads `run.cancelled` nor catches CancelledError.
         fails: "early" or "late" if it raises an error before or after its effect; "permanently" for PermanentError.
+        hands_off: a tracked job that cannot be stopped does the work, as in a thread pool. The task only waits for it.
     """
 
     on_stop: str | None = None
     fails: str | None = None
     step_s: float = STEP_S
+    hands_off: bool = False
 
 
 TASKS = {
@@ -39,6 +43,10 @@ TASKS = {
     "gives up": Behaviour("return"),
     "raises": Behaviour("raise"),
     "hangs": Behaviour("continue", step_s=HANG_S),
+    "overruns": Behaviour(step_s=OVERRUN_S / STEPS),
+    "hands off": Behaviour("raise", hands_off=True),
+    "hands off a failure": Behaviour("raise", "early", hands_off=True),
+    "hands off an overrun": Behaviour("raise", step_s=OVERRUN_S / STEPS, hands_off=True),
     "fails": Behaviour(fails="early"),
     "fails late": Behaviour(fails="late"),
     "fails permanently": Behaviour(fails="permanently"),
@@ -65,7 +73,7 @@ class SteppedThread:
     _local = threading.local()
 
     def __init__(self, *, target, args=(), **_):
-        self._loop, self._killed = asyncio.get_running_loop(), False
+        self.loop, self._killed, self._has_ended = asyncio.get_running_loop(), False, False
         self._may_run, self._paused = threading.Lock(), threading.Lock()
         self._paused.acquire()
         self._may_run.acquire()
@@ -81,16 +89,17 @@ class SteppedThread:
 
     def sleep(self, duration_s):
         """From the thread, let the loop run for this much virtual time."""
-        self._loop.call_later(duration_s, self._resume)
+        self.loop.call_later(duration_s, self._resume)
         self._paused.release()
         self._may_run.acquire()
         if self._killed:
             raise Killed
 
     def kill(self):
-        """Unwind a sleeping thread. Whatever it then schedules belongs to a dead process, and never runs."""
+        """Unwind the thread if it sleeps. Whatever it then schedules belongs to a dead process, and never runs."""
         self._killed = True
-        self._resume()
+        if not self._has_ended:
+            self._resume()
         self._thread.join()
 
     def _resume(self):
@@ -102,6 +111,7 @@ class SteppedThread:
         try:
             target(*args)
         finally:
+            self._has_ended = True
             self._paused.release()
 
 
@@ -115,7 +125,7 @@ class Application:
 
     def __init__(self, now_s, observer):
         self._now_s, self._observer = now_s, observer
-        self._launches, self._running = {}, {}
+        self._launches, self._running, self._started = {}, {}, {}
 
     def tasks(self, release):
         """Return the tasks that a release advertises, and those that it can call."""
@@ -128,6 +138,14 @@ class Application:
         thread = SteppedThread.current()
         execution = self._begin(token, script, run.id, run.attempt, run.idempotency_key, thread)
         behaviour = TASKS[execution.behaviour]
+        if behaviour.hands_off:
+            job = self._hand_off(execution, behaviour, thread.loop)
+            while not job.done():
+                execution.saw_stop = run.cancelled
+                run.raise_if_cancelled()
+                thread.sleep(POLL_S)
+            job.result()
+            return
         for _ in range(STEPS):
             thread.sleep(behaviour.step_s)
             if behaviour.on_stop and run.cancelled and self._gives_up(execution, behaviour):
@@ -137,6 +155,14 @@ class Application:
     async def awaited(self, run, token: int, script: list):
         execution = self._begin(token, script, run.id, run.attempt, run.idempotency_key)
         behaviour = TASKS[execution.behaviour]
+        if behaviour.hands_off:
+            job = self._hand_off(execution, behaviour, asyncio.get_running_loop())
+            try:
+                await asyncio.shield(job)
+            except asyncio.CancelledError:
+                execution.saw_stop = True
+                raise
+            return
         until_s = asyncio.get_running_loop().time() + STEPS * behaviour.step_s
         while (left_s := until_s - asyncio.get_running_loop().time()) > 0.001:
             try:
@@ -164,24 +190,41 @@ class Application:
 
     def interrupt_at(self, life, at_s):
         """Note when a draining worker process will ask its work to stop."""
-        for execution, (its_life, _) in self._running.items():
+        for execution, its_life in self._running.items():
             if its_life is life:
                 execution.shutdown_s = at_s
 
     def kill(self, life):
         """Stop the work of a worker process that has died."""
-        for execution, (its_life, thread) in list(self._running.items()):
+        for execution, its_life in list(self._running.items()):
             if its_life is life:
                 self._end(execution, "killed")
-                if thread is not None:
-                    thread.kill()
+        for execution, thread in self._started.pop(life, ()):
+            execution.worker_died_s = self._now_s()
+            if thread is not None:
+                thread.kill()
 
     def _begin(self, token, script, run_id, attempt, key, thread=None, body=None):
         count = self._launches[token] = self._launches.get(token, 0) + 1
         execution = Execution(token, run_id, attempt, key, script[min(count, len(script)) - 1], self._now_s(), body)
-        self._running[execution] = INCARNATION.get(), thread
+        self._running[execution] = INCARNATION.get()
+        self._started.setdefault(INCARNATION.get(), []).append((execution, thread))
         self._observer.launched(execution)
         return execution
+
+    def _hand_off(self, execution, behaviour, loop):
+        """Start a tracked job, and return its future. The execution lasts as long as the job."""
+
+        def finish():
+            execution.completed = not behaviour.fails
+            how = ("stopped", "abandoned") if execution.saw_stop else ("failed", "returned")
+            self._end(execution, how[execution.completed])
+            job.set_result(None) if execution.completed else job.set_exception(ValueError("the card was declined"))
+
+        job = loop.create_future()
+        CURRENT_TRACKER.get().add_future(job, "thread pool job")
+        loop.call_later(STEPS * behaviour.step_s, finish)
+        return job
 
     def _gives_up(self, execution, behaviour):
         """React to a stop request: return whether the task returns now, or raise CancelledError."""
