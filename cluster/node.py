@@ -13,6 +13,7 @@ from typing import Final, Self, TypeVar
 import structlog
 
 from fencepost.cluster.errors import Applied, NotApplied, NotAppliedReason, advising_restore
+from fencepost.cluster.membership.voting_rights import retired_disk_prefix
 from fencepost.cluster.messages import Hello
 from fencepost.cluster.ports import (
     Clock,
@@ -57,6 +58,7 @@ class Node:
         self._logged_refused_frames, self._closing = 0, False
         self._awaited_read_index: int | None = None
         self._handshake_rejections: dict[str, str] = {}
+        self._retirement: str | None = None
 
     @classmethod
     def open(
@@ -219,8 +221,10 @@ class Node:
         self._wake.set()
 
     def record_rejection(self, peer: str, why: str) -> None:
-        """Record why a peer rejected this voter's handshake, for `status()`."""
+        """Record why a peer rejected this voter's handshake, for `status()`. A retirement is never cleared."""
         self._handshake_rejections[peer] = why
+        if why.startswith(retired_disk_prefix(self.identity.name)):
+            self._retirement = self._retirement or f"{peer} rejects this voter: {why}"
 
     # ---- caller interface
 
@@ -330,6 +334,8 @@ class Node:
     def status(self) -> Status:
         """Return this voter's local, non-linearizable view. If it has no links, include any peer's rejection."""
         status = self._replica.status()
+        if self._retirement is not None:
+            return replace(status, trouble=self._retirement, is_retired=True)
         if (
             status.trouble
             or not self._handshake_rejections

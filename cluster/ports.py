@@ -199,6 +199,7 @@ class Status:
         cluster_version: commands that need a later version are rejected.
         trouble: why this voter is not ready, or None.
         no_tables: why this voter does not have the cluster's tables yet, or None.
+        is_retired: this voter knows that its disk was replaced.
     """
 
     name: str
@@ -213,3 +214,4 @@ class Status:
     trouble: str | None = None
     cluster_version: int = 1
     no_tables: str | None = None
+    is_retired: bool = False

@@ -28,6 +28,8 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("import", "--in"): "--into",
         ("import", "--p"): "--pool",
         ("import", "--po"): "--pool",
+        ("logs", "--a"): "--attempt",
+        ("next", "--a"): "--after",
         ("restore", "--h"): "--help",
         ("restore", "--s"): "--statement",
         ("restore", "--st"): "--statement",

@@ -51,6 +51,7 @@ class Failure(Exception):
     Attributes:
         code: the server's error code, if it sent one.
         summary: the message without CLI advice and transport details, where the server provides that.
+        stale_index: if a voter refused a read on its local state, that state's log index.
     """
 
     def __init__(self, message: str, *, code: str | None = None, summary: str | None = None) -> None:
@@ -58,18 +59,19 @@ class Failure(Exception):
         super().__init__(message)
         self.code = code
         self.summary = summary or message
+        self.stale_index: int | None = None
 
 
 class Unprocessable(Failure):
     """A voter refused a request because of its content, not because of the state of the cluster (HTTP 422)."""
 
 
-class StaleNotFound(Failure):
-    """Not found on the voters that responded, but no owner was reached, so it may exist."""
-
-
 class NoResponse(Failure):
     """No voter was reachable or returned a complete response."""
+
+
+class StaleRead(NoResponse):
+    """Voters responded only from their local state, which the caller does not accept."""
 
 
 class Forbidden(Failure):

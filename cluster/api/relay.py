@@ -3,6 +3,7 @@
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Final
 
 import aiohttp
@@ -14,6 +15,7 @@ from fencepost.tls.faults import describe_tls_error
 
 PATH: Final = "/cluster/relay"
 REFUSALS_PATH: Final = "/cluster/refusals"
+STATUS_PATH: Final = "/cluster/status"
 MAX_REPLY_BYTES: Final = 8 << 20
 CALLER_HEADER: Final = "Fencepost-Caller"
 PATH_HEADER: Final = "Fencepost-Path"
@@ -110,18 +112,25 @@ class RelayClient:
 
     async def send_refusals(self, voter: str, summary: bytes) -> bool:
         """Send a summary of rejected requests to the owner; return whether it was accepted within `reply_s`."""
-        headers = {"Authorization": f"Bearer {self.token.decode('ascii')}"}
+        return await self._request_as_voter("POST", voter, REFUSALS_PATH, summary) is not None
+
+    async def fetch(self, voter: str, path: str) -> bytes | None:
+        """GET a path of a voter's cluster listener within `reply_s`; return the body, or None after any failure."""
+        return await self._request_as_voter("GET", voter, path, None)
+
+    async def _request_as_voter(self, method: str, voter: str, path: str, body: bytes | None) -> bytes | None:
         try:
-            async with self._get_session().post(
-                self._urls[voter].rstrip("/") + REFUSALS_PATH,
-                data=summary,
-                headers=headers,
+            async with self._get_session().request(
+                method,
+                self._urls[voter].rstrip("/") + path,
+                data=body,
+                headers={"Authorization": f"Bearer {self.token.decode('ascii')}"},
                 allow_redirects=False,
                 server_hostname=None if self._tls is None else voter,
             ) as response:
-                return response.ok
-        except (aiohttp.ClientError, TimeoutError, ConnectionError):
-            return False
+                return await _read_bounded_body(response, voter) if response.status == HTTPStatus.OK else None
+        except (aiohttp.ClientError, TimeoutError, ConnectionError, ReplyLost):
+            return None
 
     async def close(self) -> None:
         """Close the connections; answers that have not arrived are lost. Idempotent."""

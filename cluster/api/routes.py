@@ -7,7 +7,7 @@ from typing import Final, Protocol, TypeVar
 import msgspec
 
 from fencepost.cluster.api.relay import PATH as RELAY_PATH
-from fencepost.cluster.api.relay import REFUSALS_PATH, RelayRequest, make_relay_handler
+from fencepost.cluster.api.relay import REFUSALS_PATH, STATUS_PATH, RelayRequest, make_relay_handler
 from fencepost.cluster.api.table_page import MAX_ROWS, BadCursor, Page, Value, read_page
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.listener import Reply, Request, Route, SocketRoute
@@ -67,7 +67,7 @@ def cluster_routes(
 
     return [
         SocketRoute(websocket.PATH, peers.accept, max_message_bytes=websocket.MAX_MESSAGE_BYTES),
-        Route("GET", "/cluster/status", serve_status),
+        Route("GET", STATUS_PATH, serve_status),
         Route("GET", "/cluster/data/{table}", serve_table),
         Route("POST", REFUSALS_PATH, accept_refusals),
         Route(ANY_METHOD, RELAY_PATH, make_relay_handler(relay)),

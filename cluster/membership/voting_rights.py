@@ -127,7 +127,7 @@ class VotingRights:
         if disk is None or not self._checkpoint.configuration.is_retired(name, disk_id):
             return None
         return (
-            f"this disk of {name} was replaced by disk {disk.disk_id} (entry {disk.since}) and cannot be"
+            f"{retired_disk_prefix(name)} {disk.disk_id} (entry {disk.since}) and cannot be"
             " reused; stop this voter and delete its data directory"
         )
 
@@ -146,3 +146,8 @@ class VotingRights:
             f"this disk is not accepted as {name} yet; run `fencepost voter replace {name} --disk {disk_id}` against"
             f" another voter; if a majority has lost its disks, {RESTORE}"
         )
+
+
+def retired_disk_prefix(name: str) -> str:
+    """Return the start of the handshake rejection for a retired disk. Rejections have no code, so it must not change."""
+    return f"this disk of {name} was replaced by disk"

@@ -49,4 +49,5 @@ def build_status(
         no_tables="it is waiting for a snapshot from the leader"
         if checkpoint.is_placeholder
         else voting_rights.no_vote_reason,
+        is_retired=voting_rights.retired_disk_error(name, disk_id) is not None,
     )

@@ -235,7 +235,8 @@ OPERATIONS: Final = {
         "copy_tables",
         "Download this voter's database for a backup",
         (
-            "Never forwarded to the owner. Returns an SQLite database with a version-specific schema; `fencepost "
+            "The copy is this voter's own. Unless it is marked as stale, it contains every change that was "
+            "acknowledged before the request. Returns an SQLite database with a version-specific schema; `fencepost "
             "backup` converts it to a portable file (docs/how-to/backup.md). It contains all schedule definitions in "
             "full."
         ),

@@ -2573,9 +2573,10 @@ paths:
     get:
       operationId: copy_tables
       summary: Download this voter's database for a backup
-      description: Never forwarded to the owner. Returns an SQLite database with a version-specific schema; `fencepost
-        backup` converts it to a portable file (docs/how-to/backup.md). It contains all schedule definitions in
-        full. Requires a credential for all namespaces; otherwise returns 403.
+      description: The copy is this voter's own. Unless it is marked as stale, it contains every change that was
+        acknowledged before the request. Returns an SQLite database with a version-specific schema; `fencepost backup`
+        converts it to a portable file (docs/how-to/backup.md). It contains all schedule definitions in full. Requires
+        a credential for all namespaces; otherwise returns 403.
       security:
       - bearer:
         - operator

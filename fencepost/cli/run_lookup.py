@@ -34,10 +34,7 @@ def resolve_run_for_change(reference: str, key: str | None, shell: Shell) -> str
         return reference
     if key is not None:
         raise InputError("--key requires the full run ID, as printed by the first try")
-    result = shell.client.read(api.run(reference))
-    if result.stale_index is not None:
-        raise Failure(f"no owner is reachable to resolve {reference}; use the full run ID")
-    run = result.value
+    run = shell.read(api.run(reference))
     description = f"run {run.run_id} of {schedule_of(run)}, {run.state}"
     if "/" in reference:
         if shell.confirm is None:

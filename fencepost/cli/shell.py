@@ -15,7 +15,7 @@ from fencepost.cli.parser import Commands, Parser, add_command, between, text_ar
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, InputError, OutputError
+from fencepost.errors import Exit, InputError, OutputError, StaleRead
 from fencepost.models.calls import Change, Read
 from fencepost.runner.ids import uuid7, uuid7_ms
 
@@ -156,11 +156,32 @@ Handler: TypeAlias = Callable[[Namespace, Shell], Exit]
 """Runs a command; raises InputError, Failure, Uncertain or OutputError."""
 
 
-def add_read(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
-    """Add a read-only API command, with `--config`, `--json` and `--local`, and return its parser."""
+def add_read(commands: Commands, name: str, description: str, handler: Handler, *, may_be_stale: bool = True) -> Parser:
+    """Add a read-only API command, with `--config`, `--json` and `--local`, and return its parser.
+
+    With `may_be_stale`, it also has `--allow-stale`, and must warn of a stale result as the `Shell` methods do.
+    """
     command = add_api_command(commands, name, description, handler)
     add_output_options(command)
+    if may_be_stale:
+        add_stale_option(command, "if no owner is reachable, show a voter's local state, which may be out of date")
     return command
+
+
+def add_stale_option(command: Parser, description: str) -> None:
+    """Add `--allow-stale` to a command that has its handler."""
+    command.add_argument("--allow-stale", action="store_true", help=description)
+    command.set_defaults(do=partial(_run_reading_command, command.get_default("do")))
+
+
+def _run_reading_command(handler: Handler, arguments: Namespace, shell: Shell) -> Exit:
+    """Call `handler` with a client that follows `--allow-stale`, and suggest that option if it would help."""
+    if arguments.allow_stale:
+        return handler(arguments, replace(shell, connect=cache(lambda: replace(shell.connect(), allow_stale=True))))
+    try:
+        return handler(arguments, shell)
+    except StaleRead as error:
+        raise StaleRead(f"{error}; see `fencepost status`, or add --allow-stale to accept it") from error
 
 
 def add_output_options(command: Parser, description: str = "") -> None:
@@ -182,9 +203,17 @@ def add_change(commands: Commands, name: str, description: str, handler: Handler
 
 
 def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) -> Exit:
-    """Call `handler`. An explicit `--key` marks its client as retrying, which reverses the order of voters."""
-    connect = cache(lambda: replace(shell.connect(), is_retry=arguments.key is not None))
-    return handler(arguments, replace(shell, connect=connect))
+    """Call `handler` with a client that rejects stale reads, since they could decide what is changed.
+
+    A dry run keeps the client's setting. An explicit `--key` marks the client as retrying, which reverses the voters.
+    """
+
+    def connect() -> Client:
+        client = shell.connect()
+        allow_stale = client.allow_stale and getattr(arguments, "dry_run", False)
+        return replace(client, is_retry=arguments.key is not None, allow_stale=allow_stale)
+
+    return handler(arguments, replace(shell, connect=cache(connect)))
 
 
 def add_api_command(commands: Commands, name: str, description: str, handler: Handler) -> Parser:

@@ -44,8 +44,9 @@ class AsyncClient:
     unresponsive: set[str] = field(default_factory=set, kw_only=True)
 
     async def read(self, call: Read[T], token: bytes, timeout_s: float | None = None) -> Result[T]:
-        """Send a query or dry run, allowing each voter `timeout_s`."""
-        return await run_steps(read_steps(self._voter_order, call), partial(self._send, token, timeout_s))
+        """Send a query or dry run, allowing each voter `timeout_s`. The result is stale if no voter has a current one."""
+        steps = read_steps(self._voter_order, call, self.mono_s, allow_stale=True)
+        return await run_steps(steps, partial(self._send, token, timeout_s))
 
     async def change(self, call: Change[T], token: bytes, key: str, because: str | None = None) -> Result[T]:
         """Send a change under an idempotency key; `because` goes into the audit log."""

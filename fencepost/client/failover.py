@@ -2,7 +2,7 @@
 
 A voter that refuses the connection has done nothing, so the next one is tried. Once any byte of a change may have been
 sent, only a complete response determines its outcome. Without one the outcome is unknown, and the caller decides whether
-to repeat the change with the same key. A read fails over after any lost response.
+to repeat the change with the same key. A read fails over after any lost or stale response.
 
 An error without Fencepost's `certainty` field comes from an intermediary, such as a reverse proxy, and is never taken as
 the cluster's answer.
@@ -19,7 +19,7 @@ from typing import Final, TypeAlias, TypeVar
 import msgspec
 
 from fencepost.client.results import Result
-from fencepost.errors import Failure, Forbidden, NoResponse, StaleNotFound, Unauthenticated, Uncertain, Unprocessable
+from fencepost.errors import Failure, Forbidden, NoResponse, StaleRead, Unauthenticated, Uncertain, Unprocessable
 from fencepost.models.calls import Call, Change, Read
 from fencepost.models.common import LOST_RESULT_CODES
 from fencepost.worker.protocol.retry_after import retry_after_ms
@@ -33,10 +33,11 @@ MAX_RESPONSE_BYTES: Final = 64 << 20
 CONNECT_TIMEOUT_S: Final = 3.0
 READ_TIMEOUT_S: Final = 20.0
 RETRY_TIMEOUT_S: Final = 10.0
-"""How long a change that was definitely not done is retried, for example during an election."""
+"""How long a stale read, or a change that was definitely not done, is retried, for example during an election."""
 RETRY_DELAY_S: Final = 0.3
 """Delay between two rounds over the voters."""
 UNREACHABLE_ADVICE: Final = "check that one is running and reachable from this host"
+_MAX_INDEX_DIGITS: Final = 20
 _MAY_FOLLOW_FORWARDING: Final = frozenset({HTTPStatus.FOUND, HTTPStatus.SEE_OTHER, HTTPStatus.REQUEST_TIMEOUT})
 """Statuses below 500 that an intermediary may send after it has forwarded a request."""
 _ERRORS: Final[dict[int, type[Failure]]] = {
@@ -96,6 +97,14 @@ class Response:
         return (retry_after_ms(headers.get("retry-after"), headers.get("date"), now_ms=self.received_ms) or 0) / 1_000
 
     @property
+    def stale_index(self) -> int | None:
+        """The log index of the voter's local state if it responded without an owner; 0 if the header is malformed."""
+        text = self.headers.get(STALE_HEADER)
+        if text is None:
+            return None
+        return int(text) if text.isdecimal() and len(text) <= _MAX_INDEX_DIGITS else 0
+
+    @property
     def is_from_intermediary(self) -> bool:
         """Whether this is a redirect or an error that Fencepost did not write."""
         return self.status >= HTTPStatus.MULTIPLE_CHOICES and not self.problem.certainty
@@ -106,11 +115,7 @@ class Response:
         detail = problem.detail or problem.title or http.client.responses.get(self.status, "no details")
         if self.is_from_intermediary:
             detail += "; this is not a Fencepost response, so check the URL and any proxy"
-        stale = (
-            f", stale: local state at applied index {self.headers[STALE_HEADER]}"
-            if STALE_HEADER in self.headers
-            else ""
-        )
+        stale = "" if self.stale_index is None else f", stale: local state at applied index {self.stale_index}"
         line = f"{detail} (HTTP {self.status} from {voter}{stale})"
         return "".join(char if char.isprintable() else " " for char in line)
 
@@ -124,35 +129,79 @@ request may have been sent, it throws `ResponseLost` or the interrupting excepti
 
 
 def read_steps(
-    voters: Sequence[str], call: Read[T], key: str | None = None, *, unreachable_advice: str = UNREACHABLE_ADVICE
+    voters: Sequence[str],
+    call: Read[T],
+    mono_s: Callable[[], float],
+    total_s: float = RETRY_TIMEOUT_S,
+    step_s: float = RETRY_DELAY_S,
+    *,
+    key: str | None = None,
+    allow_stale: bool = False,
+    unreachable_advice: str = UNREACHABLE_ADVICE,
 ) -> Steps[Result[T]]:
-    """Yield a request for each voter in turn, for the caller to send, until one gives a definite response.
+    """Yield the requests and delays that fetch a current result, repeating stale reads for up to `total_s`.
+
+    With `allow_stale`, one round without a current response ends with the most recent stale one instead.
 
     Raises:
-        StaleNotFound: no owner is reachable, and the last voter's local state lacks the object.
+        StaleRead: the only responses were stale.
         NoResponse: no voter gave a complete response.
         Failure: the request was refused.
     """
-    headers = {} if key is None else {"Idempotency-Key": key}
+    started_s = mono_s()
+    while True:
+        outcome = yield from _read_each_voter(voters, call, key)
+        if isinstance(outcome, Result):
+            return outcome
+        if not outcome.stale:
+            raise outcome.error or NoResponse(_unreachable_message(voters, unreachable_advice))
+        if allow_stale:
+            voter = max(outcome.stale, key=lambda each: outcome.stale[each].stale_index or 0)
+            return _read_result(call, voter, outcome.stale[voter])
+        if mono_s() + step_s - started_s > total_s:
+            other = "" if outcome.error is None else f"; another voter failed: {outcome.error}"
+            raise StaleRead(f"{', '.join(outcome.stale)} cannot reach an owner, so the data may be out of date{other}")
+        yield step_s
+
+
+@dataclass(slots=True)
+class _FailedRound:
+    """The stale responses by voter, and the last other error, of a round without a current response."""
+
+    stale: dict[str, Response] = field(default_factory=dict)
     error: Failure | None = None
+
+
+def _read_each_voter(voters: Sequence[str], call: Read[T], key: str | None) -> Steps[Result[T] | _FailedRound]:
+    """Ask each voter in turn until one gives a current result. Raises Failure on a current, permanent refusal."""
+    headers = {} if key is None else {"Idempotency-Key": key}
+    failed = _FailedRound()
     for voter in voters:
         try:
             response = yield Request(voter, "POST" if call.body else "GET", call.target, headers, call.body)
         except ResponseLost as lost:
-            error = NoResponse(f"{voter}: {lost}")
+            failed.error = NoResponse(f"{voter}: {lost}")
             continue
         if response is None:
             continue
-        if response.status < HTTPStatus.MULTIPLE_CHOICES:
-            try:
-                return parse_result(call, response, invalid=NoResponse(f"{voter}: the response is not JSON"))
-            except NoResponse as invalid:
-                error = invalid
-                continue
-        error = refusal_error(voter, response)
-        if response.status < HTTPStatus.INTERNAL_SERVER_ERROR and not _is_transient(response):
-            raise error
-    raise error or NoResponse(_unreachable_message(voters, unreachable_advice))
+        if response.stale_index is not None:
+            failed.stale[voter] = response
+            continue
+        try:
+            return _read_result(call, voter, response)
+        except Failure as error:
+            is_refusal = HTTPStatus.MULTIPLE_CHOICES <= response.status < HTTPStatus.INTERNAL_SERVER_ERROR
+            if is_refusal and not _is_transient(response):
+                raise
+            failed.error = error
+    return failed
+
+
+def _read_result(call: Read[T], voter: str, response: Response) -> Result[T]:
+    """Parse the response to a read; raise Failure if it is an error or not JSON."""
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+        raise refusal_error(voter, response)
+    return parse_result(call, response, invalid=NoResponse(f"{voter}: the response is not JSON"))
 
 
 def change_steps(
@@ -224,7 +273,7 @@ def parse_result(call: Call[T], response: Response, invalid: Exception) -> Resul
         body = _parse_json(response.body)
     except ValueError:
         raise invalid from None
-    return Result(body, call.model, response.headers.get(STALE_HEADER), response.headers.get(NEXT_PAGE_HEADER))
+    return Result(body, call.model, response.stale_index, response.headers.get(NEXT_PAGE_HEADER))
 
 
 def _parse_json(body: bytes) -> object:
@@ -243,9 +292,10 @@ def refusal_error(voter: str, response: Response) -> Failure:
         return Unauthenticated(
             f"the credential is invalid, expired or revoked; ask its issuer for a new one (HTTP 401 from {voter})"
         )
-    error = StaleNotFound if _is_stale_not_found(response) else _ERRORS.get(response.status, Failure)
-    problem = response.problem
-    return error(response.error_message(voter), code=problem.code, summary=problem.summary or problem.detail)
+    problem, kind = response.problem, _ERRORS.get(response.status, Failure)
+    error = kind(response.error_message(voter), code=problem.code, summary=problem.summary or problem.detail)
+    error.stale_index = response.stale_index
+    return error
 
 
 def is_uncertain(response: Response) -> bool:
@@ -258,9 +308,4 @@ def is_uncertain(response: Response) -> bool:
 def _is_transient(response: Response) -> bool:
     """Return whether a retry may succeed: the owner is absent or overloaded, the voter lags, or a proxy answered."""
     statuses = {HTTPStatus.UNAUTHORIZED, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.TOO_MANY_REQUESTS}
-    return response.status in statuses or _is_stale_not_found(response) or response.is_from_intermediary
-
-
-def _is_stale_not_found(response: Response) -> bool:
-    """Return whether this is a 404 from a voter that could not reach the owner, and so may lag behind."""
-    return response.status == HTTPStatus.NOT_FOUND and STALE_HEADER in response.headers
+    return response.status in statuses or response.stale_index is not None or response.is_from_intermediary

@@ -32,7 +32,7 @@ class Result(Generic[T_co]):
 
     json: Any
     model: type[T_co]
-    stale_index: str | None = None
+    stale_index: int | None = None
     next_page: str | None = None
 
     @cached_property

@@ -42,12 +42,12 @@ DOWNLOAD_TIMEOUT_S: Final = 600.0
 CHUNK_BYTES: Final = 1 << 20
 
 FileSink = Callable[[Mapping[str, str], Iterator[bytes]], None]
-"""Consumes a download's headers and chunks; raises ResponseLost if they are corrupt."""
+"""Consumes a download's headers and chunks; raises ResponseLost if they are corrupt. It may leave the chunks unread."""
 
 
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
-    """Timing for retries of a change that was definitely not done.
+    """Timing for retries of a stale read, or of a change that was definitely not done.
 
     Attributes:
         mono_s: monotonic clock.
@@ -87,7 +87,9 @@ class Client:
     Attributes:
         voters: a connector per voter, in the order in which they are tried; the keys appear in errors.
         derive_secret: returns an HMAC of a string under the token; None where output must not contain secrets.
-        download_backup: streams a voter's database to a sink and returns the headers; None if unsupported.
+        downloading: returns connectors that stream successful responses to a sink; None if unsupported.
+        allow_stale: if no voter reaches an owner, a read returns the most recent local state instead of failing.
+        on_result: receives the result of every read.
         is_retry: an earlier change went unanswered; try the voters in reverse, because the first may hang.
         page: `limit` and `after`; if given, `read_all` returns only that page.
         prefetch: `read_pages` requests the next page in a thread while the caller processes the current one.
@@ -97,7 +99,9 @@ class Client:
     voters: Mapping[str, Connect]
     retry: RetryPolicy
     derive_secret: Callable[[str], str] | None = None
-    download_backup: Callable[[FileSink], Result[dict[str, str]]] | None = None
+    downloading: Callable[[FileSink], Mapping[str, Connect]] | None = None
+    allow_stale: bool = False
+    on_result: Callable[[Result[Any]], None] = lambda _: None
     is_retry: bool = False
     page: Mapping[str, str] | None = None
     prefetch: bool = False
@@ -105,7 +109,19 @@ class Client:
 
     def read(self, call: Read[T], key: str | None = None) -> Result[T]:
         """Send a query or dry run. A dry run may carry the idempotency key of the change that follows it."""
-        return self._run(read_steps(self._voter_order, call, key, unreachable_advice=self.unreachable_advice))
+        steps = read_steps(
+            self._voter_order,
+            call,
+            self.retry.mono_s,
+            self.retry.total_s,
+            self.retry.step_s,
+            key=key,
+            allow_stale=self.allow_stale,
+            unreachable_advice=self.unreachable_advice,
+        )
+        result = self._run(steps)
+        self.on_result(result)
+        return result
 
     def read_all(self, call: Read[list[T]]) -> Result[list[T]]:
         """Fetch every page of a list that is paged with `after`. The result is stale if any page is.
@@ -117,7 +133,7 @@ class Client:
         rows: list[object] = []
         stale_index = None
         for page in self.read_pages(call):
-            stale_index = stale_index or page.stale_index
+            stale_index = page.stale_index if stale_index is None else stale_index
             if not isinstance(page.json, list):
                 return Result(page.json, call.model, stale_index)
             rows += page.json
@@ -222,14 +238,15 @@ def http_client(
         cluster_ca: the URLs are listeners with certificates from the cluster's CA; selects the advice in TLS errors.
         unreachable_advice: see `Client`.
     """
-    voters = {url: partial(_connect, url, config, tls, sink, cluster_ca=cluster_ca) for url in config.management_urls}
+
+    def connectors(sink: FileSink | None) -> dict[str, Connect]:
+        return {url: partial(_connect, url, config, tls, sink, cluster_ca=cluster_ca) for url in config.management_urls}
+
     return Client(
-        voters,
+        connectors(sink),
         retry,
         lambda text: hmac.new(config.token, text.encode(), hashlib.sha256).hexdigest(),
-        lambda sink: http_client(config, retry, tls, sink, unreachable_advice=unreachable_advice).read(
-            Read("/v1/backup", dict[str, str])
-        ),
+        connectors,
         unreachable_advice=unreachable_advice,
     )
 

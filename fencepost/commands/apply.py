@@ -3,6 +3,7 @@
 from argparse import Namespace
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from difflib import ndiff
 from pathlib import Path
 from typing import Any, Final
@@ -99,8 +100,9 @@ def _find_prunable(body: msgspec.Raw, shell: Shell) -> list[str]:
     kept = {(each.namespace, each.name) for each in wanted.schedules}
     kept |= {(rule.storage_namespace, rule.name) for rule in wanted.notify}
     namespaces = {each.namespace for each in wanted.schedules} | {rule.namespace for rule in wanted.notify}
-    stored = {(each.namespace, each.name) for each in shell.client.read_all(api.schedules()).value}
-    stored |= {(rule.namespace, rule.name) for rule in shell.client.read_all(api.notification_rules()).value}
+    client = replace(shell.client, allow_stale=False)  # even in a dry run, which would report nothing to delete
+    stored = {(each.namespace, each.name) for each in client.read_all(api.schedules()).value}
+    stored |= {(rule.namespace, rule.name) for rule in client.read_all(api.notification_rules()).value}
     return [f"{namespace}/{name}" for namespace, name in sorted(stored - kept) if namespace in namespaces]
 
 

@@ -6,20 +6,21 @@ import sqlite3
 from argparse import Namespace
 from base64 import b64encode
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
 from datetime import UTC, datetime
-from functools import partial
 from hashlib import sha256
+from http import HTTPStatus
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import IO, Any, Final
 
 import msgspec
 
-from fencepost.cli.output import Good, Part, Table
+from fencepost.cli.output import Good, Part, Table, Warn
 from fencepost.cli.parser import Commands, add_command, between
-from fencepost.cli.shell import Shell, add_api_command, add_output_options
-from fencepost.client.failover import ResponseLost
+from fencepost.cli.shell import Shell, add_api_command, add_output_options, add_stale_option
+from fencepost.client.failover import Response, ResponseLost
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import InvalidCopy
@@ -30,6 +31,7 @@ from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import open_reader, open_unmodified
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
+from fencepost.models.calls import Read
 from fencepost.models.cluster import RECORD_BACKUP, BackupBody
 from fencepost.runner.ids import format_timestamp
 
@@ -47,6 +49,7 @@ def register(commands: Commands) -> None:
     kept = "keep only this cluster's newest N backups in the directory, including this one (default: keep all)"
     backup.add_argument("--keep", metavar="N", type=between(1, MAX_KEPT), help=kept)
     add_output_options(backup)
+    add_stale_option(backup, "if no owner is reachable, back up a voter's local state, which may lack recent changes")
     actions = backup.add_subparsers(dest="action", metavar="ACTION")
     description = "Verify backup files and summarize their contents. Prints no secrets. Works offline."
     check = add_command(actions, "verify", description)
@@ -81,7 +84,10 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
     if arguments.keep is not None and is_sound:  # otherwise an older backup may be better
         _delete_older(path, _name_prefix(origin), arguments.keep, shell)
     done = {"file": str(path), "voter": origin.voter, "applied_index": origin.applied_index}
-    message = Good(f"{path}: verified backup of {origin.voter} as of {format_timestamp(origin.taken_ms)}")
+    summary = f"{path}: verified backup of {origin.voter} as of {format_timestamp(origin.taken_ms)}"
+    message: Part = Good(summary)
+    if arguments.stopped is None and not is_sound:
+        done["stale"], message = True, Warn(f"{summary} (stale)")
     try:
         shell.show_local(arguments, done, [message])
     except OutputError as error:
@@ -92,20 +98,52 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
 def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
     """Download and write a backup; return the file, its header and whether it is current.
 
-    A current backup is recorded in the cluster; a stale one prints a warning.
+    A current backup is recorded in the cluster. A stale one prints a warning, and is dated by its last change.
     """
-    download = shell.client.download_backup
-    if download is None:
+    client = shell.client
+    if client.downloading is None:
         raise InputError("backup writes a local file: run the command in a shell")
-    with NamedTemporaryFile(dir=folder, prefix=_TEMP_PREFIX, suffix=_TEMP_SUFFIX) as copy:
-        result = download(partial(_save_download, folder, copy))
-        with closing(open_reader(Path(copy.name))) as db:
-            path, origin = _write_backup(folder, db, result.value.get("fencepost-voter", "a voter"), shell.now_ms())
-    if result.stale_index is not None:
-        shell.warn(f"{origin.voter} has no leader, so the backup may lack recent changes")
-    else:
+    with closing(_Download(folder, allow_stale=client.allow_stale)) as download:
+        result = replace(client, voters=client.downloading(download.save)).read(Read("/v1/backup", dict[str, str]))
+        is_current = result.stale_index is None
+        with closing(open_reader(download.path)) as db:
+            taken_ms = shell.now_ms() if is_current else _newest_change_ms(db, shell.now_ms())
+            path, origin = _write_backup(folder, db, result.value.get("fencepost-voter", "a voter"), taken_ms)
+    if is_current:
         _record_backup(shell, origin)
-    return path, origin, result.stale_index is None
+    else:
+        shell.warn(f"stale: {origin.voter} cannot reach an owner, so the backup may lack recent changes")
+    return path, origin, is_current
+
+
+class _Download:
+    """Keeps in a temporary file the copy that the client's read returns: a current one, or else the most recent."""
+
+    def __init__(self, folder: Path, *, allow_stale: bool) -> None:
+        self._folder, self._allow_stale = folder, allow_stale
+        self._file: IO[bytes] | None = None
+        self._stale_index = -1
+
+    @property
+    def path(self) -> Path:
+        assert self._file is not None, "the read has returned"
+        return Path(self._file.name)
+
+    def save(self, headers: Mapping[str, str], chunks: Iterator[bytes]) -> None:
+        """Download a voter's copy, unless the read will not return it. A failed download keeps the previous copy."""
+        stale_index = Response(HTTPStatus.OK, headers, b"").stale_index
+        if stale_index is not None and not (self._allow_stale and stale_index > self._stale_index):
+            return
+        with ExitStack() as stack:
+            file = stack.enter_context(NamedTemporaryFile(dir=self._folder, prefix=_TEMP_PREFIX, suffix=_TEMP_SUFFIX))
+            _save_download(self._folder, file, headers, chunks)
+            stack.pop_all()
+        self.close()
+        self._file, self._stale_index = file, stale_index or 0
+
+    def close(self) -> None:
+        if self._file is not None:
+            self._file.close()
 
 
 def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
@@ -134,7 +172,7 @@ def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, 
 
 
 def _newest_change_ms(db: sqlite3.Connection, now_ms: int) -> int:
-    """Return the time of a stopped voter's last change, which is the effective time of its backup.
+    """Return the time of a voter's last change, which is the effective time of an offline or stale backup.
 
     It is at most `now_ms`, which is also the fallback if it is unreadable. Raises InvalidCopy if the voter has no data.
     """
@@ -156,8 +194,6 @@ def _save_download(folder: Path, copy: IO[bytes], headers: Mapping[str, str], ch
         shortage = f"{free >> 20} MiB are free in {folder}, and {needed >> 20} MiB are needed temporarily"
         raise Failure(f"no backup was written: {shortage}; free space or use another disk")
     digest = sha256()
-    copy.seek(0)
-    copy.truncate()
     for chunk in chunks:
         digest.update(chunk)
         copy.write(chunk)

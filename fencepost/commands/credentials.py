@@ -50,6 +50,7 @@ def register(commands: Commands) -> None:
         "credentials",
         "List credentials with their roles, pools and creators. Never prints tokens.",
         _list_credentials,
+        may_be_stale=False,
     )
     credential = add_command(commands, "credential", "Add, rotate or revoke credentials cluster-wide.")
     actions = credential.add_subparsers(dest="action", required=True, metavar="ACTION")

@@ -3,23 +3,21 @@
 import math
 from argparse import Namespace
 from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from fencepost.cli.declared import add_mutation, add_subject
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import PAGE, Shell, add_change
 from fencepost.client import api
 from fencepost.client.formatting import cell, plural
-from fencepost.client.results import Result
 from fencepost.commands.logs import sleep_for_wait
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Failure, Forbidden, InputError, NoResponse, Unauthenticated, Uncertain
+from fencepost.errors import Exit, Failure, Forbidden, InputError, Unauthenticated, Uncertain
 from fencepost.models.calls import Subject
 from fencepost.models.cluster import DRAIN, UNDRAIN, WorkerBody
 from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.ids import is_worker_listed
 
-T = TypeVar("T")
 POLL_S: Final = 1.0
 MAX_LISTED: Final = 20
 
@@ -112,7 +110,7 @@ class _GaveUp(Failure):
 
 def _awaited_attempts(worker: str, shell: Shell) -> list[_OpenAttempt]:
     """Return the worker's unfinished attempts. Gives up if it is no longer drained, or if all are unresolved."""
-    listed = _from_owner(shell.client.read(api.workers())).workers
+    listed = shell.read(api.workers()).workers
     if any(each.drained is None and is_worker_listed(each.name, {worker}) for each in listed):
         raise _GaveUp(f"{worker} was undrained meanwhile, and takes jobs again; see `fencepost events`")
     attempts = _open_attempts(worker, shell)
@@ -131,7 +129,7 @@ def _confirm_idle(worker: str, shell: Shell) -> bool:
 def _open_attempts(worker: str, shell: Shell) -> list[_OpenAttempt]:
     """Return the unfinished attempts of a worker, or of all instances that share a credential."""
     found = {(each.run_id, each.n): each for each in _attempts_in_progress(worker, shell)}
-    for each in _from_owner(shell.client.read_all(api.unknown(limit=PAGE))):
+    for each in shell.client.read_all(api.unknown(limit=PAGE)).value:
         if each.worker is not None and is_worker_listed(each.worker, {worker}):
             schedule = f"{each.namespace}/{each.schedule}"
             found[each.run_id, each.attempt] = _OpenAttempt(
@@ -145,19 +143,12 @@ def _attempts_in_progress(worker: str, shell: Shell) -> Iterator[_OpenAttempt]:
         before = None
         while True:
             page = shell.client.read(api.runs(state=state, worker=worker, limit=PAGE, before=before))
-            for run in _from_owner(page):
+            for run in page.value:
                 for each in run.attempts:
                     if run.run_id is not None and each.ended_at is None and is_worker_listed(each.worker, {worker}):
                         yield _OpenAttempt(run.run_id, each.n, f"{run.namespace}/{run.schedule}", each.state)
             if (before := page.next_page) is None:
                 break
-
-
-def _from_owner(result: Result[T]) -> T:
-    """Return a response's value; raise NoResponse if it is another voter's, which may lag."""
-    if result.stale_index is not None:
-        raise NoResponse("no owner is reachable")
-    return result.value
 
 
 def _list_attempts(attempts: list[_OpenAttempt], shell: Shell) -> None:

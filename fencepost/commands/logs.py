@@ -4,7 +4,7 @@ from argparse import Namespace
 from base64 import b64decode
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from textwrap import shorten
 from types import MappingProxyType
 from typing import Final
@@ -17,7 +17,7 @@ from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.client.formatting import cell
 from fencepost.client.records import IN_PROGRESS, permitted_attempts
-from fencepost.errors import Exit, Failure, Forbidden, InputError, NoResponse, StaleNotFound, Unauthenticated
+from fencepost.errors import Exit, Failure, Forbidden, InputError, NoResponse, Unauthenticated
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
 from fencepost.runner.ids import is_job
@@ -146,14 +146,14 @@ class _ProgressReporter:
 
 def _fetch_from_owner(run_id: str, shell: Shell, sleep: Callable[[float], None]) -> ShowForm:
     """Fetch a run from the owner, since other voters may lag. Retries indefinitely, warning of a long outage."""
+    client = replace(shell.client, allow_stale=False, retry=replace(shell.client.retry, total_s=0.0))
     since_ms, reported = shell.now_ms(), False
     while True:
-        with suppress(StaleNotFound, NoResponse):
-            result = shell.client.read(api.run(run_id))
-            if result.stale_index is None:
-                if reported:
-                    shell.warn("reconnected to the owner")
-                return result.value
+        with suppress(NoResponse):
+            run = client.read(api.run(run_id)).value
+            if reported:
+                shell.warn("reconnected to the owner")
+            return run
         if not reported and shell.now_ms() - since_ms >= NO_OWNER_WARNING_MS:
             shell.warn("no owner is reachable; still trying (see `fencepost status`)")
             reported = True
@@ -201,7 +201,7 @@ def _show_stored_tail(attempt: "_Attempt", run: ShowForm | None) -> None:
 def _fetch_run(attempt: "_Attempt") -> ShowForm | None:
     """Fetch the attempt's run from the cluster; return None on failure, since it only adds detail to the output."""
     with suppress(Failure):
-        return attempt.shell.client.read(api.run(attempt.run_id)).value
+        return attempt.shell.read(api.run(attempt.run_id))
     return None
 
 
@@ -342,7 +342,7 @@ def _describe_loss(streams: Sequence[_Stream]) -> str:
 
 def _latest_started_run(shell: Shell, schedule: str) -> str:
     """Return the ID of a schedule's or job's latest run with a permit; raises Failure if no recent run has one."""
-    for run in shell.client.read(api.runs(schedule=schedule_or_job_name(schedule), limit=SEARCHED_RUNS)).value:
+    for run in shell.read(api.runs(schedule=schedule_or_job_name(schedule), limit=SEARCHED_RUNS)):
         if run.run_id is not None and permitted_attempts(run):
             return run.run_id
     if is_job(schedule.partition("/")[2]):

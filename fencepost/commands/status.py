@@ -13,7 +13,9 @@ from fencepost.errors import Exit
 
 
 def register(commands: Commands) -> None:
-    add_read(commands, "status", "Show cluster health, voters, workers and open problems.", _show_status)
+    add_read(
+        commands, "status", "Show cluster health, voters, workers and open problems.", _show_status, may_be_stale=False
+    )
 
 
 def _show_status(arguments: Namespace, shell: Shell) -> Exit:

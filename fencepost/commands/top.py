@@ -14,6 +14,7 @@ from fencepost.cli.status_text import headline
 from fencepost.client import api
 from fencepost.client.formatting import format_duration
 from fencepost.client.records import AnyRun, last_attempt, last_due, schedule_of
+from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Exit, Failure, InputError
 from fencepost.models.cluster import StatusForm
@@ -28,13 +29,17 @@ _OTHER_LINES: Final = 12  # typical number of lines that are not table rows
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The data for one screen, fetched at `at_ms`. `upcoming` is None if no owner provided it."""
+    """The data for one screen, fetched at `at_ms`. `upcoming` is None if no owner provided it.
+
+    `is_stale` means that some of it is a voter's local state.
+    """
 
     at_ms: int
     status: StatusForm
     active: Sequence[AnyRun]
     finished: Sequence[AnyRun]
     upcoming: Sequence[UpcomingForm] | None
+    is_stale: bool = False
 
 
 def register(commands: Commands) -> None:
@@ -59,13 +64,16 @@ def _top(arguments: Namespace, shell: Shell) -> Exit:
 
 def fetch_snapshot(client: Client, now_ms: int) -> Snapshot:
     """Fetch the status, the latest active and finished runs, and the soonest occurrences; raises Failure."""
+    results: list[Result[object]] = []
+    client = replace(client, allow_stale=True, on_result=results.append)
     status = client.full_status().value
     active = client.read(api.runs(state="Active", limit=_ROWS)).value
     try:
         upcoming = client.read(api.upcoming(limit=_ROWS)).value if status.owner is not None else None
     except Failure:  # only the owner answers this, and the rest is still worth showing
         upcoming = None
-    return Snapshot(now_ms, status, active, _fetch_finished(client), upcoming)
+    finished = _fetch_finished(client)
+    return Snapshot(now_ms, status, active, finished, upcoming, any(each.stale_index is not None for each in results))
 
 
 def _fetch_finished(client: Client) -> list[AnyRun]:
@@ -84,6 +92,8 @@ def screen(snapshot: Snapshot | None, error: str | None, now_ms: int, rows: int)
     age = format_duration((now_ms - snapshot.at_ms) / 1_000)
     page: list[Part] = [Bad(f"Last updated {age} ago: {error}")] if error else []
     page += [f"{format_timestamp(now_ms // 1_000 * 1_000)}. Press q to quit.", *headline(snapshot.status)]
+    if snapshot.is_stale:
+        page.append(Bad("Stale: no owner is reachable, so the runs below may be out of date."))
     for table in _tables(snapshot, now_ms if error else snapshot.at_ms):
         page += ["", replace(table, rows=table.rows[:rows])]
     return page

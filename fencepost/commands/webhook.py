@@ -43,7 +43,7 @@ def register(commands: Commands) -> None:
     webhook = add_command(commands, "webhook", "Test a webhook receiver during development.")
     actions = webhook.add_subparsers(dest="action", required=True, metavar="ACTION")
     description = "Forward copies of new deliveries to your receiver. Deliveries to the real endpoints are unaffected."
-    listen = add_read(actions, "listen", description, _listen)
+    listen = add_read(actions, "listen", description, _listen, may_be_stale=False)
     listen.add_argument(
         "--forward-to",
         required=True,

@@ -83,7 +83,7 @@ class ApiProxy:
                 continue
             if not _another_voter_may_accept(response):
                 return response
-            if declined is None or response.status != HTTPStatus.UNAUTHORIZED:  # a lagging voter's 401 is not final
+            if declined is None or _usefulness(response) >= _usefulness(declined):
                 declined = response
         if declined is None:
             detail = "The console cannot reach any voter; retry, or use another address."
@@ -148,10 +148,14 @@ def _require_remote_route(method: str, target: URL) -> None:
 
 
 def _another_voter_may_accept(response: Response) -> bool:
-    """Return whether the voter definitely did nothing because it lags behind or cannot reach the owner."""
-    is_stale_miss = response.status == HTTPStatus.NOT_FOUND and STALE_HEADER in response.headers
-    is_local_fault = is_stale_miss or response.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.SERVICE_UNAVAILABLE}
-    return is_local_fault and response.problem.certainty == "not_done"
+    """Return whether the voter gave a stale answer, or did nothing because it lags or cannot reach the owner."""
+    is_local_fault = response.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.SERVICE_UNAVAILABLE}
+    return response.stale_index is not None or (is_local_fault and response.problem.certainty == "not_done")
+
+
+def _usefulness(response: Response) -> tuple[int, bool]:
+    """Rank fallback responses: the most recent stale one first, and a 401, which a lagging voter may send, last."""
+    return -1 if response.stale_index is None else response.stale_index, response.status != HTTPStatus.UNAUTHORIZED
 
 
 def _error_response(problem: Problem) -> web.Response:

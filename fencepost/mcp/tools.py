@@ -69,6 +69,7 @@ class Tool:
             }
         rest = {"type": "string", "description": "continuation token from `more` in a truncated result"}
         properties |= {"key": schema["properties"]["key"]} if self.changes else {REST: rest}
+        properties |= {name: value for name, value in schema["properties"].items() if name == "allow_stale"}
         return Definition(
             name=self.name,
             description=self.description.format(command.description),

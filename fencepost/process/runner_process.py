@@ -47,6 +47,7 @@ from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 from fencepost.runner.credentials import CredentialSync
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.ports import JoinConfig
+from fencepost.runner.management.api.retired import unless_retired
 from fencepost.runner.management.api.routes import (
     StdinHandler,
     join_route,
@@ -228,33 +229,33 @@ def _served_routes(
 ) -> _Served:
     relayed = relay_handler(management, credentials.callers, refusals.note)
     renewal_route = certificate_route(None if tls is None else tls.issue_to_worker)
+    scope = scope_route(management.join_config.admission_urls, node.read)
+    for_voters = cluster_routes(
+        node=node,
+        peers=peers,
+        table_names=TABLES,
+        relay=relayed,
+        refusals=refusals.receive_summary,
+        program=version("fencepost"),
+    )
+
+    def guarded(*routes: Route | SocketRoute) -> list[Route | SocketRoute]:
+        return [unless_retired(each, node.status) if isinstance(each, Route) else each for each in routes]
+
     return {
-        "cluster": (
-            credentials.voters,
-            cluster_routes(
-                node=node,
-                peers=peers,
-                table_names=TABLES,
-                relay=relayed,
-                refusals=refusals.receive_summary,
-                program=version("fencepost"),
-            ),
-            MAX_MANAGEMENT_BODY_BYTES,
-        ),
+        "cluster": (credentials.voters, guarded(*for_voters), MAX_MANAGEMENT_BODY_BYTES),
         "admission": (
             credentials.callers,
             [
-                *admission_routes(admission),
-                renewal_route,
-                scope_route(management.join_config.admission_urls, node.read),
+                *admission_routes(admission),  # a retired voter is never the owner, so these only redirect
                 join_route(management),
-                *invitations.admission_routes(),
+                *guarded(renewal_route, scope, *invitations.admission_routes()),
             ],
             MAX_ADMISSION_BODY_BYTES,
         ),
         "management": (
             credentials.callers,
-            [*management_routes(management), *invitations.management_routes()],
+            [*management_routes(management), *guarded(*invitations.management_routes())],
             MAX_MANAGEMENT_BODY_BYTES,
         ),
         "probes": (credentials.callers, [*probe_routes(management)], 0),

@@ -15,14 +15,15 @@ import msgspec
 from fencepost import deprecated
 from fencepost.cli.parser import Help, Parser
 from fencepost.cli.shell import Shell
-from fencepost.client.failover import NEXT_PAGE_HEADER, STALE_HEADER, Response
+from fencepost.client.failover import Response
 from fencepost.client.formatting import cell
+from fencepost.client.results import Result
 from fencepost.client.sync import Client, Connect, Exchange
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.problem import Certainty
 from fencepost.cluster.token_file import load_token
 from fencepost.deprecated import StdinAliases
-from fencepost.errors import Failure, InputError, Uncertain
+from fencepost.errors import Failure, InputError, StaleRead, Uncertain
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.stdin.line_splitter import MAX_LINE_BYTES, Line, LineDefect
 
@@ -89,6 +90,10 @@ class LineCommands:
             reply.answer = str(help_text).splitlines()
             printed.append(str(help_text))
         except (InputError, Failure, Unfit) as error:
+            if isinstance(error, StaleRead):
+                reply.problem = None  # a voter's local error, such as a 404, is not the cluster's answer
+            elif isinstance(error, Failure) and error.stale_index is not None:
+                reply.stale_index = error.stale_index
             _record_failure(reply, printed, "not_done", str(error))
         except Uncertain as error:
             reply.repeat = None if error.is_final else {"key": error.key, **error.retry_options}
@@ -142,7 +147,7 @@ class LineCommands:
             bearer["Authorization"] = f"Bearer {load_token(Path(aliases.credential)).decode('ascii')}"
         client = self._client(config)
         voters = {name: partial(_connect_recording, connect, reply, bearer) for name, connect in client.voters.items()}
-        return replace(client, voters=voters, page=aliases.page)
+        return replace(client, voters=voters, page=aliases.page, on_result=partial(_record_result, reply))
 
 
 def _add_old_members(reply: LineResponse, aliases: StdinAliases) -> None:
@@ -215,20 +220,24 @@ def _connect_recording(connect: Connect, reply: LineResponse, bearer: Mapping[st
         return None
 
     def record_exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
-        """Send a request with the bearer token, and record its idempotency key and response in `reply`."""
+        """Send a request with the bearer token, and record its idempotency key and any error in `reply`."""
         reply.key, reply.problem = headers.get("Idempotency-Key"), None
         response = exchange(method, target, body, {**headers, **bearer})
-        _record_response(reply, response)
+        _record_error(reply, response)
         return response
 
     return record_exchange
 
 
-def _record_response(reply: LineResponse, response: Response) -> None:
-    """Copy a response's paging cursor, stale index and error into `reply`; the last response wins."""
-    cursor, stale = response.headers.get(NEXT_PAGE_HEADER), response.headers.get(STALE_HEADER)
-    reply.more = None if cursor is None else {"before": cursor}
-    reply.stale_index = reply.stale_index if stale is None else int(stale)
+def _record_result(reply: LineResponse, result: Result[object]) -> None:
+    """Copy a read's paging cursor and stale index into `reply`. It stays marked if a later read is current."""
+    reply.more = None if result.next_page is None else {"before": result.next_page}
+    if result.stale_index is not None:
+        reply.stale_index = result.stale_index
+
+
+def _record_error(reply: LineResponse, response: Response) -> None:
+    """Copy the body of an error response into `reply`; the last one wins."""
     if response.status >= 400:  # noqa: PLR2004  # what HTTP calls an error
         try:
             reply.problem = msgspec.json.decode(response.body, type=dict[str, object])

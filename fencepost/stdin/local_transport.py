@@ -31,10 +31,13 @@ class LocalTransport:
         self._is_aborted = False
 
     def client(self, config: Path | None) -> Client:
-        """Return a client that calls this voter in process, without retries, using the token in `config`, if any."""
+        """Return a client that calls this voter in process, without retries, using the token in `config`, if any.
+
+        It accepts stale reads: a voter that is not the owner has no other way to answer without a token.
+        """
         token = None if config is None else load_client(config).token
         bearer = {} if token is None else {"authorization": f"Bearer {token.decode('ascii')}"}
-        return Client({self._name: partial(self._connect, bearer)}, NO_RETRY)
+        return Client({self._name: partial(self._connect, bearer)}, NO_RETRY, allow_stale=True)
 
     def abort(self) -> None:
         """Cancel the request in flight and refuse further ones."""

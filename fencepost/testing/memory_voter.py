@@ -90,7 +90,7 @@ class MemoryNode:
     def _needs_peers(self, *args: object, **_: object) -> NoReturn:
         raise AssertionError(f"the in-memory voter has no peers and no disk: {args}")
 
-    resign = mark_corrupt = transfer = replace = copy = relay = _needs_peers
+    resign = mark_corrupt = transfer = replace = copy = relay = fetch = _needs_peers
 
 
 class MemoryVoter:

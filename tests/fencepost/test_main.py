@@ -218,16 +218,6 @@ def test_runs_accepts_time_and_exclusion_filters(tmp_path: Path) -> None:
     assert timedelta(hours=18) <= ago < timedelta(hours=19)
 
 
-def test_a_stale_response_is_printed_with_a_warning_on_stderr(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    with ScriptedVoter(responds_json(200, [], Fencepost_Stale="41")) as voter:
-        assert main(["schedules", "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
-    said = capsys.readouterr()
-    assert (said.out, said.err.count("\n")) == ("[]\n", 1)
-    assert "applied index 41" in said.err
-
-
 def test_a_truncated_list_shows_how_to_get_more(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(
         responds_json(200, [], Fencepost_Next="7.1.r1"), responds_json(200, []), responds_json(200, [])
@@ -253,7 +243,9 @@ def test_all_schedules_are_read_page_by_page(tmp_path: Path, capsys: pytest.Capt
         responds_json(200, {}),
     ]
     with ScriptedVoter(*pages) as voter:
-        assert main(["schedules", "--json", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+        assert (
+            main(["schedules", "--json", "--allow-stale", "--config", write_operator_config(tmp_path, voter.url)]) == 0
+        )
     said = capsys.readouterr()
     assert json.loads(said.out) == [1, 2]
     assert "applied index 9" in said.err, "one stale page makes the whole a stale answer"
@@ -463,24 +455,6 @@ def test_a_trigger_that_overlap_skipped_is_not_called_done(tmp_path: Path, capsy
     assert said.out == "recorded, not launched\nrun_id: r7\nstate: Skipped\nreason: overlap\n"
     assert said.err.startswith("fencepost: not launched: run r7 was recorded as Skipped (overlap: ")
     assert said.err.count("\n") == 1
-
-
-def test_a_stale_dry_run_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(responds(PreviewForm, PREVIEW, Fencepost_Stale="41")) as voter:
-        assert (
-            main(
-                [
-                    "apply",
-                    "-f",
-                    schedules(tmp_path),
-                    "--dry-run",
-                    "--config",
-                    write_operator_config(tmp_path, voter.url),
-                ]
-            )
-            == 0
-        )
-    assert "stale: no owner is reachable" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("words", [[], ["--dry-run"]])

@@ -67,8 +67,10 @@ def test_the_documented_schedule_rotates_backups_and_an_isolated_voter_gives_one
         wait_for("what a follower applies later", lambda: has_schedule(cluster.dir / "data" / "node2"))
         cluster.kill(*cluster.voters[1:])
         wait_for("the last voter to know", lambda: is_alone(cluster.json("status")))
-        alone = cluster.cli("backup", "--into", str(tmp_path / "alone"))
-        assert (alone.returncode, "has no leader" in alone.stderr) == (0, True)
+        refused = cluster.cli("backup", "--into", str(tmp_path / "alone"), retry_for_s=0)
+        assert (refused.returncode, list((tmp_path / "alone").iterdir())) == (1, [])
+        alone = cluster.cli("backup", "--into", str(tmp_path / "alone"), "--allow-stale")
+        assert (alone.returncode, "may lack recent changes" in alone.stderr) == (0, True)
         before = {each.name: each.read_bytes() for each in (cluster.dir / "data" / "node2").iterdir()}
         for name, code, why in (("node1", 1, "another process is using this directory"), ("node2", 0, "")):
             data_dir = cluster.dir / "data" / name
@@ -99,12 +101,48 @@ def test_an_unaccepted_disk_serves_neither_an_empty_backup_nor_an_empty_list(tmp
         assert prepared.returncode == 0, prepared.stderr
         cluster.start("node1")
         wait_for("the new disk to be asked first", lambda: (cluster.json("status") or {}).get("node") == "node1")
-        listed = cluster.cli("schedules")
+        listed = cluster.cli("schedules", "--allow-stale")
         assert (listed.returncode, "ops/backup" in listed.stdout) == (0, True), listed.stdout + listed.stderr
-        taken = cluster.cli("backup", "--into", str(tmp_path / "backups"))
+        taken = cluster.cli("backup", "--into", str(tmp_path / "backups"), "--allow-stale")
         assert (taken.returncode, "backup of node2" in taken.stdout) == (0, True), taken.stdout + taken.stderr
         cluster.kill("node2")
         for words in (["schedules"], ["runs"], ["unknown"], ["backup", "--into", str(tmp_path / "backups")]):
             done = cluster.cli(*words)
             assert (done.returncode, "not accepted as node1" in done.stderr) == (1, True), done.stdout + done.stderr
         assert len(list((tmp_path / "backups").iterdir())) == 1
+
+
+def only(cluster, voter):
+    """Write a client configuration that reaches only this voter, as on its own host, and return its name."""
+    url = f"http://127.0.0.1:{cluster.base + 200 + int(voter.removeprefix('node'))}"
+    text = re.sub(r"management_urls = .*", f'management_urls = ["{url}"]', (cluster.dir / "operator.toml").read_text())
+    (cluster.dir / f"only-{voter}.toml").write_text(text)
+    return f"only-{voter}.toml"
+
+
+def test_a_follower_backs_up_every_acknowledged_change_until_it_is_retired(tmp_path):
+    with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path, workers=0, tls=True)) as cluster:
+        owner = cluster.wait_for_owner()
+        follower = next(name for name in cluster.voters if name != owner)
+        config, into = only(cluster, follower), str(tmp_path / "backups")
+        for n in range(5):
+            cluster.apply(f'[[schedule]]\nnamespace = "a"\nname = "s{n}"\nevery = "365d"\ncommand.argv = ["true"]\n')
+            taken = cluster.json("backup", "--into", into, config=config)
+            (summary,) = cluster.json("backup", "verify", taken["file"])
+            assert (summary["voter"], summary["schedules"]) == (follower, [f"a/s{i}" for i in range(n + 1)])
+
+        data_dir = cluster.dir / "data" / follower
+        cluster.kill(follower)
+        data_dir.rename(tmp_path / "old")
+        assert cluster.cli("voter", "prepare", "--config", str(cluster.dir / f"{follower}.toml")).returncode == 0
+        cluster.start(follower)
+        wait_for("the replacement", lambda: cluster.cli("voter", "replace", follower).returncode == 0)
+        cluster.kill(follower)
+        shutil.rmtree(data_dir)
+        (tmp_path / "old").rename(data_dir)
+        cluster.start(follower)
+        wait_for("its rejection", lambda: "was replaced" in cluster.cli("status", config=config).stdout)
+        for words in (["schedules"], ["backup", "--into", into]):
+            done = cluster.cli(*words, "--allow-stale", config=config)
+            assert (done.returncode, done.stdout, "serves only status" in done.stderr) == (1, "", True)
+        assert len(cluster.json("schedules")) == 5

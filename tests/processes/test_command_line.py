@@ -115,7 +115,7 @@ def accepted(cluster: Cluster) -> dict[str, Any] | None:
 
 
 def stale_answer(cluster: Cluster) -> subprocess.CompletedProcess[str] | None:
-    done = cluster.cli("runs", "--json", config="other.toml")
+    done = cluster.cli("runs", "--json", "--allow-stale", config="other.toml")
     return done if done.returncode == 0 and done.stderr else None
 
 

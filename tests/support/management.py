@@ -98,6 +98,8 @@ class FakeNode:
         self.leader: str | None = "node1"
         self.trouble: str | None = None
         self.no_tables: str | None = None
+        self.is_retired = False
+        self.applied_index = 40
         self.disks_low = False
         self.cluster_version = VERSION
         self.barrier_raises: BaseException | None = None
@@ -136,7 +138,7 @@ class FakeNode:
             await asyncio.Event().wait()
         if self.barrier_raises is not None:
             raise self.barrier_raises
-        return 40
+        return self.applied_index
 
     async def replace(self, name: str, disk_id: str, within_s: float) -> int:
         """Record a voter replacement, and return or raise `replace_result`."""
@@ -172,12 +174,13 @@ class FakeNode:
             4,
             self.leader,
             41,
-            40,
+            self.applied_index,
             42,
             "d1",
             voters,
             self.trouble,
             no_tables=self.no_tables,
+            is_retired=self.is_retired,
             cluster_version=self.cluster_version,
         )
 
@@ -290,6 +293,10 @@ class FakeRelay:
         if self.error_after is not None:
             raise self.error_after
         return reply
+
+    async def fetch(self, voter, path):
+        assert path == "/cluster/status"
+        return msgspec.json.encode(self.voters[voter].node.status())
 
 
 class Voter:

@@ -214,6 +214,10 @@ class Relay(Protocol):
         """
         ...
 
+    async def fetch(self, voter: str, path: str, /) -> bytes | None:
+        """GET a path of a voter's cluster listener; return the body, or None after any failure."""
+        ...
+
 
 class Voter(Protocol):
     """The parts of this voter that a route may use."""

@@ -28,6 +28,7 @@ from fencepost.runner.management.api.resources import (
     schedules,
     webhooks,
 )
+from fencepost.runner.management.api.retired import unless_retired
 from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.api.service import Management
 
@@ -43,14 +44,15 @@ OnRefusal = Callable[[Refusal], None]
 
 def management_routes(management: Management) -> list[Route]:
     """Return every route of the management listener."""
-    return [
+    routes = [
         Route("GET", "/v1/status", partial(probes.get_status, management)),
         Route("GET", "/metrics", partial(probes.get_metrics, management)),
         Route("GET", "/healthz", probes.get_healthz),
         Route("GET", "/readyz", partial(probes.get_readyz, management)),
-        Route("GET", "/v1/backup", partial(get_backup, management.node)),
+        Route("GET", "/v1/backup", partial(get_backup, management)),
         *(Route(each.method, each.path, partial(management.answer, each)) for each in ENDPOINTS),
     ]
+    return [unless_retired(route, management.node.status) for route in routes]
 
 
 def probe_routes(management: Management) -> list[Route]:

@@ -137,7 +137,7 @@ class Management:
         """Answer as the owner or through it; if neither works, from this voter's own checkpoint, marked as stale."""
         principal = request.principal
         reply = await (
-            self._read_as_owner(parsed, principal) if self.owner.is_owner else self._read_through_owner(request)
+            self._read_as_owner(parsed, principal) if self.owner.is_owner else self.read_through_owner(request)
         )
         if reply is not None:
             return reply
@@ -152,9 +152,9 @@ class Management:
 
     async def _read_as_owner(self, parsed: Read, principal: Principal) -> Reply | None:
         """Answer linearizably; None if this voter cannot confirm that it still leads."""
-        return await self.reader(principal).reply(parsed) if await self._confirm_leadership() else None
+        return await self.reader(principal).reply(parsed) if await self.confirm_leadership() else None
 
-    async def _confirm_leadership(self) -> bool:
+    async def confirm_leadership(self) -> bool:
         """Confirm leadership within `BARRIER_TIMEOUT_S`. On success the tables contain every committed change."""
         try:
             async with asyncio.timeout(BARRIER_TIMEOUT_S):
@@ -163,7 +163,7 @@ class Management:
             return False
         return True
 
-    async def _read_through_owner(self, request: Request) -> Reply | None:
+    async def read_through_owner(self, request: Request) -> Reply | None:
         """Relay a read to the owner; return None if it should be served locally or the owner is unavailable."""
         owner = self._other_owner()
         if owner is None or _is_local(request):
@@ -225,13 +225,13 @@ class Management:
         try:
             change, op = await self._build_op(endpoint, parsed, operation, request)
         except Problem:  # this voter may be stale, so confirm leadership and retry
-            if not await self._confirm_leadership():
+            if not await self.confirm_leadership():
                 raise unavailable(f"{self.name} could not confirm that it still leads") from None
             # The current state says nothing about an earlier try whose result is lost.
             await self.node.read(partial(reject_lost_key, operation=operation))
             change, op = await self._build_op(endpoint, parsed, operation, request)
         model = endpoint.responses[0]  # any other is that of a dry run
-        if (known_refusal := endpoint.known_refusal) is not None and await self._confirm_leadership():
+        if (known_refusal := endpoint.known_refusal) is not None and await self.confirm_leadership():
             refused = await self.node.read(lambda db: known_refusal(db, op))
             if refused is not None:
                 return result_reply(refused, model)

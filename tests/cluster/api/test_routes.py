@@ -168,6 +168,7 @@ async def test_status_reports_this_voters_local_view(port: int) -> None:
         ],
         "trouble": None,
         "no_tables": None,
+        "is_retired": False,
         "cluster_version": 1,
         "program": "1.2.3",
     }

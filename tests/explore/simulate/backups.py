@@ -1,4 +1,4 @@
-"""Checks that a backup taken during faults equals its voter's tables at that time."""
+"""Checks that a backup taken during faults equals its voter's tables at that time, and is current or marked as stale."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -62,8 +62,15 @@ class Backups:
         for file in self._open:
             file.close()
 
-    def save_and_check(self, reply: Reply) -> image.Origin:
-        """Convert a voter's copy to a backup, compare it with the snapshot, keep it for restores and return its origin."""
+    def position(self) -> tuple[int, int]:
+        """Return the generation and the newest index that any voter has applied, which covers all it acknowledged."""
+        return self._world.generations.generation, self._world.checker.newest_index
+
+    def save_and_check(self, reply: Reply, began: tuple[int, int]) -> image.Origin:
+        """Convert a voter's copy to a backup, check it, keep it for restores and return its origin.
+
+        `began` is the `position` before the request was sent.
+        """
         assert reply.file is not None
         with reply.file as copy, closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
             db.deserialize(copy.read())
@@ -75,6 +82,11 @@ class Backups:
         for name in expected.keys() | found.keys():
             same = expected.get(name) == found.get(name)
             self._world.checker.expect(same, f"a backup of {origin.voter} at {origin.applied_index} has other {name}")
+        if "Fencepost-Stale" not in reply.headers:
+            self._world.checker.expect(
+                (origin.generation, origin.applied_index) >= began,
+                f"an unmarked backup of {origin.voter} at {origin.applied_index} lacks the earlier entry {began[1]}",
+            )
         self.taken.append(backup)
         self._world.generations.keep(backup)
         return origin

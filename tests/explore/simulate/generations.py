@@ -40,13 +40,13 @@ class Generations:
         self._world = world
         self._snapshots: dict[tuple[str, int], CheckerSnapshot] = {}
         self._kept: list[tuple[bytes, CheckerSnapshot]] = []
-        self._generation = 1
+        self.generation = 1
         self._random = Random(f"{world.plan.seed} restores")
 
     @property
     def has_restored(self) -> bool:
         """Whether a backup was restored."""
-        return self._generation > 1
+        return self.generation > 1
 
     def snapshot_checker(self, voter: str, index: int) -> None:
         """Snapshot the checker's state for a voter's copy, if `index` is the newest applied entry."""
@@ -86,17 +86,17 @@ class Generations:
         content, known = self._random.choice(self._kept)
         for name in list(world.live_voters):
             world.kill_voter(name, power=False)
-        self._generation += 1
+        self.generation += 1
         minted_ms = [uuid7_ms(each.key) or 0 for each in world.checker.answers.changes]
         shown_ms = (clock.wall_ms() for clock in world.clocks.values())
         # The restoring host's clock is assumed to be later than every earlier event.
         now_ms = max(world.checker.rows.head["now_ms"], *shown_ms, *minted_ms) + 1
-        world.note("restore", generation=self._generation, revision=known.rows.head["revision"])
-        with closing(sqlite3.connect(world.home / f"tables-{self._generation}.db", isolation_level=None)) as db:
+        world.note("restore", generation=self.generation, revision=known.rows.head["revision"])
+        with closing(sqlite3.connect(world.home / f"tables-{self.generation}.db", isolation_level=None)) as db:
             db.execute("BEGIN")
             try:
                 origin = image.load(BytesIO(content), db)
-                declared = Restore(self._generation, now_ms, "olga", "all voters are gone", origin.cluster_version)
+                declared = Restore(self.generation, now_ms, "olga", "all voters are gone", origin.cluster_version)
                 world.coverage.on = True
                 restore(db, declared)
             except Exception as fault:  # noqa: BLE001 - any failure is a violation
@@ -106,13 +106,11 @@ class Generations:
                 world.coverage.on = False
             db.execute("COMMIT")
             world.checker.restored(db, copy.deepcopy(known.rows, {id(world): world}), dict(known.vouched))
-        members = {name: f"{1_000 * self._generation + rank:032x}" for rank, name in enumerate(world.voters)}
-        tables = Tables(world.home / f"tables-{self._generation}.db", origin.cluster_version)
+        members = {name: f"{1_000 * self.generation + rank:032x}" for rank, name in enumerate(world.voters)}
+        tables = Tables(world.home / f"tables-{self.generation}.db", origin.cluster_version)
         for name in world.voters:
-            disk = world.disks[name] = world.new_disk(name, f"{name}-{self._generation}")
-            create_disk(
-                disk.folder, Identity(origin.cluster_id, self._generation, name, members[name], members), tables
-            )
+            disk = world.disks[name] = world.new_disk(name, f"{name}-{self.generation}")
+            create_disk(disk.folder, Identity(origin.cluster_id, self.generation, name, members[name], members), tables)
             world.loop.after(2 * self._random.random(), None, world.start, name)
         asked = [each.key for each in world.checker.answers.changes if not each.who.startswith("guest")]
         return self._random.sample(asked, min(REPEATED, len(asked)))

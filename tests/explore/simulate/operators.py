@@ -207,11 +207,11 @@ class Operators:
 
     async def backup(self) -> None:
         """Take and check a backup from a random, possibly stale voter, and record it in the cluster."""
-        reply = await self._request(
-            self.random.choice(self._world.voters), "GET", "/v1/backup", b"", self._operator, None
-        )
+        world = self._world
+        began = world.backups.position()
+        reply = await self._request(self.random.choice(world.voters), "GET", "/v1/backup", b"", self._operator, None)
         if reply is not None and reply.file is not None:
-            origin = self._world.backups.save_and_check(reply)
+            origin = world.backups.save_and_check(reply, began)
             await self.change("/v1/backup", {"voter": origin.voter, "applied_index": origin.applied_index})
 
     async def apply_webhooks(self) -> None:

@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 
 import msgspec
 
-from fencepost.cluster.api.relay import RelayRequest, ReplyLost, Unreachable
+from fencepost.cluster.api.relay import STATUS_PATH, RelayRequest, ReplyLost, Unreachable
 from fencepost.cluster.entry import Entry
 from fencepost.cluster.errors import FailStop, NotApplied
 from fencepost.cluster.http.auth import Authenticator
@@ -191,6 +191,8 @@ class Voter:
         try:
             if call.listener == "relay":
                 return await self._relayed(_relay_request(call))
+            if call.listener == "cluster":
+                return Reply(body=msgspec.json.encode(self.node.status()))
             return await self._serve(call)
         except Problem as problem:
             if problem.certainty == "unknown":
@@ -248,6 +250,15 @@ class Voter:
             raise Unreachable(str(fault)) from None
         except ResponseLost as fault:
             raise ReplyLost(str(fault)) from None
+
+    async def fetch(self, voter: str, path: str, /) -> bytes | None:
+        """Fetch another voter's status, as `fencepost.cluster.api.relay.RelayClient` does."""
+        assert path == STATUS_PATH
+        try:
+            reply = await self.world.network.call(voter, Call(self.name, "cluster", "GET", path, {}, b""), RELAY_S)
+        except (NoConnection, ResponseLost):
+            return None
+        return reply.body if reply.status == OK else None
 
     def stop(self) -> None:
         """Begin a graceful shutdown, as on SIGTERM."""

@@ -28,7 +28,7 @@ def show(pages, log, *, streams=True, as_document=False, headers=(), prefetch=Fa
     def format_page(names):
         return [Table(("NAME", "N"), [(name, len(name)) for name in names], empty="None."), "", "Frozen."]
 
-    client = Client({"voter": lambda: exchange}, RetryPolicy(float, print), prefetch=prefetch)
+    client = Client({"voter": lambda: exchange}, RetryPolicy(float, print), prefetch=prefetch, allow_stale=True)
     shell = Shell(lambda: client, lambda text, _: log.append(text), log.append, log.append, int, streams=streams)
     shell.show_all(Namespace(json=as_document, local=False), Read("/list", list[str]), format_page)
     return log

@@ -68,14 +68,6 @@ def test_changing_the_latest_run_requires_confirmation(
     assert json.loads(voter.requests[-1].body)["run_id"] == RUN_ID, "not whatever is the latest by then"
 
 
-def test_a_stale_response_cannot_resolve_a_short_id_for_a_change(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    with ScriptedVoter(responds(ShowForm, RUN, Fencepost_Stale="40")) as voter:
-        assert main(["cancel", "44518eb0", "--config", write_operator_config(tmp_path, voter.url)]) == 1
-    assert "full run ID" in capsys.readouterr().err
-
-
 def test_a_change_repeated_with_a_key_requires_the_full_run_id(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

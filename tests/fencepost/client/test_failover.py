@@ -206,11 +206,6 @@ def test_a_dry_run_is_safe_to_retry() -> None:
     assert second.requests[0].line == "POST /v1/apply?dry_run=true HTTP/1.1"
 
 
-def test_a_stale_response_is_marked_stale() -> None:
-    with ScriptedVoter(responds_json(200, [], Fencepost_Stale="41")) as voter:
-        assert client(voter.url).read(api.runs()).stale_index == "41"
-
-
 def test_an_endless_response_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.client.sync.MAX_RESPONSE_BYTES", 10)
     with ScriptedVoter(responds_json(200, ["x" * 20])) as voter, pytest.raises(Failure, match="longer than 10 bytes"):

@@ -4,11 +4,14 @@ import json
 import os
 import sqlite3
 from base64 import b64encode
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
+from fencepost.cli import remote
+from fencepost.client.sync import RetryPolicy
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
@@ -215,6 +218,41 @@ def older_one(folder: Path) -> Path:
     return path
 
 
+def test_a_stale_copy_is_no_backup_unless_it_is_allowed(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(remote, "RetryPolicy", partial(RetryPolicy, total_s=0))
+    with ScriptedVoter(gives(tables(), Fencepost_Stale="40")) as voter:
+        config = write_operator_config(tmp_path, voter.url)
+        code, out, err = told("backup", "--into", str(tmp_path / "new"), "--config", config, capsys=capsys)
+    assert (code, out, taken(tmp_path / "new")) == (1, "", [])
+    assert "--allow-stale" in err
+
+
+def test_a_backup_comes_from_the_voter_that_reaches_an_owner(tmp_path, capsys):
+    current = gives(tables("UPDATE cluster_applied SET applied_index = 50"), Fencepost_Voter="node2")
+    with (
+        ScriptedVoter(gives(tables(), Fencepost_Stale="40"), problem(503, "not_done")) as isolated,
+        ScriptedVoter(current, responds_json(200, {"again": False})) as healthy,
+    ):
+        config = write_operator_config(tmp_path, isolated.url, healthy.url)
+        code, out, err = told("backup", "--into", str(tmp_path / "new"), "--json", "--config", config, capsys=capsys)
+    (file,) = taken(tmp_path / "new")
+    assert (code, json.loads(out), err) == (0, {"file": str(file), "voter": "node2", "applied_index": 50}, "")
+
+
+def test_a_stale_backup_is_the_most_recent_whole_copy_and_is_named_for_its_last_change(tmp_path, capsys):
+    def copy(index, **headers):
+        content = tables(f"UPDATE cluster_applied SET applied_index = {index}")
+        return ScriptedVoter(gives(content, Fencepost_Stale=str(index), Fencepost_Voter=f"at{index}", **headers))
+
+    with copy(40) as first, copy(45) as second, copy(50, Repr_Digest="damaged") as third, copy(41) as fourth:
+        config = write_operator_config(tmp_path, first.url, second.url, third.url, fourth.url)
+        words = ("backup", "--into", str(tmp_path / "new"), "--json", "--allow-stale", "--config", config)
+        code, out, _ = told(*words, capsys=capsys)
+    (file,) = taken(tmp_path / "new")
+    assert (code, json.loads(out)) == (0, {"file": str(file), "voter": "at45", "applied_index": 45, "stale": True})
+    assert file.name.endswith("-20260101T000000.000Z.backup")
+
+
 def test_a_stale_backup_warns_and_is_not_recorded(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     better = older_one(tmp_path / "new")
     with ScriptedVoter(gives(tables(), Fencepost_Stale="40")) as voter:
@@ -224,13 +262,14 @@ def test_a_stale_backup_warns_and_is_not_recorded(tmp_path: Path, capsys: pytest
             str(tmp_path / "new"),
             "--keep",
             "1",
+            "--allow-stale",
             "--config",
             write_operator_config(tmp_path, voter.url),
         )
         code, _, err = told(*words, capsys=capsys)
     assert (code, len(taken(tmp_path / "new")), len(voter.requests)) == (0, 2, 1)
     assert better.exists()
-    assert "has no leader" in err
+    assert "may lack recent changes" in err
 
 
 class Worked(Checkpoint):

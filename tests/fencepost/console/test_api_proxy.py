@@ -71,6 +71,19 @@ async def test_rejected_requests_reach_no_voter():
         assert voter.requests == []
 
 
+async def test_a_stale_read_is_passed_on_only_if_no_voter_has_a_current_one():
+    stale = responds_raw(200, b'["old"]', Fencepost_Stale="40")
+    with (
+        ScriptedVoter(stale, stale) as isolated,
+        ScriptedVoter(responds_raw(200, b'["new"]'), problem(503, "not_done")) as other,
+    ):
+        async with proxy_to(isolated.url, other.url) as send:
+            current = await send("GET", "/v1/runs")
+            assert (await current.text(), current.headers.get("Fencepost-Stale")) == ('["new"]', None)
+            fallback = await send("GET", "/v1/runs")
+            assert (await fallback.text(), fallback.headers.get("Fencepost-Stale")) == ('["old"]', "40")
+
+
 async def test_request_and_response_pass_unchanged():
     headers = {"Retry-After": "7", "Fencepost-Next": "a/b", "Fencepost-Stale": "40"}
     with ScriptedVoter(responds_raw(429, b"slow down", **headers)) as voter:

@@ -11,16 +11,27 @@ from typing import BinaryIO
 import aiohttp
 import pytest
 
-from fencepost.cluster.errors import NotApplied, NotAppliedReason
-from fencepost.cluster.http.listener import Listener, bind_socket
-from fencepost.cluster.ports import PeerStatus, Status
+from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
+from fencepost.cluster.http.listener import Listener, Request, bind_socket
+from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.authorization import MANAGEMENT
+from fencepost.runner.management.api import backup
 from fencepost.runner.management.api.routes import management_routes
-from tests.support.management import BEARERS, RECOVERY, TENANT, VIEWER, cluster, decoded, insert_schedule, spec
+from tests.support.management import (
+    BEARERS,
+    OPERATOR,
+    RECOVERY,
+    TENANT,
+    VIEWER,
+    cluster,
+    decoded,
+    insert_schedule,
+    spec,
+)
 
 
-async def test_a_voter_serves_its_own_tables_without_relaying() -> None:
+async def test_a_follower_serves_its_own_tables_after_a_barrier_of_the_owner() -> None:
     owner, follower = cluster()
     insert_schedule(follower.db, spec())
     follower.node.barrier_raises = NotApplied(NotAppliedReason.NOT_LEADER)
@@ -35,7 +46,7 @@ async def test_a_voter_serves_its_own_tables_without_relaying() -> None:
         "Fencepost-Voter": "node2",
         "Repr-Digest": f"sha-256=:{b64encode(hashlib.sha256(content).digest()).decode()}:",
     }
-    assert owner.relay.sent == []
+    assert owner.node.barriers == 1
     follower.node.leader = None
     assert (await follower.ask("GET", "/v1/backup")).headers["Fencepost-Stale"] == "40"
 
@@ -55,24 +66,54 @@ async def test_a_voter_that_cannot_make_a_backup_reports_why() -> None:
     assert (reply.status, "node1 cannot provide a backup: the disk" in decoded(reply)["detail"]) == (503, True)
 
 
-async def test_a_catching_up_voter_does_not_serve_old_tables_as_current(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    _, follower = cluster()
-    status = follower.node.status()
+@pytest.mark.parametrize("asked", [0, 1])
+async def test_a_backup_is_stale_if_the_leader_cannot_commit_a_barrier(asked):
+    voters = cluster()
+    voters[0].node.barrier_raises = OutcomeUnknown()
+    assert (await voters[asked].ask("GET", "/v1/backup")).headers["Fencepost-Stale"] == "40"
 
-    def further(by: int) -> Status:
-        ahead = PeerStatus("node3", True, status.applied_index + by, "d3", "voter")
-        return replace(status, voters=(*status.voters, ahead))
 
-    monkeypatch.setattr(follower.node, "status", lambda: further(3))
-    assert (await follower.ask("GET", "/v1/backup")).status == 200, "each follower is a moment behind"
-    monkeypatch.setattr(follower.node, "status", lambda: further(90_000))
+@pytest.mark.parametrize("change", [{"term": 5}, {"role": "follower"}])
+async def test_a_backup_is_stale_if_the_leader_changes_after_its_barrier(monkeypatch, change):
+    owner, follower = cluster()
+    status = owner.node.status()
+    monkeypatch.setattr(owner.node, "status", lambda: replace(status, **change))
+    assert (await follower.ask("GET", "/v1/backup")).headers["Fencepost-Stale"] == "40"
+
+
+async def test_a_follower_copies_only_after_it_has_applied_the_barrier(monkeypatch):
+    owner, follower = cluster()
+    owner.node.applied_index, read = 43, follower.node.read
+
+    async def apply_one_and_read(query):
+        follower.node.applied_index += 1
+        return await read(query)
+
+    monkeypatch.setattr(follower.node, "read", apply_one_and_read)
+    reply = await follower.ask("GET", "/v1/backup")
+    assert (reply.status, "Fencepost-Stale" in reply.headers, follower.node.applied_index) == (200, False, 43)
+
+
+async def test_a_follower_that_does_not_catch_up_refuses(monkeypatch):
+    monkeypatch.setattr(backup, "CATCH_UP_TIMEOUT_S", 0.05)
+    owner, follower = cluster()
+    owner.node.applied_index = 41
     reply = await follower.ask("GET", "/v1/backup")
     assert (reply.status, "catching up; wait" in decoded(reply)["detail"]) == (503, True)
-    alone = replace(further(90_000), leader=None)
-    monkeypatch.setattr(follower.node, "status", lambda: alone)
-    assert (await follower.ask("GET", "/v1/backup")).headers["Fencepost-Stale"], "it may be all that is left"
+
+
+async def test_a_retired_voter_serves_only_status_health_checks_and_metrics():
+    _, follower = cluster()
+    follower.node.is_retired = True
+    served = set()
+    for route in management_routes(follower.management):
+        try:
+            await route.handler(Request(route.method, route.path, {}, {}, {}, b"", "", OPERATOR, route.path))
+        except Problem as problem:
+            assert (problem.status, problem.code) == (503, "voter_retired")  # noqa: PT017
+        else:
+            served.add(route.path)
+    assert served == {"/v1/status", "/healthz", "/readyz", "/metrics"}
 
 
 async def test_a_caller_who_hangs_up_midway_leaves_no_file_open(tmp_path: Path) -> None:
