@@ -175,7 +175,7 @@ def test_a_task_that_outlasts_its_timeout_is_unknown_until_its_late_result(tmp_p
 @pytest.mark.parametrize("new_voters", [0, 2])
 def test_a_new_worker_at_cluster_version_2_causes_no_false_success_or_retry(tmp_path, new_voters):
     cases = [case for case in EXPECTED if case.kind.startswith("blocking")]
-    with cluster_of(tmp_path, [*[ROOT] * new_voters, release_build("bd6db154")]) as cluster:
+    with cluster_of(tmp_path, [*[ROOT] * new_voters, release_build("0.2.0")]) as cluster:
         if new_voters:
             cluster.kill("node3")
             wait_for("an upgraded owner", lambda: cluster.owner() in {"node1", "node2"})
@@ -189,7 +189,7 @@ def test_the_rerun_guard_covers_an_old_workers_cancelled_work(tmp_path):
     cases = [Case(kind, "finishes", "cancel") for kind in ("blocking", "blocking-isolated")]
     expected = dict.fromkeys([*cases, Case("command", "returns", "cancel")], POSSIBLY_COMPLETE)
     expected[Case("async", "raises", "cancel")] = GAVE_UP
-    with cluster_of(tmp_path, [ROOT], worker=release_build("bd6db154")) as cluster:
+    with cluster_of(tmp_path, [ROOT], worker=release_build("0.2.0")) as cluster:
         runs = run_cases(cluster, list(expected))
         assert {case: state_of(run) for case, run in runs.items()} == expected
         assert_rerun_needs_override_only_after_success(cluster, runs)

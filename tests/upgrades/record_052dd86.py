@@ -150,4 +150,4 @@ def record(build):
 
 
 if __name__ == "__main__":
-    record(release_build("052dd86"))
+    record(release_build("0.0.1"))

@@ -85,7 +85,7 @@ def test_a_restore_that_loses_a_rescheduling_repeats_no_task_and_changes_no_key(
         ),
     ],
 )
-def test_invariant_21_fails_under_the_rules_of_bd6db154(monkeypatch, name, violation):
+def test_invariant_21_fails_under_the_rules_of_release_0_2(monkeypatch, name, violation):
     """That release took any return for a success, unless the run was cancelled. Cluster version 2 drops the result."""
     released = {
         ("task", ending, cause): Verdict.CANCELLED if cause is StopCause.CANCEL else Verdict.SUCCEEDED
