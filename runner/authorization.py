@@ -113,6 +113,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/drain"): _CHANGE_ALL,
         ("POST", "/v1/undrain"): _CHANGE_ALL,
         ("POST", "/v1/clock/accept"): _CHANGE_ALL,
+        ("POST", "/v1/clock/rewind"): _CHANGE_ALL,
         ("GET", "/v1/backup"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),  # it contains all data
         ("POST", "/v1/backup"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),
         ("POST", "/v1/voters/replace"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),

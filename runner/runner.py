@@ -28,11 +28,19 @@ class Runner:
     """One per voter. Runs the scheduling loop while that voter is the owner."""
 
     def __init__(
-        self, *, node: Node, memory: CheckpointCache, clock: Clock, name: str, voters: int, timing: Timing
+        self,
+        *,
+        node: Node,
+        memory: CheckpointCache,
+        clock: Clock,
+        name: str,
+        voters: int,
+        timing: Timing,
+        trusts_any_outage: bool = False,
     ) -> None:
         """Build the ticker, loop and ownership tracker, which `run` starts.
 
-        `clock` must be the node's clock, and `voters` is the cluster size.
+        `clock` must be the node's clock, and `voters` is the cluster size. `trusts_any_outage` is for development.
         """
         self._node = node
         self._clock = clock
@@ -41,7 +49,14 @@ class Runner:
         self._redirects = Redirects()
         self._ticker = Ticker(clock=clock, pulse_s=timing.pulse_s)
         self._loop = Loop(
-            node=node, memory=memory, clock=clock, name=name, voters=voters, timing=timing, wake_in=self._ticker.wake_in
+            node=node,
+            memory=memory,
+            clock=clock,
+            name=name,
+            voters=voters,
+            timing=timing,
+            wake_in=self._ticker.wake_in,
+            trusts_any_outage=trusts_any_outage,
         )
         self._ownership = Ownership(node=node, loop=self._loop, clock=clock, name=name, timing=timing)
 
@@ -192,4 +207,4 @@ class Runner:
     def clock_state(self) -> str:
         """Return `ok`, `clock_stepped` or `clock_behind`; always `ok` on a non-owner."""
         owned = self._loop.owned
-        return clock_state_of(owned.time_estimate if owned is not None else None, self._timing).value
+        return clock_state_of(owned.time_estimate if owned is not None else None).value

@@ -231,6 +231,11 @@ OPERATIONS: Final = {
         "Accept the current time after a clock step",
         refusals="422",
     ),
+    ("POST", "/v1/clock/rewind"): _change(
+        "rewind_clock",
+        "Move cluster time back to the voters' clocks",
+        refusals="409 422",
+    ),
     ("GET", "/v1/backup"): Operation(
         "copy_tables",
         "Download this voter's database for a backup",

@@ -2569,6 +2569,60 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/clock/rewind:
+    post:
+      operationId: rewind_clock
+      summary: Move cluster time back to the voters' clocks
+      description: Requires a credential for all namespaces; otherwise returns 403.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/EmptyBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Rewound'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/backup:
     get:
       operationId: copy_tables
@@ -4520,7 +4574,7 @@ components:
           description: how many of them are Unknown.
           type: integer
     EmptyBody:
-      description: 'Body of POST /v1/freeze, /v1/unfreeze and /v1/clock/accept: an empty object.'
+      description: 'Body of POST /v1/freeze, /v1/unfreeze, /v1/clock/accept and /v1/clock/rewind: an empty object.'
       type: object
       additionalProperties: false
       properties: {}
@@ -6416,6 +6470,27 @@ components:
           type: array
           items:
             type: string
+    Rewound:
+      description: The result of one step of a rewind.
+      type: object
+      required:
+      - again
+      - before
+      - now
+      - finished
+      properties:
+        again:
+          description: this is the stored response to an earlier request with the same Idempotency-Key.
+          type: boolean
+        before:
+          description: cluster time before this request.
+          type: string
+        now:
+          description: cluster time after it.
+          type: string
+        finished:
+          description: false while schedules remain; then repeat the request with a new Idempotency-Key.
+          type: boolean
     RollbackForm:
       description: A worker's evidence that the voters have lost committed history.
       type: object

@@ -1,8 +1,13 @@
-"""`fencepost clock accept`."""
+"""`fencepost clock accept` and `fencepost clock rewind`."""
+
+from argparse import Namespace
 
 from fencepost.cli.declared import add_mutation
+from fencepost.cli.output import Good
 from fencepost.cli.parser import Commands, add_command
-from fencepost.models.cluster import ACCEPT_CLOCK
+from fencepost.cli.shell import Shell, add_change
+from fencepost.errors import Exit
+from fencepost.models.cluster import ACCEPT_CLOCK, REWIND_CLOCK, EmptyBody
 
 
 def register(commands: Commands) -> None:
@@ -10,6 +15,23 @@ def register(commands: Commands) -> None:
     actions = clock.add_subparsers(dest="action", required=True, metavar="ACTION")
     description = (
         "Accept the voters' current time. Use when `status` reports `clock_stepped`. Check the clocks first: "
-        "this cannot be undone."
+        "all work that is due by then starts."
     )
     add_mutation(actions, "accept", ACCEPT_CLOCK, description)
+    description = (
+        "Move cluster time back to the voters' clocks. Use when `status` reports `clock_behind` and the clocks are "
+        "correct. Work that ran early stays on record and does not run again."
+    )
+    add_change(actions, "rewind", description, _rewind)
+
+
+def _rewind(arguments: Namespace, shell: Shell) -> Exit:
+    """Request steps until one finishes the rewind, and print that one."""
+    call = REWIND_CLOCK.call(EmptyBody())
+    step = shell.client.change(call, shell.key(arguments), arguments.because)
+    while not step.value.finished:
+        step = shell.client.change(call, shell.new_key(), arguments.because)
+    runs = f"fencepost runs --until {step.value.before}"
+    page = [Good("done"), f"cluster time is {step.value.now}", f"to list the runs from the wrong time: {runs}"]
+    shell.write(shell.render(page, False), step.json)  # noqa: FBT003 -- signature of `Render`
+    return Exit.DONE

@@ -15,6 +15,9 @@ def register(commands: Commands) -> None:
     description = "Run a voter and its scheduler. Also accepts commands on standard input, unless that is /dev/null."
     runner = add_command(commands, "runner", description)
     runner.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
+    runner.add_argument(
+        "--trust-clock", action="store_true", help="treat any clock jump before startup as downtime, as `dev` does"
+    )
     runner.set_defaults(main=_serve)
 
 
@@ -25,4 +28,6 @@ def _serve(arguments: Namespace) -> int:
     from fencepost.process import runner_process
     from fencepost.stdin.standard_input import StandardInput
 
-    return runner_process.run(config, arguments.config, partial(StandardInput, parser()))
+    return runner_process.run(
+        config, arguments.config, partial(StandardInput, parser()), trust_clock=arguments.trust_clock
+    )

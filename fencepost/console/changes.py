@@ -88,7 +88,9 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
         revision=first.revision,
         at=first.at,
         who=actor_name(first),
-        verb=_VERBS.get(op, op.replace("_", " ")),
+        verb="rewound the clock"
+        if first.fact and first.fact.code == "clock_rewound"
+        else _VERBS.get(op, op.replace("_", " ")),
         what=what,
         names=tuple(dict.fromkeys(name for name in named if name)) if count > 1 else (),
         run_id=first.run_id if is_about_runs and count == 1 else None,

@@ -294,7 +294,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
 
 
 class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/freeze, /v1/unfreeze and /v1/clock/accept: an empty object."""
+    """Body of POST /v1/freeze, /v1/unfreeze, /v1/clock/accept and /v1/clock/rewind: an empty object."""
 
 
 class Frozen(Decided):
@@ -344,6 +344,20 @@ class BackupBody(Struct, frozen=True, forbid_unknown_fields=True):
     applied_index: Annotated[int, Meta(ge=1)]
 
 
+class Rewound(Decided):
+    """The result of one step of a rewind.
+
+    Attributes:
+        before: cluster time before this request.
+        now: cluster time after it.
+        finished: false while schedules remain; then repeat the request with a new Idempotency-Key.
+    """
+
+    before: str
+    now: str
+    finished: bool
+
+
 class ReplaceBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Body of POST /v1/voters/replace.
 
@@ -372,5 +386,6 @@ UNFREEZE: Final = Mutation("/v1/unfreeze", EmptyBody, Frozen)
 DRAIN: Final = Mutation("/v1/drain", WorkerBody, Drained, Subject.WORKER)
 UNDRAIN: Final = Mutation("/v1/undrain", WorkerBody, Drained, Subject.WORKER)
 ACCEPT_CLOCK: Final = Mutation("/v1/clock/accept", EmptyBody, Decided)
+REWIND_CLOCK: Final = Mutation("/v1/clock/rewind", EmptyBody, Rewound)
 RECORD_BACKUP: Final = Mutation("/v1/backup", BackupBody, Decided)
 REPLACE_VOTER: Final = Mutation("/v1/voters/replace", ReplaceBody, Replaced, Subject.VOTER)

@@ -81,7 +81,7 @@ def run(
     folder = (file.parent / FOLDER if data is None else data).absolute()  # shown in `ps`, and usable from any folder
     if not (folder / "operator.toml").exists():
         _create_cluster_folder(folder)
-    with _stop_on_signal() as stopping, _supervise_processes(folder, modules, write) as restart_exited:
+    with _stop_on_signal() as stopping, _supervise_processes(folder, modules, write, is_dev=live) as restart_exited:
         background = DaemonThread("follower")
 
         def sleep(duration_s: float) -> None:
@@ -215,7 +215,7 @@ def _local_voter_names(folder: Path) -> list[str]:
 
 @contextmanager
 def _supervise_processes(
-    folder: Path, modules: Sequence[str], write: Callable[[str], None]
+    folder: Path, modules: Sequence[str], write: Callable[[str], None], *, is_dev: bool
 ) -> Iterator[Callable[[], None]]:
     """Run the voters, worker and console, and stop them all on exit. Raises Unfit if a data folder is missing.
 
@@ -232,7 +232,7 @@ def _supervise_processes(
             each.restart_if_exited()
 
     try:
-        programs = {name: ["runner"] for name in voters}
+        programs = {name: ["runner", "--trust-clock"] if is_dev else ["runner"] for name in voters}
         # Unless this is a container's main process, commands outlive the worker and its next incarnation reattaches.
         hand_over = ["--hand-over"] if stop_scope(hands_over=True) is Stopping.PROCESS else []
         programs["worker"] = ["worker", *hand_over, *(word for module in modules for word in ("--tasks", module))]

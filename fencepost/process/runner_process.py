@@ -88,10 +88,11 @@ _Served: TypeAlias = dict[str, tuple[Authenticator, list[Route | SocketRoute], i
 """Each listener's credentials, routes and body size limit."""
 
 
-def run(config: NodeConfig, config_file: Path, open_input: OpenInput) -> int:
+def run(config: NodeConfig, config_file: Path, open_input: OpenInput, *, trust_clock: bool = False) -> int:
     """Serve until SIGTERM or SIGINT; returns the exit code. SIGHUP reloads credentials from `config_file`.
 
-    Also configures the process's logging, thread switch interval and garbage collector.
+    Also configures the process's logging, thread switch interval and garbage collector. `trust_clock` takes any clock
+    at startup for the right one.
 
     Raises:
         Unfit: a data folder or an address cannot be used; nothing on disk was changed.
@@ -102,14 +103,20 @@ def run(config: NodeConfig, config_file: Path, open_input: OpenInput) -> int:
     raise_gc_threshold()
     streams = open_standard_streams()
     try:
-        asyncio.run(_serve(config, config_file, None if streams is None else partial(open_input, streams)))
+        asyncio.run(
+            _serve(
+                config, config_file, None if streams is None else partial(open_input, streams), trust_clock=trust_clock
+            )
+        )
     except BaseExceptionGroup as errors:
         log_failures(errors)
         return 1
     return 0
 
 
-async def _serve(config: NodeConfig, config_file: Path, open_input: _BoundInput | None) -> None:
+async def _serve(
+    config: NodeConfig, config_file: Path, open_input: _BoundInput | None, *, trust_clock: bool = False
+) -> None:
     """Open the voter's data, then run Raft, the scheduler, the listeners and stdin commands until a stop signal.
 
     Ports are bound first, so an address in use leaves the data folder untouched.
@@ -128,9 +135,7 @@ async def _serve(config: NodeConfig, config_file: Path, open_input: _BoundInput 
         addresses = open_address_book(config)
         relay = RelayClient(urls=addresses.cluster_urls, token=config.cluster_tokens[0], tls=client_tls)
         stack.push_async_callback(relay.close)
-        runner = Runner(
-            node=node, memory=machine, clock=clock, name=config.name, voters=len(config.voters), timing=config.timing
-        )
+        runner = _build_runner(config, node, machine, clock, trust_clock=trust_clock)
         peers = PeerLinks(
             node=node, addresses=addresses, token=config.cluster_tokens[0], randomness=randomness, tls=client_tls
         )
@@ -167,6 +172,18 @@ async def _serve(config: NodeConfig, config_file: Path, open_input: _BoundInput 
         handler = StdinHandler(management, credentials.callers, refusals.note)
         stdin = None if open_input is None else open_input(config.name, handler, clock.wall_ms)
         await _run_components(config, node, peers, runner, shared, refusals, invitations, listeners, stdin, tls)
+
+
+def _build_runner(config: NodeConfig, node: Node, machine: Checkpoint, clock: Clock, *, trust_clock: bool) -> Runner:
+    return Runner(
+        node=node,
+        memory=machine,
+        clock=clock,
+        name=config.name,
+        voters=len(config.voters),
+        timing=config.timing,
+        trusts_any_outage=trust_clock,
+    )
 
 
 def _open_node(config: NodeConfig, machine: Checkpoint, clock: Clock, randomness: Randomness) -> Node:

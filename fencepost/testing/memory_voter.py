@@ -107,7 +107,9 @@ class MemoryVoter:
         self._keys: dict[str, str] = {}
         machine = Checkpoint(uuid7(clock.now_ms, self._randomness))
         self._node = node = MemoryNode(machine)
-        self._runner = runner = Runner(node=node, memory=machine, clock=clock, name=NAME, voters=1, timing=TIMING)
+        self._runner = runner = Runner(
+            node=node, memory=machine, clock=clock, name=NAME, voters=1, timing=TIMING, trusts_any_outage=True
+        )
         self.admission = Admission(runner=runner, node=node, memory=machine, clock=clock, urls=(), timing=TIMING)
         bearers = Authenticator([(_OPERATOR, TOKEN.encode())])
         management = Management(

@@ -23,7 +23,13 @@ from fencepost.runner.owner.overload import LOOKAHEAD_MS
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
 from fencepost.runner.owner.proposer import Proposer
 from fencepost.runner.owner.successor import can_transfer, has_disk_space
-from fencepost.runner.owner.trusted_time import TimeEstimate, clock_state_of, estimate_time, fresh_clocks
+from fencepost.runner.owner.trusted_time import (
+    MAX_TRUSTED_OUTAGE_MS,
+    TimeEstimate,
+    clock_state_of,
+    estimate_time,
+    fresh_clocks,
+)
 from fencepost.runner.owner.turn import MAX_DRAINED, TurnBatch, TurnContext, build_query, plan_turn, update_epoch
 from fencepost.runner.owner.turn_view import read_view
 from fencepost.runner.ports import CheckpointCache, Node
@@ -50,6 +56,7 @@ class Loop:
         voters: int,
         timing: Timing,
         wake_in: Callable[[float | None], None],
+        trusts_any_outage: bool = False,
     ) -> None:
         """Create an idle loop.
 
@@ -58,11 +65,12 @@ class Loop:
             name: this voter, recorded as the actor of its commands.
             voters: the cluster size.
             wake_in: called after each turn with the seconds until the next scheduled work, or None if unknown.
+            trusts_any_outage: see `estimate_time`.
         """
         self._node = node
         self._memory = memory
         self._clock = clock
-        self._voters = voters
+        self._voters, self._trusts_any_outage = voters, trusts_any_outage
         self._timing = timing
         self._proposer = Proposer(node=node, name=name, timing=timing, before_each=self._record_progress)
         self._queue = OpQueue()
@@ -102,6 +110,11 @@ class Loop:
     def takeover_now_ms(self, committed_ms: int) -> int:
         """Return the timestamp for the acquiring command: the median clock, unless it is implausible."""
         return self._estimate_time(None, committed_ms).now_ms
+
+    def resume_pruning_hold(self, owned: OwnedEpoch, landed_ms: int | None) -> None:
+        """Continue an earlier owner's `hold_pruning`, given where the latest long jump ended."""
+        if landed_ms is not None and not self._trusts_any_outage:
+            owned.hold_pruning(landed_ms)
 
     def wind_down(self) -> None:
         """Stop creating runs, claiming and accepting edits. Reports, permits and cancellations continue.
@@ -242,7 +255,7 @@ class Loop:
         status = self._node.status()
         context = TurnContext(
             now_ms=estimate.now_ms,
-            stepped=estimate.stepped,
+            halted=estimate.halted,
             queue_empty=drained,
             budget=query.budget,
             check_deadlines=check_deadlines,
@@ -266,8 +279,10 @@ class Loop:
         """Refresh the epoch's time estimate, and log any change in clock state."""
         before = owned.time_estimate
         owned.time_estimate = found = self._estimate_time(before, owned.now_ms)
-        state = clock_state_of(found, self._timing)
-        if state is not clock_state_of(before, self._timing):
+        if found.now_ms - owned.now_ms > MAX_TRUSTED_OUTAGE_MS and not self._trusts_any_outage:
+            owned.hold_pruning(found.now_ms)
+        state = clock_state_of(found)
+        if state is not clock_state_of(before):
             _log.warning("clock", state=state.value, median_ms=found.median_ms, now_ms=found.now_ms)
         return found
 
@@ -284,6 +299,7 @@ class Loop:
             unstepped_ms=self._began_ms + round((mono_s - self._began_mono_s) * 1000),
             voters=self._voters,
             timing=self._timing,
+            trusts_any_outage=self._trusts_any_outage,
         )
 
     async def _commit(self, owned: OwnedEpoch, batch: TurnBatch) -> bool:

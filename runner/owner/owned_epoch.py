@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     AttestOp,
     CancelOp,
     ForgetOperations,
+    RewindClock,
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause, Materialise, PinZone, SetEnabled
@@ -30,7 +31,7 @@ from fencepost.runner.owner.pacing import Turnover
 from fencepost.runner.owner.quarantine import Quarantine, plan_key
 from fencepost.runner.owner.retention import RetentionScan
 from fencepost.runner.owner.stranded import StrandedWatch
-from fencepost.runner.owner.trusted_time import TimeEstimate, with_step_accepted
+from fencepost.runner.owner.trusted_time import MAX_TRUSTED_OUTAGE_MS, TimeEstimate, with_step_accepted
 from fencepost.runner.planning.due_schedules import NextFireTime
 from fencepost.runner.planning.next_fire_times import NextFireTimes
 from fencepost.runner.settings import Timing
@@ -88,6 +89,7 @@ class OwnedEpoch:
         deadline_check_mono_s: when to check attempt deadlines next.
         silence_unchecked: operations were queued at the last check, so it could not declare workers lost.
         prune_keys_at_s: served time at which to prune old idempotency keys.
+        prunes_from_ms: nothing is pruned earlier; see `hold_pruning`.
         next_job_ms: the earliest due time of a one-off job that has no run.
         winding_down: this voter is shutting down and starts no new work.
         draining_attempts: during shutdown, the open attempts that can still finish; None until counted.
@@ -123,6 +125,7 @@ class OwnedEpoch:
     deadline_check_mono_s: float = 0.0
     silence_unchecked: bool = False
     prune_keys_at_s: float = 60.0
+    prunes_from_ms: int = 0
     next_job_ms: int | None = None
     winding_down: bool = False
     draining_attempts: int | None = None
@@ -135,8 +138,13 @@ class OwnedEpoch:
 
     @property
     def may_prune(self) -> bool:
-        """Whether pruning is allowed. It is not during shutdown or while the clocks are untrusted."""
-        return self.time_estimate is not None and not self.time_estimate.stepped and not self.winding_down
+        """Whether pruning is allowed. It is not during shutdown, while the clocks are doubtful or after a long jump."""
+        time = self.time_estimate
+        return time is not None and not time.halted and time.now_ms >= self.prunes_from_ms and not self.winding_down
+
+    def hold_pruning(self, landed_ms: int) -> None:
+        """Keep all history for a week after a long jump of cluster time, in case the new time proves wrong."""
+        self.prunes_from_ms = landed_ms + MAX_TRUSTED_OUTAGE_MS
 
     @property
     def retention_after(self) -> str | None:
@@ -158,7 +166,7 @@ class OwnedEpoch:
         waits_s = [self.retention.wait_s(self.served.served_s) if self.may_prune and could_commit else None]
         waits_s.append(self.stranded.wait_s(self.served.served_s) if could_commit else None)
         for next_ms in (self.fire_times.earliest_ms, self.next_job_ms):
-            if self.time_estimate is not None and not self.time_estimate.stepped and next_ms is not None:
+            if self.time_estimate is not None and not self.time_estimate.halted and next_ms is not None:
                 ahead_ms = next_ms - self.time_estimate.now_ms
                 waits_s.append(ahead_ms / 1000 if ahead_ms > 0 else None)
         return min((wait_s for wait_s in waits_s if wait_s is not None), default=None)
@@ -220,9 +228,8 @@ class OwnedEpoch:
                 )
             case SetEnabled() | Delete() | Materialise() | PinZone() | EndPause():
                 self.fire_times.invalidate(_changed_schedules(result))
-            case AcceptClock() if not result.again and self.time_estimate is not None:
-                self.time_estimate = with_step_accepted(self.time_estimate)
-                _log.warning("clock accepted", by=op.operation.principal, median_ms=self.time_estimate.median_ms)
+            case AcceptClock() | RewindClock() if not result.again and result.kind == "done":
+                self._on_clock_decision(op, result)
             case ForgetOperations():
                 has_more = result.detail.get("forgotten") == op.limit
                 self.prune_keys_at_s = self.served.served_s + (
@@ -230,6 +237,16 @@ class OwnedEpoch:
                 )
             case _:
                 pass
+
+    def _on_clock_decision(self, op: AcceptClock | RewindClock, result: OpResult) -> None:
+        if isinstance(op, RewindClock):
+            self.fire_times.invalidate(_changed_schedules(result))
+            if result.detail["finished"]:
+                _log.warning("clock rewound", by=op.operation.principal, **result.detail)
+                self.end()  # every time in memory is wrong now, and the next epoch starts empty
+        elif self.time_estimate is not None:
+            self.time_estimate = with_step_accepted(self.time_estimate)
+            _log.warning("clock accepted", by=op.operation.principal, median_ms=self.time_estimate.median_ms)
 
     def _advance_fire_time(self, op: Materialise, result: OpResult, fire_time: NextFireTime) -> None:
         """Store the fire time after a committed plan. Postpone a blocked schedule if its namespace skips heavily.

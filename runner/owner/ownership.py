@@ -9,13 +9,13 @@ from fencepost.cluster.ports import Clock
 from fencepost.log import get_logger
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import result_of
-from fencepost.runner.checkpoint.records import Head
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, time_jumps
 from fencepost.runner.owner.loop import Loop
 from fencepost.runner.owner.overload import Backlogs
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
 from fencepost.runner.owner.retention import RetentionScan
 from fencepost.runner.owner.successor import has_successor
+from fencepost.runner.owner.trusted_time import MAX_TRUSTED_OUTAGE_MS
 from fencepost.runner.ports import Node
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.registry import ServedTime
@@ -146,7 +146,9 @@ class Ownership:
             OutcomeUnknown: the epoch may have advanced, so a retry must start from the barrier.
         """
         await self._node.barrier()
-        head: Head = await self._node.read(queries.head)
+        head, landed_ms = await self._node.read(
+            lambda db: (queries.head(db), time_jumps.latest_landing_ms(db, MAX_TRUSTED_OUTAGE_MS))
+        )
         version = self._node.cluster_version
         command = ops.Command(
             version=version,
@@ -163,7 +165,9 @@ class Ownership:
         # A turn comes at least once per pulse; twice that is the longest gap that still counts as served.
         served = ServedTime(max_gap_s=2 * self._timing.pulse_s)
         retention, backlogs = RetentionScan(self._timing.sweep_s), Backlogs(inherited_ms=head.now_ms)
-        return OwnedEpoch(result.epoch, result.revision, result.now_ms, served, retention, backlogs, head)
+        owned = OwnedEpoch(result.epoch, result.revision, result.now_ms, served, retention, backlogs, head)
+        self._loop.resume_pruning_hold(owned, landed_ms)
+        return owned
 
     async def _run_epoch(self, owned: OwnedEpoch) -> None:
         """Run the loop for one epoch, then transfer leadership if the loop asked for it.

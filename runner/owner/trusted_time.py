@@ -4,8 +4,8 @@ No single clock decides when work is due. A step of the median, relative to the 
 majority has agreed for a while. Until then `now` follows the monotonic clock, so reports and cancellations get
 plausible timestamps, and no runs are created.
 
-A large forward step is never trusted automatically, because `now` never decreases and the resulting launches, expiries
-and pruning cannot be undone. An operator must accept it or correct the clocks.
+A large forward step is never trusted automatically, because the launches that it causes cannot be undone. An operator
+must accept it or correct the clocks.
 """
 
 from collections.abc import Iterable, Sequence
@@ -28,7 +28,7 @@ class ClockState(Enum):
 
     OK = "ok"
     STEPPED = "clock_stepped"  # untrusted: no runs are created
-    BEHIND = "clock_behind"  # trusted, but before the committed time: no runs are due until they catch up
+    BEHIND = "clock_behind"  # trusted, but before the committed time: no runs are created until they catch up
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +42,7 @@ class TimeEstimate:
         stepped: the clocks are untrusted, so no runs are created.
         agreed_since_s: monotonic time since which a majority has agreed without a step, or None.
         credible_ms: the latest time that can be trusted without an operator.
+        behind: the median is earlier than `now_ms` by more than a step.
     """
 
     now_ms: int
@@ -50,16 +51,21 @@ class TimeEstimate:
     stepped: bool
     agreed_since_s: float | None
     credible_ms: int
+    behind: bool = False
+
+    @property
+    def halted(self) -> bool:
+        """Whether `now_ms` is too doubtful to create, expire or prune runs by."""
+        return self.stepped or self.behind
 
 
-def clock_state_of(estimate: TimeEstimate | None, timing: Timing) -> ClockState:
+def clock_state_of(estimate: TimeEstimate | None) -> ClockState:
     """Return STEPPED after an untrusted clock jump, BEHIND if the clocks lag the committed time, else OK."""
     if estimate is None:
         return ClockState.OK
     if estimate.stepped:
         return ClockState.STEPPED
-    behind_ms = estimate.now_ms - estimate.median_ms
-    return ClockState.BEHIND if behind_ms > _ms(timing.clock_step_s) else ClockState.OK
+    return ClockState.BEHIND if estimate.behind else ClockState.OK
 
 
 def with_step_accepted(estimate: TimeEstimate) -> TimeEstimate:
@@ -88,6 +94,7 @@ def estimate_time(
     unstepped_ms: int,
     voters: int,
     timing: Timing,
+    trusts_any_outage: bool = False,
 ) -> TimeEstimate:
     """Compute `now` from the voters' clocks, and detect steps.
 
@@ -100,11 +107,15 @@ def estimate_time(
         unstepped_ms: this voter's wall clock at startup plus monotonic time since. At takeover, it distinguishes a clock
             step from an outage.
         voters: the cluster size. A majority must agree before a step is trusted.
+        trusts_any_outage: for development, where a machine may be off for months.
     """
     limit_ms = _ms(timing.clock_step_s)
     median_ms = clocks[(len(clocks) - 1) // 2]
     if before is None:
-        now_ms, credible_ms = committed_ms, _credible_at_takeover(committed_ms, unstepped_ms, voters)
+        now_ms, credible_ms = (
+            committed_ms,
+            _credible_at_takeover(committed_ms, unstepped_ms, any_outage=trusts_any_outage),
+        )
         step = committed_ms - median_ms > limit_ms or median_ms > credible_ms
     else:
         passed_ms = _ms(mono_s - before.mono_s)
@@ -118,19 +129,18 @@ def estimate_time(
     now_ms = max(now_ms if untrusted else median_ms, committed_ms)
     if not untrusted and median_ms >= now_ms:  # otherwise `now` is frozen, but the limit keeps advancing
         credible_ms = now_ms + MAX_TRUSTED_STEP_MS
-    return TimeEstimate(now_ms, median_ms, mono_s, untrusted, since_s, credible_ms)
+    return TimeEstimate(now_ms, median_ms, mono_s, untrusted, since_s, credible_ms, now_ms - median_ms > limit_ms)
 
 
-def _credible_at_takeover(committed_ms: int, unstepped_ms: int, voters: int) -> int:
+def _credible_at_takeover(committed_ms: int, unstepped_ms: int, *, any_outage: bool) -> int:
     """Return the latest time that a new owner trusts; in a new cluster (`committed_ms` is 0), any time.
 
-    The committed time may be old after an outage, in which case this voter's clock got there without stepping. A single
-    voter accepts any outage: it may be a personal machine, and has no other clock to consult.
+    The committed time may be old after an outage, in which case this voter's clock got there without stepping.
     """
     if committed_ms == 0:
         return MAX_TIMESTAMP_MS
     credible_ms = max(committed_ms, unstepped_ms) + MAX_TRUSTED_STEP_MS
-    return credible_ms if voters == 1 else min(credible_ms, committed_ms + MAX_TRUSTED_OUTAGE_MS)
+    return credible_ms if any_outage else min(credible_ms, committed_ms + MAX_TRUSTED_OUTAGE_MS)
 
 
 def _agreed_since(

@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, RecordRollback
 from fencepost.runner.checkpoint.ops.management_ops import (
     ForgetOperations,
+    RewindClock,
     SetFrozen,
 )
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue
@@ -101,6 +102,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         retry_overdue_ms=now_ms - round(timing.retry_elsewhere_s * 1000),
         refusals=refusals_among(entry.op for entry in entries),
         successes=successes_among(entry.op for entry in entries),
+        clocks_ms=owned.time_estimate.median_ms if owned.time_estimate and owned.time_estimate.behind else None,
     )
 
 
@@ -215,7 +217,7 @@ class TurnContext:
 
     Attributes:
         now_ms: the command's timestamp, also used for planning.
-        stepped: the clocks are untrusted, so no runs are created or closed. An edit still records earlier occurrences,
+        halted: the clocks are untrusted or behind, so no runs are created or closed. An edit still records earlier occurrences,
             because it moves the watermark to `now_ms`.
         queue_empty: the queue is empty, so no message from a silent worker is waiting in it.
         budget: the limit on the owner's own operations.
@@ -226,7 +228,7 @@ class TurnContext:
     """
 
     now_ms: int
-    stepped: bool
+    halted: bool
     queue_empty: bool
     budget: int
     can_transfer: bool
@@ -248,6 +250,8 @@ def plan_turn(
         view: the checkpoint at the epoch's revision.
         owned: already updated from `view` by `update_epoch`.
     """
+    if (rewinding := _rewind_alone(entries, owned)) is not None:
+        return rewinding
     batch = TurnBatch()
     caught_up: set[str] = set()
     for entry in entries:
@@ -277,6 +281,16 @@ def plan_turn(
     batch.items += _unquarantined(_owner_ops(batch, view, owned, caught_up, context, timing), owned)
     batch.items = with_notifications(batch.items, view.drafts)
     return batch
+
+
+def _rewind_alone(entries: Sequence[QueuedOp], owned: OwnedEpoch) -> TurnBatch | None:
+    """Return a batch of only the first queued `RewindClock`, if any: a later command would bring the old time back."""
+    entry = next((each for each in entries if type(each.op) is RewindClock), None)
+    if entry is None:
+        return None
+    time = owned.time_estimate
+    op = structs.replace(entry.op, to_ms=time.median_ms if time and time.behind and not time.stepped else None)
+    return TurnBatch([BatchItem(op, entry)], put_back=[each for each in entries if each is not entry])
 
 
 def with_notifications(items: list[BatchItem], drafts: Mapping[str, Draft]) -> list[BatchItem]:
@@ -333,7 +347,7 @@ def _deadline_ops(
 ) -> Iterator[Op]:
     """Yield the operations for expired attempts, runs, expectations and pauses.
 
-    Attempts are checked only with `context.check_deadlines`, and the rest not after an untrusted clock step.
+    Attempts are checked only with `context.check_deadlines`, and the rest not while the clocks are doubtful.
     `lose_silent` allows declaring the attempts of silent workers lost.
     """
     contacts, served_s = owned.workers, owned.served.served_s
@@ -349,7 +363,7 @@ def _deadline_ops(
             timing=timing,
             lose_silent=lose_silent,
         )
-    if not context.stepped:
+    if not context.halted:
         yield from (CloseOp(run_id) for run_id in view.closing)
         yield from (Overdue(schedule_id) for schedule_id in view.overdue)
         yield from map(EndPause, view.resuming)
@@ -367,7 +381,7 @@ def _owner_ops(
         yield from _health_ops(view.health, owned, context, timing)
     planned: list[Materialise] = []
     may_start = context.has_disk_space and not owned.winding_down
-    plans = may_start and not context.stepped and not view.head.frozen
+    plans = may_start and not context.halted and not view.head.frozen
     yield from view.jobs.ops(may_start=plans, may_prune=owned.may_prune)
     if plans:
         pins = due_schedules.zone_pins(view.schedules, view.head, context.now_ms, owned.cluster_version)

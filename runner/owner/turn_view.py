@@ -83,6 +83,7 @@ class TurnQuery:
         retry_overdue_ms: retries that were due by then no longer wait for another worker.
         refusals: queued reports of refused attempts.
         successes: queued reports of success. They precede the turn's claims, which can use their pools' slots.
+        clocks_ms: the median clock, if it is behind `now_ms`. Runs that are due later are not claimed.
         survey: set if its next slice is due, which the read then counts.
     """
 
@@ -109,6 +110,7 @@ class TurnQuery:
     retry_overdue_ms: int = 0
     refusals: tuple[ReportOp, ...] = ()
     successes: tuple[ReportOp, ...] = ()
+    clocks_ms: int | None = None
     survey: StrandedWatch | None = None
     paced: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
@@ -243,7 +245,7 @@ def _history(db: sqlite3.Connection, query: TurnQuery) -> AttemptHistory:
 def _support(db: sqlite3.Connection, query: TurnQuery, capacities: Sequence[WorkerCapacity]) -> TargetSupport:
     is_excluded = partial(queries.is_drained_or_retired, db)
     versions = TaskVersions(query.connected, is_excluded, awaits_workers=query.awaits_workers)
-    return TargetSupport(db, [each.contact for each in capacities], _history(db, query), versions)
+    return TargetSupport(db, [each.contact for each in capacities], _history(db, query), versions, query.clocks_ms)
 
 
 def _find_work(

@@ -111,9 +111,10 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
     if row.reached_max_runs:
         return _fire_time(row, row.watermark_ms, None)
     try:
-        planned = next_occurrence(
-            timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets), row.watermark_ms
-        )
+        timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
+        planned = next_occurrence(timing, row.watermark_ms)
+        while planned is not None and (early_ms := row.early_until_ms(planned.at_ms)) is not None:
+            planned = next_occurrence(timing, early_ms)
     except BadExpression as error:
         return _fire_time(row, row.watermark_ms, None, str(error))
     return _fire_time(row, row.watermark_ms, planned.at_ms if planned else None)
@@ -291,8 +292,9 @@ def _consecutive_plans(
     for _ in range(max_plans):
         try:
             timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
-            step = _forced_plan(row, timing, watermark_ms, now_ms, skip_cutoffs) or plan(
-                timing, row.spec.catch_up, watermark_ms, now_ms, behind_ms
+            after_ms, until_ms = _next_stretch(row, watermark_ms, now_ms)
+            step = _forced_plan(row, timing, after_ms, until_ms, skip_cutoffs) or plan(
+                timing, row.spec.catch_up, after_ms, until_ms, behind_ms
             )
             delayed = (
                 jittered_starts_ms(row.spec, row.schedule_id, timing, max_lateness_ms(row.spec), step.due)
@@ -306,12 +308,22 @@ def _consecutive_plans(
             op = Materialise(row.schedule_id, row.definition_revision, *planned)
             # Only the row knows how many count toward `max_runs`. A partial plan does not know the next occurrence,
             # and a fire time with nothing due would keep the schedule ahead of all others until it next fires.
-            unknown = row.spec.max_runs is not None or step.next_ms == step.until_ms
+            unknown = row.spec.max_runs is not None or row.early_spans is not None or step.next_ms == step.until_ms
             plans.append(Planned(op, None if unknown else _fire_time(row, step.until_ms, step.next_ms)))
         watermark_ms = step.until_ms
         if watermark_ms >= now_ms:
             return plans, True
     return plans, False
+
+
+def _next_stretch(row: Schedule, watermark_ms: int, now_ms: int) -> tuple[int, int]:
+    """Return the bounds of the next plan: from the watermark to now, without entering one of the early spans."""
+    after_ms = watermark_ms
+    for first_ms, last_ms in row.early_spans_ms:
+        if first_ms > after_ms + 1:
+            return min(after_ms, now_ms), min(first_ms - 1, now_ms)
+        after_ms = max(after_ms, last_ms)
+    return max(watermark_ms, min(after_ms, now_ms)), now_ms
 
 
 def _forced_plan(

@@ -5,7 +5,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, time_jumps
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.workers.assignment import acceptance_check
 from fencepost.runner.workers.attempt_history import AttemptHistory
@@ -22,8 +22,15 @@ class TargetSupport:
     """
 
     def __init__(
-        self, db: sqlite3.Connection, workers: Collection[Contact], history: AttemptHistory, versions: TaskVersions
+        self,
+        db: sqlite3.Connection,
+        workers: Collection[Contact],
+        history: AttemptHistory,
+        versions: TaskVersions,
+        clocks_ms: int | None = None,
     ) -> None:
+        """`clocks_ms` is the median clock while it is behind cluster time."""
+        self._clocks_ms = clocks_ms
         self._db, self._history, self._versions = db, history, versions
         self._any_worker_accepts = acceptance_check(workers)
         supported = supported_extensions()
@@ -46,4 +53,6 @@ class TargetSupport:
 
     def is_runnable(self, run: Claimable) -> bool:
         """Return whether an available worker meets the run's requirements; see `acceptance_check`."""
+        if self._clocks_ms is not None and time_jumps.is_early(self._db, run.run_id, self._clocks_ms):
+            return False
         return self._any_worker_accepts(self.with_requirements(run))

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -24,7 +25,7 @@ from fencepost.models.deliveries import Redelivered
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
-from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver, SetDrained
+from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver, RewindClock, SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import JoinConfig
@@ -260,6 +261,10 @@ async def changes(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(409, "POST /v1/rerun", {"run_id": runs["unknown"]})
     for path in ("freeze", "unfreeze", "clock/accept"):
         await at.ask(200, f"POST /v1/{path}", {})
+    await at.ask(409, "POST /v1/clock/rewind", {})
+    submit = at.voter.owner.submit
+    with patch.object(at.voter.owner, "submit", lambda op: submit(RewindClock(op.operation, NOW_MS - 1))):
+        await at.ask(200, "POST /v1/clock/rewind", {})
     await at.ask(200, "POST /v1/backup", BODIES["/v1/backup"])
     await at.ask(200, "GET /v1/status")
     for path in ("drain", "undrain"):

@@ -53,6 +53,7 @@ _OPEN: Final = (
     "SELECT COUNT(*) FROM runs INDEXED BY runs_open"
     " WHERE schedule_id = ? AND ended_ms IS NULL AND scheduled_for_ms IS NOT NULL"
 )
+_EARLY: Final = "SELECT COUNT(*) FROM runs WHERE schedule_id = ? AND scheduled_for_ms > ? AND ended_ms IS NOT NULL"
 _SKIPS: Final = (
     "SELECT first_ms FROM skips WHERE schedule_id = ?1 AND first_ms <= ?2 AND last_ms <= ?2 ORDER BY first_ms LIMIT ?3"
 )
@@ -150,7 +151,7 @@ def _expired_scheduled(
     The former must have finished by `before_ms`, the latter by `cutoff_ms`.
     At most `MAX_PASSED_OVER` runs are examined in addition to those beyond `keep`.
     """
-    surplus = _runs_beyond_keep(db, schedule)
+    surplus = _runs_beyond_keep(db, schedule, before_ms)
     found = db.execute(_PLANNED, (schedule.schedule_id, max(surplus, 0) + MAX_PASSED_OVER))
     for n, (run_id, state, digest, at_ms, ended_ms, attempts) in enumerate(found):
         latest_ms = before_ms if n < surplus else cutoff_ms
@@ -160,12 +161,15 @@ def _expired_scheduled(
             yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)
 
 
-def _runs_beyond_keep(db: sqlite3.Connection, schedule: Schedule) -> int:
+def _runs_beyond_keep(db: sqlite3.Connection, schedule: Schedule, before_ms: int) -> int:
     """Return the number of finished scheduled runs beyond `keep`: negative if below it, 0 if it is unset."""
     if schedule.spec.keep is None:
         return 0
     open_runs: int = db.execute(_OPEN, (schedule.schedule_id,)).fetchone()[0]
-    return schedule.kept_runs - open_runs - schedule.spec.keep
+    early_runs: int = 0
+    if schedule.early_spans is not None:  # they cannot be pruned yet, and must not displace the real ones
+        early_runs = db.execute(_EARLY, (schedule.schedule_id, before_ms)).fetchone()[0]
+    return schedule.kept_runs - open_runs - early_runs - schedule.spec.keep
 
 
 def _expired_manual(

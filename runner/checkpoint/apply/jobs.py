@@ -55,6 +55,7 @@ _CHARGE: Final = (
 _START: Final = "UPDATE schedules SET job_due_ms = NULL, job_check_ms = ? WHERE schedule_id = ? AND job_due_ms <= ?"
 _CANCEL: Final = "UPDATE schedules SET job_due_ms = NULL, job_cancelled_ms = ?, job_check_ms = ? WHERE schedule_id = ?"
 _RESCHEDULE: Final = "UPDATE schedules SET job_due_ms = ? WHERE schedule_id = ?"
+_DELAYED: Final = "UPDATE schedules SET job_delayed_ms = ? WHERE schedule_id = ?"
 _POSTPONE: Final = "UPDATE schedules SET job_check_ms = ? WHERE schedule_id = ?"
 _STORED_KEYS: Final = (
     *("namespace", "name", "schedule_id", "trigger", "timezone", "overlap", "pool", "on_unknown", "retry"),
@@ -79,6 +80,8 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
         return OpResult("refused", reason, detail={"pool": spec.pool} if reason == "unknown_pool" else {})
     defined = (spec.schedule_id, spec.namespace, spec.name, _encode_compactly(spec), job.digest, job.size)
     db.execute(_INSERT, (*defined, job.at_ms, commit.now_ms, commit.revision, listens_of(spec)))
+    if op.delay_ms and commit.has(Feature.CLOCK_REWIND):
+        db.execute(_DELAYED, (commit.now_ms, spec.schedule_id))
     _charge_quota(commit, job, 1)
     payloads.store(db, job.digest, target)
     _audit(commit, job, Cause(op.operation.principal, "submit_job"), SCHEDULED)
@@ -133,7 +136,7 @@ def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
     at_ms, due_ms = schedule.spec.trigger.instants_ms[0], schedule.watermark_ms
     closes_ms = min(due_ms + schedule.spec.deadline_s * 1_000 + 1, MAX_TIMESTAMP_MS)
     run = replace(planned_run(commit, schedule, at_ms, _CONCURRENT), closes_ms=closes_ms, closing_ms=closes_ms)
-    if due_ms > at_ms:
+    if due_ms != at_ms:
         run = replace(run, not_before_ms=due_ms, triggered_ms=due_ms)
     commit.cache.insert_first_run(run)
     commit.mark_changed(f"run:{run.run_id}")
@@ -162,6 +165,8 @@ def reschedule(commit: Commit, op: RescheduleJob) -> OpResult:
     if due_ms != job.due_ms:
         commit.cache.update_schedule(job.spec.schedule_id, watermark_ms=due_ms, revision=commit.revision)
         commit.tables.execute(_RESCHEDULE, (due_ms, job.spec.schedule_id))  # flushes the watermark for `jobs.by_name`
+        if commit.has(Feature.CLOCK_REWIND):
+            commit.tables.execute(_DELAYED, (None if op.delay_ms is None else commit.now_ms, job.spec.schedule_id))
         _audit(commit, job, Cause(op.operation.principal, "reschedule_job"), SCHEDULED)
     return _job_result(commit, replace(job, watermark_ms=due_ms))
 

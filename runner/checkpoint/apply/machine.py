@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.apply import (
     prune,
     reopen,
     reports,
+    rewind,
     schedules,
     short_path,
 )
@@ -44,8 +45,9 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
     ReportOp,
     ResumeOp,
 )
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import REFUSED, AcceptClock, ForgetOperations, Note
+from fencepost.runner.checkpoint.ops.management_ops import REFUSED, AcceptClock, ForgetOperations, Note, RewindClock
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     ClusterTrouble,
@@ -57,7 +59,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     WorkStranded,
 )
 from fencepost.runner.checkpoint.records import Pool, Run, Schedule
-from fencepost.runner.checkpoint.tables import queries, schema
+from fencepost.runner.checkpoint.tables import queries, schema, time_jumps
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCount, RunCounts
@@ -187,16 +189,18 @@ def _apply_command(cache: Cache, command: ops.Command, short_handlers: short_pat
         return CommandResult("stale", head.epoch, head.revision, head.now_ms)
     if command.expect_revision != head.revision:
         return CommandResult("conflict", head.epoch, head.revision, head.now_ms)
-    # Checkpoint time is monotonic and stays within the range of timestamps.
+    # Checkpoint time moves back only in `rewind`, and stays within the range of timestamps.
     now_ms = max(head.now_ms, min(command.now_ms, MAX_TIMESTAMP_MS - _HEADROOM_MS))
     commit = Commit(cache, replace(head, revision=head.revision + 1, now_ms=now_ms), command.actor, command.version)
+    if now_ms - head.now_ms > time_jumps.MIN_JUMP_MS and head.now_ms and commit.has(Feature.CLOCK_REWIND):
+        time_jumps.record(cache.db, head.now_ms, now_ms)
     handlers, results = short_handlers if short_path.applies_to(commit) else {}, []
     for op in command.ops:
         short_handler = handlers.get(type(op))
         result = None if short_handler is None else short_handler(commit, op)
         results.append(_apply_op(commit, op) if result is None else result)
     cache.put_head(commit.head)
-    return CommandResult("applied", commit.head.epoch, commit.head.revision, now_ms, tuple(results))
+    return CommandResult("applied", commit.head.epoch, commit.head.revision, commit.head.now_ms, tuple(results))
 
 
 def _apply_op(commit: Commit, op: Op) -> OpResult:
@@ -218,6 +222,8 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
         commit.operation = None
         if type(op) is SubmitJob and result.reason in {"key_before_restore", "key_too_old"}:
             result = jobs.answer_stale_submission(commit, op)
+        elif type(op) is RewindClock and result.reason in {"key_before_restore", "key_too_old"}:
+            result = rewind.rewind(commit, op)  # under a future time, every key may look old; repeating this is safe
     if commit.finished_runs and (cancelled := dependants.trigger_dependants(commit)):  # tells the owner to wake workers
         result = replace(
             result, detail={**result.detail, "cancelled": [*result.detail.get("cancelled", ()), *cancelled]}
@@ -293,6 +299,7 @@ _CHANGES: Final[Handlers] = {
     **pause.CHANGES,
     **redeliver.CHANGES,
     **reopen.CHANGES,
+    **rewind.CHANGES,
     **schedules.CHANGES,
     AcceptClock: _accept_clock,
 }

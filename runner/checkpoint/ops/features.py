@@ -117,3 +117,5 @@ class Feature(Enum):
     """An incarnation's attestation does not cover its pods and remote jobs."""
     ROLLBACK_HALT = 4
     """Evidence of lost history freezes the cluster until a restore."""
+    CLOCK_REWIND = 4
+    """Cluster time can be moved back. Its jumps are recorded, as is the time from which a job's delay counts."""

@@ -11,7 +11,15 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RecordR
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, SetWorkerPools
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, CancelOp, Line, Note, Operation, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import (
+    AttestHostOp,
+    CancelOp,
+    Line,
+    Note,
+    Operation,
+    Rerun,
+    RewindClock,
+)
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
@@ -36,6 +44,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     PruneJobs: Feature.JOBS,
     RescheduleJob: Feature.RESCHEDULED_JOBS,
     SetWorkerPools: Feature.WORKER_POOLS,
+    RewindClock: Feature.CLOCK_REWIND,
     PodTarget: Feature.PODS,
     RecordRollback: Feature.ROLLBACK_HALT,
     PinZone: Feature.PINNED_OFFSETS,

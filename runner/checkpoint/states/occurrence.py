@@ -139,7 +139,9 @@ def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | Non
 
 
 def is_pruned(schedule: Schedule, at_ms: int) -> bool:
-    """Return whether retention may have deleted the record of an occurrence."""
+    """Return whether retention may have deleted the record of an occurrence, also under a time that was rewound."""
+    if schedule.early_until_ms(at_ms) is not None:
+        return True
     return schedule.pruned_before_ms is not None and at_ms <= schedule.pruned_before_ms
 
 

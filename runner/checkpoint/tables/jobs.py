@@ -62,8 +62,8 @@ class Job(Struct, frozen=True, gc=False):
 
     @property
     def due_ms(self) -> int:
-        """The due time, which is after `at_ms` if the job was rescheduled."""
-        return max(self.at_ms, self.watermark_ms)
+        """The due time, which differs from `at_ms` if the job was rescheduled or the clock rewound."""
+        return self.watermark_ms or self.at_ms
 
     def run_id(self, cluster_id: str) -> str:
         """Derive the ID that the job's run has or would have."""

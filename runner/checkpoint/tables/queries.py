@@ -51,6 +51,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     SENDING,
     WATCHES_CLUSTER,
 )
+from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.runner.ids import JOB_PREFIX
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
@@ -202,11 +203,11 @@ def schedule_names_by_run(db: sqlite3.Connection, run_ids: Collection[str]) -> d
 
 def latest_run_id(db: sqlite3.Connection, schedule_id: str) -> str | None:
     """Return the id of a schedule's latest run that was not skipped, or None."""
-    newest = "SELECT run_id FROM runs WHERE schedule_id = ? AND state = ? ORDER BY run_id DESC LIMIT 1"
+    newest = f"SELECT MAX(run_id) FROM runs WHERE schedule_id = ? AND state = ? AND run_id < {BEFORE_NOW}"
     rows = (
         db.execute(newest, (schedule_id, state.value)).fetchone() for state in RunState if state is not RunState.SKIPPED
     )
-    return max((row[0] for row in rows if row is not None), default=None)
+    return max((run_id for (run_id,) in rows if run_id is not None), default=None)
 
 
 def run_ids(db: sqlite3.Connection, state: RunState, *, before: str | None = None, limit: int = -1) -> list[str]:

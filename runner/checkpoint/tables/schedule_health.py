@@ -10,13 +10,15 @@ from msgspec import Struct
 
 from fencepost.runner.checkpoint.tables.schedule_lists import page_condition
 from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE
+from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 
 _EXPECTED: Final = (
     "CASE WHEN enabled AND well_ms IS NOT NULL AND NOT IFNULL(json_extract(spec, '$.shadow'), 0)"
     " THEN well_ms + 1000 * json_extract(spec, '$.expect_s') END"
 )
 _RUN: Final = (
-    "SELECT {} FROM runs WHERE schedule_id = schedules.schedule_id AND state = '{}' ORDER BY run_id {} LIMIT 1"
+    "SELECT {} FROM runs WHERE schedule_id = schedules.schedule_id AND state = '{}'"
+    f" AND run_id < {BEFORE_NOW} ORDER BY run_id {{}} LIMIT 1"
 )
 _DURATION: Final = (
     "SELECT MAX(0, ended_ms - COALESCE(started_ms, admitted_ms)) FROM attempts WHERE run_id = MAX("

@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of, schedule_of
 from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE
+from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW, PRESENT_MS
 from fencepost.runner.schedule_spec import ScheduleSpec
 
 Only = Literal["disabled", "troubled"]
@@ -22,13 +23,13 @@ _ALL: Final = f"deleted_ms IS NULL AND {IS_SCHEDULE}"
 _FILTERS: Final[dict[Only, str]] = {"disabled": "enabled = 0", "troubled": "troubled_by IS NOT NULL AND enabled = 1"}
 _MATCH: Final = "INSTR(namespace || '/' || name, ?) > 0"
 _SKIPS: Final = (
-    "SELECT last_ms, count FROM skips WHERE schedule_id = ?"
+    f"SELECT last_ms, count FROM skips WHERE schedule_id = ? AND last_ms <= {PRESENT_MS}"
     f" AND reason NOT IN ({', '.join(repr(reason) for reason in DELIBERATE_SKIPS)}) ORDER BY last_ms DESC LIMIT ?"
 )
 _RESULTS: Final = (RunState.SUCCEEDED, RunState.FAILED, RunState.UNKNOWN, RunState.CANCELLED, RunState.QUIESCED)
 _NEWEST_RESULTS: Final = (
     "SELECT wanted.value, run_id, COALESCE(ended_ms, created_ms) FROM json_each(?1) wanted CROSS JOIN runs WHERE run_id ="
-    " (SELECT run_id FROM runs WHERE schedule_id = wanted.value AND state = ?2 ORDER BY run_id DESC LIMIT 1)"
+    f" (SELECT MAX(run_id) FROM runs WHERE schedule_id = wanted.value AND state = ?2 AND run_id < {BEFORE_NOW})"
 )
 
 
@@ -111,7 +112,7 @@ def recent_states(db: sqlite3.Connection, schedule_id: str, limit: int) -> list[
 
     That is two seeks, however many runs are kept.
     """
-    planned = "SELECT scheduled_for_ms, state FROM runs WHERE schedule_id = ? AND scheduled_for_ms IS NOT NULL"
+    planned = f"SELECT scheduled_for_ms, state FROM runs WHERE schedule_id = ? AND scheduled_for_ms <= {PRESENT_MS}"
     rows = db.execute(f"{planned} ORDER BY scheduled_for_ms DESC LIMIT ?", (schedule_id, limit)).fetchall()
     for last_ms, count in db.execute(_SKIPS, (schedule_id, limit)):
         rows += [(last_ms, RunState.SKIPPED.value)] * min(count, limit)

@@ -34,7 +34,7 @@ CREATE TABLE pools (
 # `beside_limit`: the slot holder starts only while there are fewer concurrent runs than this.
 # `tail_skip_ms`: start of the skip range that contains the latest occurrence, if that was skipped.
 # `listens`: see `listens_of`. `job_due_ms` is set until a one-off job gets its run or is cancelled; from then on,
-# `job_check_ms` is the earliest time at which its retention can end.
+# `job_check_ms` is the earliest time at which its retention can end. `job_delayed_ms`: the time from which its delay counts.
 _SCHEDULES: Final = """
 CREATE TABLE schedules (
     schedule_id TEXT PRIMARY KEY, namespace TEXT NOT NULL, name TEXT NOT NULL,
@@ -52,6 +52,7 @@ CREATE TABLE schedules (
     job_due_ms INTEGER, job_check_ms INTEGER, job_cancelled_ms INTEGER, job_bytes INTEGER,
     job_troubled_by TEXT,
     held_ms INTEGER,
+    early_spans TEXT, job_delayed_ms INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -71,6 +72,10 @@ CREATE TABLE rollbacks (
     generation INTEGER PRIMARY KEY, detected_ms INTEGER NOT NULL, worker TEXT NOT NULL, evidence TEXT NOT NULL,
     keeps_freeze INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID"""
+
+# The times of two consecutive commands, if they are far apart.
+_TIME_JUMPS: Final = """
+CREATE TABLE time_jumps (from_ms INTEGER PRIMARY KEY, to_ms INTEGER NOT NULL) STRICT, WITHOUT ROWID"""
 
 _PAYLOADS: Final = """
 CREATE TABLE payloads (
@@ -364,6 +369,7 @@ STATEMENTS: Final = (
     _ROUTINE_EVENTS,
     _TALLIES,
     _STORED,
+    _TIME_JUMPS,
     *_INDEXES,
     *_TRIGGERS,
 )
@@ -433,6 +439,7 @@ TABLES: Final[tuple[str, ...]] = (
     "skips",
     "stored",
     "tallies",
+    "time_jumps",
     "troubles",
 )
 """Names that the cluster listener may read rows of."""

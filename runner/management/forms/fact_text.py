@@ -29,6 +29,7 @@ _WHY: Final = {
     "backup": "from {voter}, up to log entry {index}",
     "claimed": "{worker}/{incarnation}",
     "clock_accepted": "clock change accepted",
+    "clock_rewound": "cluster time rewound to {until}",
     "credential": "credential {name} ({role}[, pools {pools: }][, namespaces {namespaces: }])[, targets {targets: }][, rate limit {rate_limit}/s]",
     "endpoint": "endpoint {namespace}/{name}",
     "endpoint_state": "{namespace}/{name}",

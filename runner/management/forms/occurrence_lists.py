@@ -68,6 +68,9 @@ def occurrence_forms(
     for occurrence in occurrences(timing, after_ms) if explain else _unskipped_occurrences(timing, after_ms):
         if occurrence.at_ms > planned_ms and remaining == 0:
             return
+        if (early_ms := row.early_until_ms(occurrence.at_ms)) is not None and occurrence.at_ms > planned_ms:
+            yield from occurrence_forms(row, early_ms, planned_ms, explain=explain, blocked=blocked)
+            return
         if occurrence.at_ms > planned_ms and occurrence.skipped is None and remaining is not None:
             remaining -= 1
         if not explain:
@@ -92,7 +95,7 @@ def next_form(row: Schedule, planned_ms: int) -> PlannedForm | None:
     """
     spec = row.spec
     is_unbounded = spec.start_ms is None and spec.end_ms is None and spec.max_runs is None
-    if isinstance(spec.trigger, Cron) and is_unbounded and not spec.exclude and not spec.jitter_ms:
+    if isinstance(spec.trigger, Cron) and is_unbounded and not (spec.exclude or spec.jitter_ms or row.early_spans):
         rules = (spec.timezone, row.zone_offsets, zone(spec.timezone))
         shared = _next_cron_run(spec.trigger, rules, spec.dst_gap, spec.dst_fold, planned_ms - planned_ms % MINUTE_MS)
         if shared is not None and shared[0] > planned_ms:

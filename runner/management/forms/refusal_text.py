@@ -31,6 +31,11 @@ _ADVICE: Final = {
         "the run predates a restore, so a later attempt may be running on any host",
         "check all hosts, and attest it separately",
     ),
+    "clock_not_behind": Advice(
+        "the voters' clocks do not agree on a time before cluster time",
+        "correct the clocks, and wait until {} reports clock_behind",
+        "fencepost status",
+    ),
     "credential_exists": Advice(
         "a credential with this name exists", "choose another name, or renew it with {}", "fencepost credential rotate"
     ),

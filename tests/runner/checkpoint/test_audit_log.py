@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Operation,
     Redeliver,
     Rerun,
+    RewindClock,
     SetDrained,
     SetFrozen,
 )
@@ -139,6 +140,7 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
         lambda by: SetDrained(by, "w1", drained=True),
         lambda by: SetFrozen(by, frozen=True),
         AcceptClock,
+        lambda by: RewindClock(by, driver.now_ms - 1),
         lambda by: NoteBackup(by, "node2", 40),
         lambda by: Apply(by, (PoolSpec("gpu", 2),), ()),
         lambda by: AddCredential(by, "joincredential", "worker", None, None, "1" * 64),

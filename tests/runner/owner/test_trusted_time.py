@@ -119,10 +119,10 @@ def test_now_holds_after_a_trusted_backward_step_until_the_clocks_catch_up() -> 
 
 
 def test_clock_state_during_a_backward_step() -> None:
-    assert clock_state_of(None, TIMING) is ClockState.OK
+    assert clock_state_of(None) is ClockState.OK
     far = -20_000
     found = looks([at(0.0, 0, 0, 0), *(at(float(s), far, far, far) for s in range(1, 40))])
-    told = [clock_state_of(reckoning, TIMING).value for reckoning in found]
+    told = [clock_state_of(reckoning).value for reckoning in found]
     assert told == ["ok", *["clock_stepped"] * 10, *["clock_behind"] * 14, *["ok"] * 15]
 
 
@@ -183,10 +183,18 @@ def test_a_takeover_distinguishes_a_clock_leap_from_cluster_downtime(gap_ms: int
     assert (found.stepped, found.now_ms) == (stepped, T0 if stepped else T0 + gap_ms)
 
 
-def test_a_single_voter_trusts_its_clock_after_long_downtime() -> None:
-    gap_ms = 35 * DAY_MS
+@pytest.mark.parametrize(("days", "is_downtime"), [(6, True), (8, False)])
+def test_a_single_voter_takes_up_to_a_week_for_downtime(days, is_downtime) -> None:
+    gap_ms = days * DAY_MS
     (found,) = looks([at(0.0, gap_ms)], voters=1, unset_ms=T0 + gap_ms)
-    assert (found.stepped, found.now_ms) == (False, T0 + gap_ms)
+    assert (found.stepped, found.now_ms) == ((False, T0 + gap_ms) if is_downtime else (True, T0))
+
+
+def test_a_development_voter_trusts_any_downtime() -> None:
+    later_ms = T0 + 400 * DAY_MS
+    times = {"mono_s": 0.0, "committed_ms": T0, "unstepped_ms": later_ms}
+    found = estimate_time(None, [later_ms], **times, voters=1, timing=TIMING, trusts_any_outage=True)
+    assert (found.stepped, found.now_ms) == (False, later_ms)
 
 
 def test_the_first_owner_of_a_cluster_trusts_its_clocks() -> None:

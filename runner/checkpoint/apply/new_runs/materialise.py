@@ -181,6 +181,8 @@ def _forbidden_reason(commit: Commit, schedule: Schedule, op: Materialise) -> st
     """Return the reason code if pruning, a freeze or a restore forbids this plan."""
     if schedule.pruned_before_ms is not None and op.after_ms < schedule.pruned_before_ms:
         return "pruned"
+    if schedule.early_spans is not None and any(map(schedule.early_until_ms, op.due)):
+        return "pruned"
     if commit.head.frozen and (op.due or any(missed.reason == MISSED_WINDOW for missed in op.missed)):
         return FROZEN  # edits may still record other kinds of skip
     restored_ms = commit.head.restored_ms

@@ -36,12 +36,14 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
+from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 from fencepost.runner.checkpoint.tables.history import count_buckets
 from fencepost.runner.checkpoint.tables.planned import scopes_with_work
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
+from fencepost.runner.checkpoint.tables.time_jumps import present_ms
 from fencepost.runner.ids import format_timestamp, is_worker_listed
 from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.parameters import (
@@ -144,7 +146,8 @@ def list_runs(
     """Return runs and skip ranges, newest first. With `worker`, a page examines at most 1,000 runs.
 
     Args:
-        span_ms: inclusive time bounds; None for no bound.
+        span_ms: inclusive time bounds; None for no bound. Runs that are dated in the future, because the clock was
+            rewound, are then left out, unless an unfinished state is asked for.
         without: schedules that are left out; may include `ALL_JOBS`.
 
     Raises:
@@ -153,6 +156,7 @@ def list_runs(
     schedule_id = None if full_name is None else visible_schedule(db, principal, full_name).schedule_id
     excluded = [each for each in without if "/".join(each) != ALL_JOBS]
     left_out = {visible_schedule(db, principal, each).schedule_id for each in excluded}
+    is_bounded_by_now = span_ms[1] is None and (state is None or state in TERMINAL)
     rows = queries.runs(
         db,
         schedule_id=schedule_id,
@@ -161,7 +165,7 @@ def list_runs(
         namespaces=principal.namespaces if full_name is None else None,
         before=before,
         since_ms=span_ms[0],
-        until_ms=span_ms[1],
+        until_ms=present_ms(db) if is_bounded_by_now else span_ms[1],
         without=left_out,
         with_jobs=len(excluded) == len(without),
     )

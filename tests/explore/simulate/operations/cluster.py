@@ -36,9 +36,9 @@ class Node(FakeNode):
 class Cluster:
     """One owner at a time. A failover replaces everything but the replicated tables."""
 
-    def __init__(self, plan, tasks, timing=TIMING):
+    def __init__(self, plan, tasks, timing=TIMING, *, trusts_any_outage=True):
         self.clock, self.log = VirtualClock(START_S * 1000, asyncio.get_running_loop()), FakeLog()
-        self._timing = timing
+        self._timing, self._trusts_any_outage = timing, trusts_any_outage
         self.version = plan.version or ops.VERSION
         self.loses_reply = False
         self.acting = asyncio.Lock()  # held until the oracle knows the result of an action
@@ -60,7 +60,9 @@ class Cluster:
         self._node = Node(self.log, self.clock)
         self._node.cluster_version = self.version
         shared = {"node": self._node, "memory": self.log.machine, "clock": self.clock}
-        runner = self._runner = Runner(**shared, name="node1", voters=1, timing=self._timing)
+        runner = self._runner = Runner(
+            **shared, name="node1", voters=1, timing=self._timing, trusts_any_outage=self._trusts_any_outage
+        )
         self.admission = Admission(**shared, runner=runner, urls=URLS, timing=self._timing)
         unused = {"relay": None, "timing": {}, "bearers": Authenticator([]), "join_config": JoinConfig(URLS)}
         management = Management(**shared, **unused, name="node1", owner=runner, randomness=self._random)

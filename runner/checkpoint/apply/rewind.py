@@ -1,0 +1,193 @@
+"""Moves cluster time back after a wrong future time was trusted (docs/how-to/troubleshooting.md).
+
+History keeps its timestamps. Deadlines move back, and occurrences that the wrong time skipped become due again. Those
+that it may have launched form a schedule's *early span*, which is never planned again.
+
+Schedules and jobs are rewound in batches first. Each batch is consistent on its own, so an unfinished rewind is harmless.
+"""
+
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
+
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply.reopen import reopen_run
+from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
+from fencepost.runner.checkpoint.ops.management_ops import RewindClock
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import Schedule, SkipRange
+from fencepost.runner.checkpoint.states import run as run_states
+from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, is_reproducible
+from fencepost.runner.checkpoint.tables import coverage, time_jumps
+from fencepost.runner.checkpoint.tables.schema import NOT_JOB
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
+from fencepost.runner.ids import JOB_PREFIX, MAX_TIMESTAMP_MS, format_timestamp
+from fencepost.runner.schedule_spec import After, max_lateness_ms
+
+MAX_PER_STEP: Final = 200
+"""Schedules, and also runs, per command."""
+
+_UNDONE_SKIPS: Final = (run_states.MISSED_WINDOW, *DELIBERATE)
+"""Skips that follow from the calendar and the time alone."""
+_AHEAD: Final = f"SELECT schedule_id FROM schedules WHERE {NOT_JOB} AND MAX(watermark_ms, IFNULL(pruned_before_ms, 0)) > ? ORDER BY schedule_id LIMIT ?"
+_FIRST_RUN: Final = "SELECT MIN(scheduled_for_ms) FROM runs WHERE schedule_id = ? AND scheduled_for_ms > ?"
+_REWIND_SCHEDULE: Final = (
+    "UPDATE schedules SET watermark_ms = :watermark, pruned_before_ms = MIN(pruned_before_ms, :watermark),"
+    " early_spans = :spans, tail_skip_ms = NULL, zone_offsets = NULL, revision = :revision WHERE schedule_id = :id"
+)
+_NEVER_PERMITTED: Final = "NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND (token IS NOT NULL OR ended_ms IS NULL))"
+_IS_TIMED_JOB: Final = f"(runs.schedule GLOB '{JOB_PREFIX}*' AND NOT {time_jumps.IS_RELATIVE})"
+"""SQL: the run is a one-off job whose due time and deadline are right, whatever the clocks were."""
+_WAITING_OCCURRENCES: Final = (
+    f"SELECT run_id FROM runs WHERE state = 'Pending' AND schedule NOT GLOB '{JOB_PREFIX}*' AND scheduled_for_ms > :to"
+    f" AND {_NEVER_PERMITTED} ORDER BY run_id LIMIT :limit"
+)
+_EXPIRED_JOBS: Final = (
+    f"SELECT run_id FROM runs WHERE state = 'Skipped' AND closes_ms > :to AND {_IS_TIMED_JOB}"
+    f" AND created_ms > IFNULL(:restored, 0) AND {_NEVER_PERMITTED} ORDER BY run_id LIMIT :limit"
+)
+
+
+def _moved(*columns: str) -> str:
+    """Return SQL that moves deadlines back, so that the time left until each stays the same."""
+    return ", ".join(
+        f"{each} = IIF({each} > :to AND {each} < {MAX_TIMESTAMP_MS}, MAX({each} - (:now - :to), :to), {each})"
+        for each in columns
+    )
+
+
+def _capped(*columns: str) -> str:
+    """Return SQL that makes events in the future count as having just happened."""
+    return ", ".join(f"{each} = MIN({each}, :to)" for each in columns)
+
+
+_MOVE_BACK: Final = (
+    f"UPDATE runs SET {_moved('closes_ms', 'closing_ms')} WHERE ended_ms IS NULL AND NOT {_IS_TIMED_JOB}",
+    f"UPDATE runs SET {_moved('not_before_ms')}, revision = :revision WHERE ended_ms IS NULL",
+    (
+        "UPDATE runs SET not_before_ms = MAX(not_before_ms, IFNULL(triggered_ms, scheduled_for_ms))"
+        f" WHERE ended_ms IS NULL AND {_IS_TIMED_JOB}"
+    ),
+    (
+        f"UPDATE attempts SET {_capped('claimed_ms', 'admitted_ms', 'cancelling_ms', 'handed_ms')}, revision = :revision"
+        " WHERE ended_ms IS NULL"
+    ),
+    # A job from before a restore may have run since the backup, if an earlier rewind had moved it.
+    (
+        f"UPDATE schedules SET {_moved('job_due_ms', 'watermark_ms')}, job_delayed_ms = :to, revision = :revision"
+        " WHERE job_due_ms IS NOT NULL AND job_delayed_ms > MAX(:to, IFNULL(:restored, 0))"
+    ),
+    (
+        f"UPDATE schedules SET {_capped('defined_ms', 'created_ms', 'retimed_ms', 'served_until_ms', 'paused_ms', 'held_ms')},"
+        " anchor_ms = MIN(anchor_ms, :to / 1000 * 1000), overdue_ms = overdue_ms - MAX(IFNULL(well_ms, 0) - :to, 0),"
+        f" {_capped('well_ms')} WHERE {NOT_JOB}"
+        " AND MAX(anchor_ms, IFNULL(defined_ms, 0), IFNULL(paused_ms, 0), IFNULL(held_ms, 0), IFNULL(well_ms, 0)) > :to"
+    ),
+    f"UPDATE credentials SET {_moved('invited_until_ms', 'older_until_ms')}",
+    f"UPDATE endpoints SET {_moved('rests_until_ms')}",
+    f"UPDATE notices SET {_moved('quiet_until_ms')}",
+    f"UPDATE troubles SET {_capped('since_ms')}",
+    f"UPDATE drained SET {_capped('since_ms')}",
+    "DELETE FROM time_jumps WHERE to_ms > MAX(:to, from_ms)",
+)
+
+
+def rewind(commit: Commit, op: RewindClock) -> OpResult:
+    """Rewind a batch of schedules and runs or, once none is left, cluster time itself. That last step is audited.
+
+    It must be the last operation of its command. Refused unless the voters' clocks are behind cluster time.
+    """
+    if op.to_ms is None or op.to_ms >= commit.now_ms:
+        return OpResult("refused", "clock_not_behind")
+    values = {"to": op.to_ms, "now": commit.now_ms, "restored": commit.head.restored_ms, "revision": commit.revision}
+    cause = Cause(op.operation.principal, "rewind_clock")
+    waiting, expired = (
+        [run_id for (run_id,) in commit.tables.execute(query, values | {"limit": MAX_PER_STEP}).fetchall()]
+        for query in (_WAITING_OCCURRENCES, _EXPIRED_JOBS)
+    )
+    schedule_ids = [each for (each,) in commit.tables.execute(_AHEAD, (op.to_ms, MAX_PER_STEP)).fetchall()]
+    for run_id in waiting:
+        _skip_waiting_occurrence(commit, run_id, cause)
+    for run_id in expired:
+        _reopen_expired_job(commit, run_id, cause)
+    for schedule_id in schedule_ids:
+        _rewind_schedule(commit, schedule_id, op.to_ms)
+    detail = {"before": format_timestamp(commit.now_ms), "now": format_timestamp(op.to_ms)}
+    # A skipped run triggers its dependants after this operation, so that step is never the last.
+    if waiting or MAX_PER_STEP in {len(expired), len(schedule_ids)}:
+        return OpResult("done", detail={**detail, "now": detail["before"], "finished": False})
+    for statement in _MOVE_BACK:
+        commit.db.execute(statement, values)
+    time_jumps.record(commit.tables, commit.now_ms, op.to_ms)
+    commit.cache.credentials_changed = True
+    head = commit.head
+    restored_ms = None if head.restored_ms is None else min(head.restored_ms, op.to_ms)
+    commit.head = replace(head, now_ms=op.to_ms, restored_ms=restored_ms, forgotten_ms=min(head.forgotten_ms, op.to_ms))
+    commit.mark_changed("head")
+    # `schema.CHANGES` is frozen, so only this operation name is listed among the changes.
+    commit.audit(replace(cause, op="accept_clock", fact=Fact("clock_rewound", until=detail["now"])))
+    return OpResult("done", detail={**detail, "finished": True})
+
+
+def _skip_waiting_occurrence(commit: Commit, run_id: str, cause: Cause) -> None:
+    """Skip a run that was created early and has not started. It would hold its schedule's overlap slot until its time."""
+    found = run_with_history(commit, run_id)
+    assert found is not None, "it was listed a moment ago"
+    run, history = found
+    after, _ = run_states.step(history, run_states.Close(), now_ms=commit.now_ms)
+    write_transition(commit, run, history, after, replace(cause, why=run_states.MISSED_WINDOW))
+
+
+def _reopen_expired_job(commit: Commit, run_id: str, cause: Cause) -> None:
+    """Make a one-off job wait for its time again, after the wrong time passed its deadline."""
+    found = run_with_history(commit, run_id)
+    assert found is not None, "it was listed a moment ago"
+    run, history = found
+    reopen_run(commit, run, history, run_states.Reopen(run.closes_ms, skipped=True), cause)
+    reopened = commit.cache.run(run_id)
+    assert reopened is not None, "it was stored a moment ago"
+    commit.cache.put_run(replace(reopened, not_before_ms=run.not_before_ms))
+
+
+def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
+    """Move a schedule's watermark back, delete the skips that only the wrong time caused, and add its early span."""
+    schedule = commit.cache.schedule(schedule_id)
+    assert schedule is not None, "it was listed a moment ago"
+    skips = coverage.skips_within(commit.tables, schedule_id, to_ms + 1, MAX_TIMESTAMP_MS, -1)
+    early_ms = _first_early_ms(commit, schedule, skips, to_ms)
+    watermark_ms = min(schedule.watermark_ms, to_ms)
+    for skip in skips:
+        if skip.reason in _UNDONE_SKIPS and (early_ms is None or skip.first_ms < early_ms):
+            commit.cache.drop_skip(skip)
+            if _can_plan_again(commit, schedule, skip):
+                watermark_ms = min(watermark_ms, skip.first_ms - 1)
+    spans = [span for span in schedule.early_spans_ms if span[1] > watermark_ms]
+    spans += [] if early_ms is None else [(early_ms, commit.now_ms)]
+    encoded = msgspec.json.encode(sorted(spans)).decode() if spans else None
+    values = {"id": schedule_id, "watermark": watermark_ms, "spans": encoded, "revision": commit.revision}
+    commit.db.execute(_REWIND_SCHEDULE, values)
+    commit.mark_changed(f"schedule:{schedule_id}")
+
+
+def _first_early_ms(commit: Commit, schedule: Schedule, skips: list[SkipRange], to_ms: int) -> int | None:
+    """Return the first time after `to_ms` at which an occurrence may have had a run or met one; None if none did."""
+    found = [commit.tables.execute(_FIRST_RUN, (schedule.schedule_id, to_ms)).fetchone()[0]]
+    found += [skip.first_ms for skip in skips if skip.reason not in _UNDONE_SKIPS]
+    # A pruned run was created after the jump, and not later than its window allows.
+    pruned_ms = time_jumps.landing_ms(commit.tables, to_ms) - max_lateness_ms(schedule.spec) - 1
+    if (schedule.pruned_before_ms or 0) > max(pruned_ms, to_ms):
+        found.append(pruned_ms)
+    return min((max(each, to_ms + 1) for each in found if each is not None), default=None)
+
+
+def _can_plan_again(commit: Commit, schedule: Schedule, skip: SkipRange) -> bool:
+    """Return whether the occurrences of a deleted range are still the calendar's, and none was backfilled."""
+    first_run_ms = commit.tables.execute(_FIRST_RUN, (schedule.schedule_id, skip.first_ms - 1)).fetchone()[0]
+    is_untouched = first_run_ms is None or first_run_ms > skip.last_ms
+    return is_untouched and is_reproducible(schedule, skip) and not isinstance(schedule.spec.trigger, After)
+
+
+CHANGES: Final[Handlers] = {RewindClock: rewind}

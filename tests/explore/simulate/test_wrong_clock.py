@@ -1,0 +1,30 @@
+"""No occurrence repeats, starts early or is lost when a wrong future time is rewound."""
+
+from random import SystemRandom
+
+import pytest
+
+from fencepost.runner.checkpoint.apply import rewind
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.wrong_clock import WrongClock
+
+
+def violations_of(seed, monkeypatch):
+    monkeypatch.setattr(rewind, "MAX_PER_STEP", 2 if seed % 2 else rewind.MAX_PER_STEP)
+    with logs_silenced():
+        return WrongClock(seed).run().violations
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
+def test_fixed_seed(seed, monkeypatch):
+    assert violations_of(seed, monkeypatch) == []
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(900)
+def test_fresh_seeds(monkeypatch):
+    first = SystemRandom().randrange(10**9)
+    for seed in range(first, first + 100):
+        with monkeypatch.context() as patched:
+            assert violations_of(seed, patched) == [], f"seed {seed}"
