@@ -6,7 +6,7 @@ from functools import partial
 from typing import Annotated, Any
 
 import msgspec
-from pydantic import AliasChoices, AliasPath, Field, TypeAdapter
+from pydantic import AliasChoices, AliasPath, Field, TypeAdapter, ValidationError
 from pydantic.fields import FieldInfo
 from pydantic.json_schema import GenerateJsonSchema
 
@@ -35,15 +35,27 @@ class _Schemas(GenerateJsonSchema):
         return described
 
 
-def pydantic_converter(kind: Any) -> tuple[Callable[[object], object], dict[str, Any]]:  # noqa: ANN401 - any annotation
-    """Return a converter and a JSON Schema. It validates in JSON mode, where strict models accept dates as strings."""
+def pydantic_converter(kind: Any) -> tuple[Callable[[object], object], dict[str, Any], TypeAdapter[object]]:  # noqa: ANN401 - any annotation
+    """Return a converter, a JSON Schema and their adapter."""
     adapter: TypeAdapter[object] = TypeAdapter(kind)
     try:
         with warnings.catch_warnings(action="ignore"):  # about defaults that are not JSON
             schema = adapter.json_schema(schema_generator=_Schemas)
     except Exception:  # noqa: BLE001 - schema hooks are user code, and validation does not need them
         schema = {}
-    return lambda value: adapter.validate_json(msgspec.json.encode(value)), schema
+    return partial(_validate, adapter), schema, adapter
+
+
+def _validate(adapter: TypeAdapter[object], value: object) -> object:
+    """Validate in JSON mode, where strict models accept dates as strings.
+
+    Raises ValueError in place of pydantic's error, which quotes the input and so any secret in it.
+    """
+    try:
+        return adapter.validate_json(msgspec.json.encode(value))
+    except ValidationError as fault:
+        problems = [": ".join(filter(None, (".".join(map(str, each["loc"])), each["msg"]))) for each in fault.errors()]
+    raise ValueError("; ".join(problems))
 
 
 def apply_field(kind: object, field: FieldInfo) -> tuple[object, Callable[[], object] | None]:

@@ -44,6 +44,27 @@ class BadArguments(Exception):
 
 
 @dataclass(frozen=True, slots=True)
+class Decoder:
+    """Converts JSON to one type.
+
+    Attributes:
+        schema: the type's JSON Schema.
+        adapter: the `pydantic.TypeAdapter` behind `convert`, or None if msgspec converts.
+        classes: the classes that the type names, outside pydantic models.
+    """
+
+    convert: Converter
+    schema: dict[str, Any]
+    adapter: Any
+    classes: frozenset[type]
+
+    @property
+    def is_pydantic(self) -> bool:
+        """Whether pydantic converts, which also coerces other JSON types than the schema's."""
+        return self.adapter is not None
+
+
+@dataclass(frozen=True, slots=True)
 class Signature:
     """A task and its parameters after the run.
 
@@ -51,13 +72,14 @@ class Signature:
         is_async: the function is awaited on an event loop.
         form: the description sent to the owner.
         package: the top-level package that defines the function.
+        decoders: by parameter name.
     """
 
     function: Function
     is_async: bool
     form: TaskForm
     package: str
-    _converters: Mapping[str, Converter]
+    decoders: Mapping[str, Decoder]
     _defaults: Mapping[str, Callable[[], object]]
     _full_form: TaskForm
 
@@ -79,10 +101,10 @@ class Signature:
                 raise BadArguments(f"missing argument `{each.name}`")
         converted = {}
         for name in dict.fromkeys([*args, *self._defaults]):
-            if name not in self._converters:
+            if name not in self.decoders:
                 raise BadArguments(f"unknown argument `{name}`")
             try:
-                converted[name] = self._converters[name](args[name]) if name in args else self._defaults[name]()
+                converted[name] = self.decoders[name].convert(args[name]) if name in args else self._defaults[name]()
             except BaseException as fault:  # validators are user code, and may raise anything
                 raise BadArguments(f"argument `{name}`: {describe_exception(fault)}") from fault
         return converted
@@ -114,7 +136,7 @@ def _build_signature(name: str, function: Function) -> Signature:
     """
     declared = behind_async_to_sync(function)
     inner = _unwrap_function(declared)
-    described, converters, defaults = [], {}, {}
+    described, decoders, defaults = [], {}, {}
     try:
         parameters = task_parameters(name, declared)
     except TypeError as fault:
@@ -127,7 +149,7 @@ def _build_signature(name: str, function: Function) -> Signature:
             required = default is None
         _require_one_validator(name, each.name, kind)
         try:
-            converters[each.name], schema, coerces = _converter(kind, declared)
+            decoders[each.name] = decoder = build_decoder(kind, declared)
         except Exception as fault:
             if not required and default is None:
                 continue  # schedules cannot set it, and the default applies
@@ -137,7 +159,7 @@ def _build_signature(name: str, function: Function) -> Signature:
             ) from fault
         if default is not None:
             defaults[each.name] = default
-        described.append(describe_parameter(each.name, schema, required=required, coerces=coerces))
+        described.append(describe_parameter(each.name, decoder.schema, required=required, coerces=decoder.is_pydantic))
     try:
         form = msgspec.convert(msgspec.to_builtins(TaskForm(name, tuple(described))), TaskForm)  # as the owner will
     except msgspec.ValidationError as fault:
@@ -148,7 +170,7 @@ def _build_signature(name: str, function: Function) -> Signature:
 
         function, is_async = adapt_wrapper(function), True
     package = str(getattr(inner, "__module__", "")).partition(".")[0]
-    return Signature(function, is_async, form, package, converters, defaults, form)
+    return Signature(function, is_async, form, package, decoders, defaults, form)
 
 
 def _unwrap_function(function: Function) -> Function:
@@ -216,15 +238,16 @@ def _require_one_validator(task: str, parameter: str, kind: object) -> None:
         )
 
 
-def _converter(kind: object, function: Function) -> tuple[Converter, dict[str, Any], bool]:
-    """Return the converter for a type, its JSON Schema, and whether the converter coerces other JSON types."""
+def build_decoder(kind: object, function: Function | None = None) -> Decoder:
+    """Return the decoder for a type, or for that of a function's parameter. Raises if JSON cannot supply the type."""
+    classes = frozenset(each for each in _nested_annotations(kind, {}) if isinstance(each, type))
     if not _uses_pydantic(kind):
-        return *_msgspec_converter(kind), False
+        return Decoder(*_msgspec_converter(kind), None, classes)
     if hasattr(function, "raw_function"):  # `pydantic.validate_call`, whose validators must not run twice
         with suppress(TypeError):
-            return *_msgspec_converter(kind), False
-    convert, schema = import_module("fencepost.worker.engine.pydantic_types").pydantic_converter(kind)
-    return convert, schema, True
+            return Decoder(*_msgspec_converter(kind), None, classes)
+    convert, schema, adapter = import_module("fencepost.worker.engine.pydantic_types").pydantic_converter(kind)
+    return Decoder(convert, schema, adapter, classes)
 
 
 def _msgspec_converter(kind: object) -> tuple[Converter, dict[str, Any]]:

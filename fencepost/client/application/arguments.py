@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Final, TypeAlias
 
+from fencepost.client.application.task_arguments import encode_arguments
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import to_json
 
@@ -42,7 +43,10 @@ def to_whole_units(name: str, duration: Duration | None, *, per_second: int = 1)
 
 
 def with_durations(definition: Mapping[str, object]) -> dict[str, object]:
-    """Return a definition in which each duration given as a timedelta or in seconds is a string, such as `60s`."""
+    """Return a definition in which each duration given as a timedelta or in seconds is a string, such as `60s`.
+
+    Also encodes the arguments of its calls.
+    """
     return {key: _convert_member(key, value) for key, value in definition.items()}
 
 
@@ -50,6 +54,8 @@ def _convert_member(key: str, value: object) -> object:
     if key in _UNITS_PER_SECOND and isinstance(value, timedelta | int | float):
         per_second = _UNITS_PER_SECOND[key]
         return f"{to_whole_units(key, value, per_second=per_second)}{'s' if per_second == 1 else 'ms'}"
+    if key == "call" and isinstance(value, Mapping) and isinstance(value.get("args"), Mapping):
+        value = {**value, "args": encode_arguments(str(value.get("task")), value["args"])}
     if key in _TABLES and isinstance(value, list | tuple):
         return [_convert_member(key, each) for each in value]
     return with_durations(value) if key in _TABLES and isinstance(value, Mapping) else value
@@ -89,13 +95,13 @@ def to_call(task: object, args: object) -> dict[str, object]:
     if isinstance(task, TaskCall):
         if args is not None:
             raise TypeError("fencepost.call already holds the arguments; remove args")
-        return {"task": task.task, "args": dict(task.args)}
+        return {"task": task.task, "args": encode_arguments(task.task, task.args)}
     if not isinstance(task, str):
         kind = type(task).__name__
         raise TypeError(f"task must be the task's name, such as 'billing.charge', or fencepost.call(...), not {kind}")
     if args is not None and not isinstance(args, Mapping):
         raise TypeError(f"args must map parameter names to values, such as {{'order': 42}}, not {type(args).__name__}")
-    return {"task": task, "args": dict(args or {})}
+    return {"task": task, "args": encode_arguments(task, args or {})}
 
 
 def without_none(fields: Mapping[str, object]) -> dict[str, object]:

@@ -2,11 +2,12 @@
 
 import json
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass
 from datetime import datetime, time
 from decimal import Decimal
+from functools import partial
 from pathlib import PurePath
 from typing import Any, Final, NamedTuple
 from zoneinfo import ZoneInfo
@@ -24,6 +25,14 @@ class _Key(NamedTuple):
     value: object
 
 
+@dataclass(frozen=True, slots=True, repr=False)
+class Encoded:
+    """A task's argument with the result of `flatten` that the task reads back."""
+
+    value: object
+    flat: object
+
+
 def to_json(value: object) -> str:
     """Return compact JSON that does not depend on the order of a dictionary or set.
 
@@ -32,32 +41,51 @@ def to_json(value: object) -> str:
         ValueError: a number is NaN or infinite, which msgspec would send as null.
     """
     try:
-        return _encode(_flatten(value))
+        return encode(flatten(value))
     except RecursionError:
         raise ValueError("a value contains itself or is nested too deeply") from None
 
 
 def equals_json(value: object, stored: object) -> bool:
-    """Return whether decoded JSON stands for a value equal to `value`. Strings must match exactly."""
-    return _equals(_flatten(value), stored)
+    """Return whether decoded JSON stands for a value equal to `value`. Strings must match exactly.
+
+    An `Encoded` argument also equals the JSON that releases up to 0.3 sent for it.
+    """
+    if _equals(flatten(value), stored):
+        return True
+    with suppress(TypeError):
+        earlier = flatten(value, lambda part: flatten(part.value) if isinstance(part, Encoded) else NotImplemented)
+        return _equals(earlier, stored)
+    return False
 
 
-def _flatten(value: object) -> object:
-    """Reduce a value to lists, dictionaries by `_Key`, JSON scalars and `_SPELLED_MANY_WAYS`."""
+def flatten(value: object, override: Callable[[object], object] = lambda _: NotImplemented) -> object:
+    """Reduce a value to lists, dictionaries by `_Key`, JSON scalars and `_SPELLED_MANY_WAYS`.
+
+    Args:
+        override: flattens any part of the value in another way, or returns NotImplemented.
+    """
     if value is None or type(value) in {str, int, float, bool, *_SPELLED_MANY_WAYS}:
         return value
-    if _is_model(value):
-        return _flatten_model(value)
+    if (flat := override(value)) is not NotImplemented:
+        return flat
+    if isinstance(value, Encoded) or is_model(value):
+        return value.flat if isinstance(value, Encoded) else _flatten_model(value)
+    return _flatten_container(value, partial(flatten, override=override))
+
+
+def _flatten_container(value: object, inner: Callable[[object], object]) -> object:
+    """Flatten a collection or dataclass, using `inner` for its members. msgspec flattens anything else."""
     if isinstance(value, Mapping):
-        keyed = {_Key(_key_text(key), key): _flatten(each) for key, each in value.items()}
+        keyed = {_Key(_key_text(inner(k) if isinstance(k, bytes) else k), k): inner(v) for k, v in value.items()}
         if len({key.text for key in keyed}) < len(keyed):
             raise ValueError("two keys of a dictionary are the same in JSON, like 1 and '1'; use keys of one type")
         return dict(sorted(keyed.items(), key=lambda item: item[0].text))
     if isinstance(value, list | tuple | set | frozenset):
-        return _flatten_set(value) if isinstance(value, set | frozenset) else list(map(_flatten, value))
+        return _flatten_set(value, inner) if isinstance(value, set | frozenset) else list(map(inner, value))
     if is_dataclass(value) and not isinstance(value, type):
         named = ((each.name, getattr(value, each.name, msgspec.UNSET)) for each in fields(value))
-        return {_Key(name, name): _flatten(each) for name, each in named if each is not msgspec.UNSET}
+        return {_Key(name, name): inner(each) for name, each in named if each is not msgspec.UNSET}
     return _with_keys(
         msgspec.to_builtins(
             value, str_keys=True, order="deterministic", builtin_types=_SPELLED_MANY_WAYS, enc_hook=_encode_other
@@ -71,28 +99,29 @@ def _with_keys(plain: object) -> object:
     return list(map(_with_keys, plain)) if isinstance(plain, list | tuple) else plain
 
 
-def _flatten_set(members: Iterable[Any]) -> list[object]:
+def _flatten_set(members: Iterable[Any], inner: Callable[[object], object]) -> list[object]:
     """Return a set's members in their own order if they have one, and otherwise in that of their JSON."""
-    flat = sorted(((each, _flatten(each)) for each in members), key=lambda pair: _encode(pair[1]))
+    flat = sorted(((each, inner(each)) for each in members), key=lambda pair: encode(pair[1]))
     with suppress(TypeError):
         flat = sorted(flat, key=lambda pair: pair[0])
     return [each for _, each in flat]
 
 
-def _is_model(value: object) -> bool:
+def is_model(value: object) -> bool:
+    """Return whether a value is a pydantic model, without importing pydantic."""
     return isinstance(value, getattr(sys.modules.get("pydantic.main"), "BaseModel", ()))
 
 
-def _comparable(value: Any) -> object:  # noqa: ANN401 - pydantic is optional
+def comparable(value: Any) -> object:  # noqa: ANN401 - pydantic is optional
     """Return a model's content without private attributes, and with times that compare equal across zones."""
-    if _is_model(value):
-        return type(value), _comparable(dict(value))
+    if is_model(value):
+        return type(value), comparable(dict(value))
     if is_dataclass(value):
-        return type(value), [_comparable(getattr(value, each.name)) for each in fields(value)]
+        return type(value), [comparable(getattr(value, each.name)) for each in fields(value)]
     if isinstance(value, dict):
-        return {key: _comparable(each) for key, each in value.items()}
+        return {key: comparable(each) for key, each in value.items()}
     if isinstance(value, list | tuple):
-        return list(map(_comparable, value))
+        return list(map(comparable, value))
     return value.isoformat() if isinstance(value, datetime) else value
 
 
@@ -101,8 +130,8 @@ def _flatten_model(model: Any) -> object:  # noqa: ANN401 - pydantic is optional
     for by_alias in (True, False):
         for mode in ("python", "json"):  # the first keeps sets and decimals, which can then be sorted and compared
             with suppress(TypeError, ValueError):
-                flat = _flatten(model.model_dump(mode=mode, by_alias=by_alias, round_trip=True, warnings=False))
-                if _comparable(type(model).model_validate_json(_encode(flat))) == _comparable(model):
+                flat = flatten(model.model_dump(mode=mode, by_alias=by_alias, round_trip=True, warnings=False))
+                if comparable(type(model).model_validate_json(encode(flat))) == comparable(model):
                     return flat
     raise TypeError(
         f"{type(model).__name__} would not arrive unchanged, for example because of a secret, an excluded field or a"
@@ -129,7 +158,8 @@ def _key_text(key: object) -> str:
     return str(text)
 
 
-def _encode(flat: object) -> str:
+def encode(flat: object) -> str:
+    """Return the compact JSON of a result of `flatten`."""
     return json.dumps(_to_builtins(flat), allow_nan=False, ensure_ascii=False, separators=(",", ":"))
 
 

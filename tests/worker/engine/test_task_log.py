@@ -4,9 +4,11 @@ import asyncio
 import logging
 import subprocess
 import sys
+import traceback
 from importlib import import_module
 from pathlib import Path
 
+import pydantic
 import pytest
 
 from fencepost.runner.ids import job_name
@@ -17,7 +19,7 @@ from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from tests.support import commands
-from tests.support.tasks import submit, until
+from tests.support.tasks import outcome_of, submit, until
 
 JOB_ID = "Order 42/%s"
 MODULE = """
@@ -129,6 +131,20 @@ async def test_refused_arguments_are_logged(engines, mode, caplog):
     with pytest.raises(Refused):
         await start(engines[mode], how="return", c={"cents": "five"})
     assert "failed (refused): argument `c`" in only_record(caplog).getMessage()
+
+
+async def test_refused_arguments_are_logged_without_their_values(tmp_path, caplog):
+    class Login(pydantic.BaseModel):
+        user: str
+        password: pydantic.SecretStr
+
+    def work(_run, login: Login): ...
+
+    secret = "hunter2"
+    with pytest.raises(Refused, match=r"argument `login`: .*user: Field required") as raised:
+        await outcome_of(tmp_path, work, login={"password": secret})
+    assert "user: Field required" in caplog.text
+    assert secret not in caplog.text + "".join(traceback.format_exception(raised.value))
 
 
 async def test_a_timeout_is_logged_with_the_line_that_hung(engines, caplog):

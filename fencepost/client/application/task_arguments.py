@@ -1,0 +1,253 @@
+"""Encodes a task's arguments for the library that will decode them, and refuses those that would arrive changed.
+
+msgspec reads `bytes` as Base64 and fields by name. pydantic reads them as UTF-8 and by alias, and runs validators again.
+If this process has imported the task, each encoding is tried on the worker's own converter. Otherwise only the class of
+a value tells which library reads it.
+"""
+
+import sys
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from copy import deepcopy
+from dataclasses import dataclass, fields, is_dataclass
+from enum import Enum, auto
+from functools import lru_cache, partial
+from itertools import product
+from typing import TYPE_CHECKING, Any, Final, Literal, get_args, get_origin
+
+import msgspec
+
+from fencepost.client.application.values import Encoded, comparable, encode, flatten, is_model
+from fencepost.worker.errors import Unfit
+from fencepost.worker.task import Function, registered
+
+if TYPE_CHECKING:
+    from fencepost.worker.engine.signature import Decoder
+
+# ruff: noqa: ANN401 - pydantic is optional, so its types cannot be named
+_BYTES: Final = (bytes, bytearray, memoryview)
+_EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
+
+
+class _Defaults(Enum):
+    """Which unset fields of a model are sent although they hold its default. The task then sees them as set."""
+
+    NONE = auto()
+    TAGS = auto()
+    """Those with one possible value, by which a union may tell its members apart."""
+    ALL = auto()
+
+
+def encode_arguments(task: str, args: Mapping[str, object]) -> dict[str, object]:
+    """Return arguments that `values.to_json` writes as the task reads them.
+
+    Raises:
+        TypeError: an argument would not arrive equal.
+        ValueError: an argument contains itself.
+    """
+    try:
+        return {name: _encode_argument(task, name, value) for name, value in args.items()}
+    except RecursionError:
+        raise ValueError("a value contains itself or is nested too deeply") from None
+
+
+def _encode_argument(task: str, name: str, value: object) -> object:
+    if isinstance(value, Encoded) or not any(isinstance(each, _BYTES) or _is_record(each) for each in _parts(value)):
+        return value  # both libraries read the same JSON
+    decoder = _parameter_decoder(registered().get(task), name)
+    if decoder is None:
+        return Encoded(value, _flatten_by_class(value, _Defaults.TAGS, text_bytes=False))
+    refusal: TypeError | None = None
+    invalid: list[object] = []
+    for encoding in _encodings(value, decoder):
+        try:
+            flat = encoding()
+        except TypeError as fault:
+            refusal = refusal or fault
+            continue
+        match _arrives_equal(value, flat, decoder):
+            case True:
+                return Encoded(value, flat)
+            case False:
+                refusal = refusal or _would_change(f"argument {name!r} of task {task}")
+            case None:
+                invalid.append(flat)
+    if refusal is not None:
+        raise refusal
+    return Encoded(value, invalid[0])  # the worker refuses it, unless it runs another version of the task
+
+
+def _encodings(value: object, decoder: "Decoder") -> Iterator[Callable[[], object]]:
+    """Yield the ways to encode a value, the most faithful first."""
+    if not decoder.is_pydantic:
+        yield partial(flatten, value)
+        return
+    for defaults, text_bytes in product(_Defaults, (True, False)):
+        yield partial(_flatten_by_class, value, defaults, text_bytes=text_bytes)
+    yield partial(_flatten_dump, decoder, value, "json", by_alias=True)  # for serializers in the annotation
+
+
+def _flatten_by_class(value: object, defaults: _Defaults, *, text_bytes: bool) -> object:
+    """Flatten a value, using pydantic for instances of classes that need it. Other bytes are UTF-8 or Base64."""
+
+    def override(part: object) -> object:
+        if text_bytes and isinstance(part, _BYTES):
+            try:
+                return str(part, "utf-8")
+            except UnicodeDecodeError:
+                raise TypeError(
+                    "pydantic reads bytes as UTF-8, which these are not; annotate them as plain bytes in a parameter"
+                    " without pydantic types, or send Base64 in a str"
+                ) from None
+        decoder = _class_decoder(type(part)) if _is_record(part) and "pydantic" in sys.modules else None
+        return NotImplemented if decoder is None else _flatten_instance(part, decoder, defaults)
+
+    return flatten(value, override)
+
+
+def _flatten_instance(value: object, decoder: "Decoder", defaults: _Defaults) -> object:
+    """Return the first dump from which pydantic rebuilds an instance; raise TypeError if there is none."""
+    levels = [each for each in _Defaults if each.value >= defaults.value]
+    # Python mode keeps sets and decimals, which can then be sorted and compared.
+    for level, by_alias, mode in product(levels, (True, False), ("python", "json")):
+        with suppress(TypeError, ValueError):
+            flat = _flatten_dump(decoder, _with_fields_to_send(value, level), mode, by_alias=by_alias)
+            if _arrives_equal(value, flat, decoder):
+                return flat
+    raise _would_change(type(value).__name__)
+
+
+def _flatten_dump(decoder: "Decoder", value: Any, mode: str, *, by_alias: bool) -> object:
+    """Flatten pydantic's dump of a value, without unset fields. Its errors are replaced, since they quote the value."""
+    dump = value.model_dump if is_model(value) else partial(decoder.adapter.dump_python, value)
+    with suppress(ValueError):
+        return flatten(dump(mode=mode, by_alias=by_alias, exclude_unset=True, round_trip=True, warnings=False))
+    raise _would_change(type(value).__name__)
+
+
+def _with_fields_to_send(value: object, defaults: _Defaults) -> object:
+    """Return a value, or a copy in whose models the unset fields that must be sent are marked as set."""
+    if not any(_unset_fields_to_send(each, defaults) for each in _parts(value) if is_model(each)):
+        return value
+    copied = deepcopy(value)
+    for each in filter(is_model, _parts(copied)):
+        each.model_fields_set.update(_unset_fields_to_send(each, defaults))
+    return copied
+
+
+def _unset_fields_to_send(model: Any, defaults: _Defaults) -> list[str]:
+    """Return the unset fields that `defaults` selects, and those that the worker's default may not equal."""
+
+    def is_sent(name: str, field: Any) -> bool:
+        is_tag = get_origin(field.annotation) is Literal and len(get_args(field.annotation)) == 1
+        if defaults is _Defaults.ALL or (defaults is _Defaults.TAGS and is_tag):
+            return True
+        if field.default_factory is None:
+            return bool(getattr(model, name, field.default) != field.default)
+        return field.default_factory not in _EMPTY_FACTORIES or bool(getattr(model, name, None))
+
+    unset = (each for each in type(model).model_fields.items() if each[0] not in model.model_fields_set)
+    return [name for name, field in unset if is_sent(name, field)]
+
+
+def _arrives_equal(value: object, flat: object, decoder: "Decoder") -> bool | None:
+    """Return whether the decoder rebuilds a value from its encoding; None if it rejects that."""
+    stored = msgspec.json.decode(encode(flat))
+    try:
+        received = decoder.convert(stored)
+    except Exception:  # noqa: BLE001 - validators are user code, and their errors may quote a secret
+        return None
+    return not _Comparison(decoder.classes).differs(value, received, in_record=False)
+
+
+@dataclass(frozen=True, slots=True)
+class _Comparison:
+    """Compares an argument with what the task would receive.
+
+    Plain data is input for the parameter's type, which may convert it. So is an instance of a class that the type does
+    not name. Bytes and instances of `declared` classes must arrive equal.
+    """
+
+    declared: Collection[type]
+
+    def differs(self, sent: Any, received: Any, *, in_record: bool) -> bool:
+        if isinstance(sent, _BYTES):
+            received = received.get_secret_value() if hasattr(received, "get_secret_value") else received
+            return (bytes in self.declared or isinstance(received, _BYTES)) and received != sent
+        if not _is_record(sent):
+            is_leaf = not isinstance(sent, Mapping | list | tuple | set | frozenset)
+            if is_leaf:
+                return in_record and type(sent) is type(received) and comparable(sent) != comparable(received)
+            return self._members_differ(sent, received, in_record=in_record)
+        if type(sent) is not type(received):
+            return type(sent) in self.declared
+        if is_model(sent) or hasattr(sent, "__pydantic_validator__"):
+            return comparable(sent) != comparable(received)
+        pairs = ((getattr(sent, each.name, None), getattr(received, each.name, None)) for each in fields(sent))
+        return any(self.differs(*pair, in_record=True) for pair in pairs)
+
+    def _members_differ(self, sent: Any, received: Any, *, in_record: bool) -> bool:
+        if isinstance(sent, set | frozenset):
+            members = [each for each in sent if type(each) in self.declared]
+            return isinstance(received, Collection) and any(each not in received for each in members)
+        if not isinstance(sent, Mapping):
+            pairs = [*zip(sent, received, strict=False)] if isinstance(received, list | tuple) else []
+        elif isinstance(received, Mapping):
+            if bytes in self.declared and any(isinstance(key, bytes) and key not in received for key in sent):
+                return True
+            pairs = [(each, received[key]) for key, each in sent.items() if key in received]
+        else:
+            pairs = [(each, getattr(received, key)) for key, each in sent.items() if hasattr(received, str(key))]
+        return any(self.differs(*pair, in_record=in_record) for pair in pairs)
+
+
+def _is_record(value: object) -> bool:
+    return is_model(value) or (is_dataclass(value) and not isinstance(value, type))
+
+
+def _parts(value: Any) -> Iterator[Any]:
+    """Yield a value and everything in it."""
+    yield value
+    if is_model(value):
+        inner = [each for _, each in value]
+    elif _is_record(value):
+        inner = [getattr(value, each.name, None) for each in fields(value)]
+    elif isinstance(value, Mapping):
+        inner = [*value, *value.values()]
+    else:
+        inner = [*value] if isinstance(value, list | tuple | set | frozenset) else []
+    for each in inner:
+        yield from _parts(each)
+
+
+def _would_change(what: str) -> TypeError:
+    return TypeError(
+        f"{what} would not arrive unchanged, for example because of a secret, an excluded field or a validator that"
+        " changes valid values; pass a dictionary of its input instead"
+    )
+
+
+def _parameter_decoder(function: Function | None, name: str) -> "Decoder | None":
+    """Return the decoder of a task's parameter; None if this process does not know one."""
+    with suppress(Unfit, TypeError):  # the latter for an unhashable callable
+        return None if function is None else _decoders(function).get(name)
+    return None
+
+
+@lru_cache(maxsize=1_024)
+def _decoders(function: Function) -> "Mapping[str, Decoder]":
+    from fencepost.worker.engine.signature import signatures  # noqa: PLC0415 - plain arguments do not need it
+
+    name = next(name for name, each in registered().items() if each == function)
+    return signatures({name: function})[name].decoders
+
+
+@lru_cache(maxsize=1_024)
+def _class_decoder(kind: type) -> "Decoder | None":
+    """Return the decoder of a class that only pydantic can read; None for any other."""
+    from fencepost.worker.engine.signature import build_decoder  # noqa: PLC0415 - plain arguments do not need it
+
+    with suppress(Exception):  # no parameter can have this type, so a task reads the value as plain JSON
+        decoder = build_decoder(kind)
+        return decoder if decoder.is_pydantic else None
+    return None
