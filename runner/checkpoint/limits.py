@@ -18,3 +18,5 @@ MAX_BACKOFF_MS: Final = 7 * 86_400_000
 MAX_TARGET_BYTES: Final = 64 * 1024
 DEFAULT_POOL: Final = "default"
 DEFAULT_POOL_LIMIT: Final = 64
+"""Every voter creates its tables with this limit, so it never changes. A new cluster's first owner lifts it."""
+NO_POOL_LIMIT: Final = 2**31 - 1

@@ -33,7 +33,7 @@ from fencepost.runner.checkpoint.apply import (
 )
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, materialise, redeliver
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
-from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT
+from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT, NO_POOL_LIMIT
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import (
     AdmitOp,
@@ -238,7 +238,15 @@ def _check_scope(commit: Commit, op: Op) -> OpResult | None:
 
 
 def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
-    """Make `op.owner` the owner under a new epoch and record an audit event."""
+    """Make `op.owner` the owner under a new epoch and record an audit event.
+
+    The first owner lifts the default pool's limit, which Unknown runs would fill. Upgraded and restored clusters have
+    had an owner, and keep theirs.
+    """
+    if commit.head.epoch == 0 and commit.has(Feature.UNLIMITED_DEFAULT_POOL):
+        lift = "UPDATE pools SET capacity = ?, revision = ? WHERE name = ?"
+        commit.db.execute(lift, (NO_POOL_LIMIT, commit.revision, DEFAULT_POOL))
+        commit.mark_changed(f"pool:{DEFAULT_POOL}")
     before = commit.head.owner
     commit.head = replace(commit.head, epoch=commit.head.epoch + 1, owner=op.owner)
     commit.mark_changed("head")

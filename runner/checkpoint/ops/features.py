@@ -115,6 +115,8 @@ class Feature(Enum):
     """An attempt records the host on which its work runs, and one attestation covers a host."""
     LOCAL_INCARNATIONS = 4
     """An incarnation's attestation does not cover its pods and remote jobs."""
+    UNLIMITED_DEFAULT_POOL = 4
+    """A new cluster's default pool has no limit."""
     ROLLBACK_HALT = 4
     """Evidence of lost history freezes the cluster until a restore."""
     CLOCK_REWIND = 4

@@ -7,6 +7,7 @@ from fencepost.cluster.errors import FailStop
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
+from fencepost.runner.checkpoint.limits import NO_POOL_LIMIT
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, CloseOp, FenceOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, ForgetOperations
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled, Trigger
@@ -116,7 +117,7 @@ def test_apply_creates_changes_and_leaves_alone() -> None:
     assert result.detail["pools"] == ["gpu"]
     assert result.changed == ("pool:gpu", f"schedule:{OTHER_SCHEDULE}")
     assert driver.apply(pools=(pool,)).changed == ()
-    assert [(each.name, each.limit) for each in queries.pools(driver.db)] == [("default", 64), ("gpu", 2)]
+    assert [(each.name, each.limit) for each in queries.pools(driver.db)] == [("default", NO_POOL_LIMIT), ("gpu", 2)]
     again = driver.apply(spec(schedule_id="0190a0a0-9999-7000-8000-000000000000"))
     assert [each["outcome"] for each in again.detail["schedules"]] == ["unchanged"], "an id is only for a new name"
 
@@ -273,3 +274,20 @@ def test_every_transition_leaves_an_event() -> None:
         ("lose", 1, "Admitted", "Unknown", "Unknown"),
         ("cancel", 1, "Unknown", "Cancelling unresolved", "Cancelling"),
     ]
+
+
+def test_only_a_new_cluster_lifts_the_limit_of_its_default_pool(monkeypatch):
+    new = owned_checkpoint()
+    assert queries.pool_limits(new.db) == {"default": 2_147_483_647}
+    new.apply(pools=(schedule_spec.PoolSpec("default", 64),))
+    new.acquire("node2")
+    assert queries.pool_limits(new.db) == {"default": 64}
+
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(ops, "VERSION", 3)
+        upgraded = owned_checkpoint()
+    upgraded.acquire("node2")
+    assert queries.pool_limits(upgraded.db) == {"default": 64}
+    upgraded.restore()
+    upgraded.acquire()
+    assert queries.pool_limits(upgraded.db) == {"default": 64}
