@@ -5,6 +5,7 @@ import secrets
 import socket
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -15,6 +16,7 @@ from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.sync import http_client
+from fencepost.conditions.health import is_out_of_contact
 from fencepost.config.address import BadAddress, is_loopback, parse_base_url
 from fencepost.config.client_file import ClientConfig, client_context
 from fencepost.config.invitation import Invitation
@@ -36,12 +38,14 @@ from fencepost.models.credentials import (
     RotateCredentialBody,
 )
 from fencepost.models.scope import MAX_RATE_LIMIT, pattern_error
+from fencepost.models.wording import abbreviate
 from fencepost.provisioning import join
 from fencepost.provisioning.atomic_files import require_unused_path
 from fencepost.runner.ids import NAME
 
 USER_ROLES: Final = ("operator", "recovery", "viewer")
 """Roles that `credential add` grants; workers use `worker add`."""
+_NO_ROTATION_NEEDED: Final = "Replacing a lost instance needs no new token"
 
 
 def register(commands: Commands) -> None:
@@ -80,7 +84,9 @@ def register(commands: Commands) -> None:
     revoke.add_argument("name", metavar="NAME", type=text_argument, help="credential name")
     revoke.add_argument("--older", action="store_true", help="revoke only the token from before the last rotation")
     revoke.add_argument(
-        "--yes", action="store_true", help="skip confirmation, even if the worker has unfinished attempts"
+        "--yes",
+        action="store_true",
+        help="skip confirmation, even if the worker has unfinished attempts or instances that may use the older token",
     )
 
 
@@ -145,6 +151,8 @@ def add_credential(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _rotate(arguments: Namespace, shell: Shell) -> Exit:
+    if sharing := _describe_instances(arguments.name, shell):
+        shell.warn(f"{sharing}; each needs the new token within 24 hours of the join. {_NO_ROTATION_NEEDED}")
     return _invite(
         arguments, shell, lambda digest: ROTATE_CREDENTIAL.call(RotateCredentialBody(arguments.name, digest))
     )
@@ -190,8 +198,8 @@ def print_invitation(shell: Shell, invitation: Invitation, key: str, response: o
 
 def _revoke(arguments: Namespace, shell: Shell) -> Exit:
     """Revoke a credential, or only its previous token, then offer to revoke the credentials that it invited."""
-    if not arguments.older and not arguments.yes:
-        _confirm_if_busy(arguments.name, shell)
+    if not arguments.yes:
+        (_confirm_if_shared if arguments.older else _confirm_if_busy)(arguments.name, shell)
     code, result = shell.submit(
         arguments, REVOKE_CREDENTIAL.call(RevokeCredentialBody(arguments.name, arguments.older))
     )
@@ -203,6 +211,27 @@ def _revoke(arguments: Namespace, shell: Shell) -> Exit:
         else:
             code = _revoke(Namespace(**{**vars(arguments), "name": name, "key": None}), shell)
     return code
+
+
+def _describe_instances(name: str, shell: Shell) -> str | None:
+    """Describe the worker instances in contact that share a credential; None if there are none, or it is not known."""
+    with suppress(Failure):
+        status = shell.client.full_status().value
+        instances = (each for each in status.workers or () if each.name.startswith(f"{name}/"))
+        if hosts := [each.host or "an unnamed host" for each in instances if not is_out_of_contact(each, status)]:
+            return f"{plural(len(hosts), 'worker instance uses', 'worker instances use')} {name}, on {abbreviate(sorted(set(hosts)))}"
+    return None
+
+
+def _confirm_if_shared(name: str, shell: Shell) -> None:
+    """Ask before revoking a token that other hosts may have as their only one. Raises like `_confirm_if_busy`."""
+    if (sharing := _describe_instances(name, shell)) is None:
+        return
+    warning = f"{sharing}; any that lacks the new token is locked out, and its running jobs become Unknown"
+    if shell.confirm is None:
+        raise InputError(f"{warning}; give each the new token, then add --yes")
+    if not shell.confirm(f"{warning}. {_NO_ROTATION_NEEDED}.\nRevoke the older token now? [y/N]"):
+        raise Failure("nothing was changed")
 
 
 def _confirm_if_busy(name: str, shell: Shell) -> None:
