@@ -112,7 +112,7 @@ def recover_worker3_on_host4(site):
         return rows if any(row["schedule"] == "close" for row in rows) else None
 
     rows = wait_for("the lost job to be Unknown", attempts, PATIENCE_S)
-    variables = {"WORKER": "worker3", "INCARNATION": rows[0]["incarnation"], "HOST": "host4"}
+    variables = {"WORKER": "worker3", "LOST_HOST": rows[0]["host"], "HOST": "host4"}
     listing, attest, *rest = commands("recovery.md", "6. Recover from a lost worker host")
     assert "billing/close" in site.follow(1, [listing], **variables)
 

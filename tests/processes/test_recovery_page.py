@@ -149,6 +149,7 @@ class Page:
             "RUN": rows[0]["run_id"],
             "WORKER": attempt["worker"],
             "INCARNATION": attempt["incarnation"],
+            "LOST_HOST": attempt["host"],
             **dict.fromkeys(("FROM", "TO"), "2000-01-01T00:00:00Z"),  # until an attestation lists skipped occurrences
         }
 

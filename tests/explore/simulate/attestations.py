@@ -26,6 +26,9 @@ class AttestationChecker:
         self._world = world
         self._polled_s: dict[Key, float] = {}  # when a poll last showed an owner that the job was alive
         self._cleared_s: dict[Key, float] = {}  # when that evidence was last retracted or overridden
+        self._last_poll: dict[
+            str, tuple[str | None, float]
+        ] = {}  # by worker: the incarnation, unless leaving, and when
         self._reported: set[Key] = set()
         self._alive: set[Key] = set()  # according to the worker's last report
         self.vouched: dict[Key, str] = {}
@@ -33,8 +36,9 @@ class AttestationChecker:
 
     # ---- worker reports
 
-    def polled(self, poll: Row, at_s: float) -> None:
+    def polled(self, worker: str, poll: Row, at_s: float) -> None:
         """Record the live jobs in a poll that reached the owner at `at_s`."""
+        self._last_poll[worker] = (None if poll["leaves"] else poll["incarnation"], at_s)
         for held in poll["held"]:
             key = (held["run_id"], held["attempt"])
             telling = held["observable"] or key not in self._reported  # else its worker only missed the answer
@@ -56,7 +60,7 @@ class AttestationChecker:
     def check_operation(self, op: Row, result: Row) -> None:
         """For a newly accepted attestation or rerun, check invariant 12 and mark its attempts as attested."""
         if (
-            op["type"] not in {"attest", "attest_incarnation", "rerun"}
+            op["type"] not in {"attest", "attest_incarnation", "attest_host", "rerun"}
             or result["kind"] != "done"
             or result.get("again")
         ):
@@ -67,7 +71,10 @@ class AttestationChecker:
             keys = [(op["run_id"], row["n"]) for row in self._world.checker.rows.attempts_of(op["run_id"])]
         else:
             keys = [(each["run_id"], each["attempt"]) for each in op["attempts"]]
-            self.retired.add((op["worker"], op["incarnation"]))
+            if op["type"] == "attest_host":
+                self._check_host(op, keys)
+            else:
+                self.retired.add((op["worker"], op["incarnation"]))
         asked_s = self._world.checker.answers.requested_at_s(op["operation"]["key"])
         for key in keys:
             insists = op.get("despite") is not None
@@ -78,6 +85,19 @@ class AttestationChecker:
             if self.vouched.get(key) != OVERRIDDEN:
                 self.vouched[key] = OVERRIDDEN if insists else UNCONTRADICTED
             self._clear_liveness(key)
+
+    def _check_host(self, op: Row, keys: Iterable[Key]) -> None:
+        """Check that a host's attestation covers only its work, and retires no incarnation that was just in contact."""
+        checker = self._world.checker
+        asked_s = checker.answers.requested_at_s(op["operation"]["key"])
+        lately_s = self._world.loop.now_s - self._world.timing.owner.contact_s
+        for key in keys:
+            row = checker.rows.attempts[key]
+            checker.expect(row["host"] == op["host"], f"{key} ran on {row['host']}, and is attested with {op['host']}")
+            incarnation, polled_s = self._last_poll.get(row["worker"], (None, 0.0))
+            in_contact = incarnation == row["incarnation"] and lately_s < polled_s < asked_s
+            checker.expect(not in_contact, f"{key} is attested with its host, whose worker polled at {polled_s}")
+            self.retired.add((row["worker"], row["incarnation"]))
 
     def _clear_liveness(self, key: Key) -> None:
         """Discard the evidence that a job is alive, after a retraction or an attestation."""

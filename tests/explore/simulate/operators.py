@@ -114,8 +114,8 @@ class Operators:
                 await self.change("/v1/attest", {**about, **VERIFIED_STATEMENT}, self._recovery)
 
     async def attest_host(self, worker: str) -> None:
-        """Attest each incarnation of a worker whose uncertain jobs have all really stopped."""
-        await self._attest_incarnations(worker, verify=True, override=False)
+        """Attest the host, or else each incarnation, of a worker whose uncertain jobs have all really stopped."""
+        await self._attest_groups(worker, verify=True, override=False)
 
     async def attest_unverified(self, index: int, after_s: float, override: bool) -> None:
         """Read a run and attest its last attempt `after_s` later, without checking whether its job has stopped."""
@@ -133,24 +133,27 @@ class Operators:
 
     async def attest_host_unverified(self, worker: str, override: bool) -> None:
         """Attest a worker's incarnations without checking whether their jobs have stopped."""
-        await self._attest_incarnations(worker, verify=False, override=override)
+        await self._attest_groups(worker, verify=False, override=override)
 
-    async def _attest_incarnations(self, worker: str, *, verify: bool, override: bool) -> None:
-        """Attest a worker's uncertain attempts per incarnation; with `verify`, only where all have really stopped."""
+    async def _attest_groups(self, worker: str, *, verify: bool, override: bool) -> None:
+        """Attest a worker's uncertain attempts by host or incarnation; with `verify`, only where all have stopped."""
         unknown = await self.read(f"/v1/unknown?worker={worker}", self._recovery) or ()
-        for incarnation in sorted({each["incarnation"] for each in unknown}):
-            of_it = [each for each in unknown if each["incarnation"] == incarnation]
-            keys = [(each["run_id"], each["attempt"]) for each in of_it]
-            if verify and not all(self._world.has_stopped(key, incarnation) for key in keys):
+        groups = {
+            ("incarnation", incarnation): [each for each in unknown if each["incarnation"] == incarnation]
+            for incarnation in sorted({each["incarnation"] for each in unknown})
+        }
+        if (host := next((each["host"] for each in unknown if each["host"]), None)) is not None:
+            groups = {("host", host): await self.read(f"/v1/unknown?host={host}", self._recovery) or (), **groups}
+        for (form, name), rows in groups.items():
+            stopped = (self._world.has_stopped((each["run_id"], each["attempt"]), each["incarnation"]) for each in rows)
+            if verify and not all(stopped):
                 continue
-            named = [{key: each[key] for key in ("run_id", "attempt", "row_revision")} for each in of_it]
             body = {
-                "worker": worker,
-                "incarnation": incarnation,
-                "attempts": named,
+                **({"host": name} if form == "host" else {"worker": worker, "incarnation": name}),
+                "attempts": [{key: each[key] for key in ("run_id", "attempt", "row_revision")} for each in rows],
                 **(VERIFIED_STATEMENT if verify else UNVERIFIED_STATEMENT),
             }
-            await self._change_with_override("/v1/attest/incarnation", body, self._recovery, override=override)
+            await self._change_with_override(f"/v1/attest/{form}", body, self._recovery, override=override)
 
     async def rerun(self, index: int, succeeded: bool, override: bool) -> None:
         """Request a rerun of a finished run, whether or not that is safe."""

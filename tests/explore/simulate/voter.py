@@ -233,7 +233,7 @@ class Voter:
             )
         )
         if polls and reply.status == OK:
-            world.checker.statements.polled(msgspec.json.decode(call.body), arrived_s)
+            world.checker.statements.polled(principal.name, msgspec.json.decode(call.body), arrived_s)
         if call.listener == "admission":
             self.world.checker.admission_answered(self, principal, call, reply)
         return reply

@@ -94,6 +94,11 @@ HANDS_OVER = 0.5  # share of incarnations that leave jobs running when stopped
 OWN_CGROUP = 0.5  # share of incarnations
 
 
+def host_id_of(seed: int, worker: str) -> str | None:
+    """Return the host that a worker reports: none, one for all workers, or its name, which two machines may share."""
+    return Random(f"{seed} host IDs").choice((None, "shared", worker, worker))
+
+
 class WorkerProcess:
     """One incarnation of a worker process, which starts on construction.
 
@@ -122,6 +127,7 @@ class WorkerProcess:
             randomness=self.random,
             timing=world.timing.worker,
             hands_over=Random(f"{world.plan.seed} {host_name} hands over {self.ledger.life}").random() < HANDS_OVER,
+            host_id=host_id_of(world.plan.seed, name),
             host=Host(host_name, f"boot {self.machine.boots}", self._cgroup()),
         )
         host = world.network.hosts[host_name]
