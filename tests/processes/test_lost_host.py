@@ -114,7 +114,7 @@ def test_a_broken_host_fails_at_most_5_of_100_jobs(tmp_path, monkeypatch):
     with running_cluster(tmp_path, workers=0, made=fleet(tmp_path)) as cluster:
         start_instances(cluster, "broken", 1, monkeypatch)
         start_instances(cluster, "healthy", 1, monkeypatch)
-        submit(cluster, "convert", range(100), attempts=3)
+        submit(cluster, "convert", range(100), retry={"attempts": 3})
         wait_for("all jobs to finish", lambda: {run["state"] for run in cluster.runs()} <= {"Succeeded", "Failed"}, 150)
         runs = cluster.runs()
     assert sum(run["attempts"][0]["host"] == "broken" for run in runs) > 50

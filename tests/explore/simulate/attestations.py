@@ -20,6 +20,7 @@ class AttestationChecker:
     Attributes:
         vouched: attested attempts, each `OVERRIDDEN` or `UNCONTRADICTED`.
         retired: the (worker, incarnation) pairs attested as lost.
+        hosts: the hosts attested as lost.
     """
 
     def __init__(self, world: "World") -> None:
@@ -33,6 +34,7 @@ class AttestationChecker:
         self._alive: set[Key] = set()  # according to the worker's last report
         self.vouched: dict[Key, str] = {}
         self.retired: set[tuple[str, str]] = set()
+        self.hosts: set[str] = set()
 
     # ---- worker reports
 
@@ -89,6 +91,7 @@ class AttestationChecker:
     def _check_host(self, op: Row, keys: Iterable[Key]) -> None:
         """Check that a host's attestation covers only its work, and retires no incarnation that was just in contact."""
         checker = self._world.checker
+        self.hosts.add(op["host"])
         asked_s = checker.answers.requested_at_s(op["operation"]["key"])
         lately_s = self._world.loop.now_s - self._world.timing.owner.contact_s
         for key in keys:

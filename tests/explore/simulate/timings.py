@@ -49,6 +49,7 @@ TIMINGS: Final = Timings(
         contact_s=2.5,
         stop_grace_s=0.3,
         stop_deadline_s=1.2,
+        retry_elsewhere_s=1.0,
         propose_s=3.0,
         drain_s=3.0,
         clock_seen_s=2.0,
