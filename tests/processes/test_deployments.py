@@ -50,7 +50,8 @@ CURRENCIES = {"shop_old": "HRK", "shop_new": "EUR"}
 @contextmanager
 def deployment(folder, voter=ROOT, new_worker=ROOT):
     """Run a worker for each version of the shop, on the given builds of Fencepost."""
-    cluster = Cluster(folder, voters=1, workers=2).set_timing(poll_s=0.5, **STABLE_OWNER)
+    init_with = None if new_worker == ROOT else new_worker  # a worker before 0.3.0 needs `pools` in its file
+    cluster = Cluster(folder, voters=1, workers=2, init_with=init_with).set_timing(poll_s=0.5, **STABLE_OWNER)
     for module, currency in CURRENCIES.items():
         (folder / f"{module}.py").write_text(SHOP.format(currency=currency))
     try:

@@ -29,7 +29,7 @@ command = { argv = ["sh", "-c", "echo $FENCEPOST_SUBJECT >> paged"] }
     ids=["reserve", "old worker"],
 )
 def test_a_job_that_hangs_does_not_block_its_alert(tmp_path, release, slots):
-    cluster = Cluster(tmp_path, 1, 1)
+    cluster = Cluster(tmp_path, 1, 1, init_with=release and release_build(release))
     (config,) = tmp_path.glob("*/worker.toml")
     config.write_text(re.sub(r"(?m)^slots = \d+", f"slots = {slots}", config.read_text()))
     try:
