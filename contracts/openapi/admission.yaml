@@ -1340,6 +1340,9 @@ components:
           description: the worker may also accept values of other JSON types than `types` lists.
           type: boolean
           default: false
+        text_bytes:
+          description: the worker reads bytes in this parameter from UTF-8 text, so it would not decode Base64.
+          type: boolean
     PermitRequest:
       description: Ask for the one permit of an attempt, after it was reserved durably under `reservation`.
       type: object

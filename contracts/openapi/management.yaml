@@ -1917,6 +1917,14 @@ paths:
       - bearer:
         - operator
       parameters:
+      - name: base64_args
+        in: query
+        required: false
+        description: The arguments that hold bytes as Base64, separated by commas. A new job is refused with `base64_not_decoded`
+          if a connected worker would take that text for the bytes.
+        schema:
+          type: string
+          minLength: 1
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key'
       requestBody:

@@ -13,6 +13,8 @@ MAX_JOB_ID_CHARS: Final = 200
 DEFAULT_JOB_RETENTION_S: Final = 7 * 86_400
 ALL_JOBS: Final = "*/job:*"
 """Stands for every one-off job among the schedules that a list of runs excludes."""
+BASE64_NOT_DECODED: Final = "base64_not_decoded"
+"""The code of a submission that is refused because of `queries.SubmitQuery.base64_args`."""
 SCHEDULED: Final = "Scheduled"
 """The state of a job whose run does not exist yet."""
 

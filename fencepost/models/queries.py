@@ -260,6 +260,17 @@ class MetricsQuery(Struct, kw_only=True):
     schedules: Annotated[int, Meta(ge=0, le=MAX_SCHEDULE_LIMIT)] = DEFAULT_SCHEDULE_LIMIT
 
 
+class SubmitQuery(Struct, kw_only=True):
+    """The options of a job's submission.
+
+    Attributes:
+        base64_args: The arguments that hold bytes as Base64, separated by commas. A new job is refused with
+            `base64_not_decoded` if a connected worker would take that text for the bytes.
+    """
+
+    base64_args: Text | None = None
+
+
 class ApplyQuery(Struct, kw_only=True):
     """The options of an apply.
 

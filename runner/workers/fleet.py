@@ -38,6 +38,13 @@ class Fleet:
             self._problems[key] = problem if self.complete or (problem is not None and problem.refused) else None
         return self._problems[key]
 
+    def text_bytes_parameters(self, task: str, pool: str, namespace: str) -> set[str]:
+        """Return the parameters of a task whose bytes some worker reads from UTF-8 text instead of Base64."""
+        forms = {
+            each.tasks[task] for each in self._connected if task in each.tasks and each.serves_scope(pool, namespace)
+        }
+        return {each.name for form in forms for each in form.parameters if each.text_bytes is True}
+
     def _requirements(self, target: Target) -> Iterator[Hashable]:
         """Yield everything about a target on which its diagnosis depends."""
         yield from (kind_of(target), user_of(target), extensions_of(target))

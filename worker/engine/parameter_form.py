@@ -21,7 +21,8 @@ def describe_parameter(name: str, schema: Schema, *, required: bool, coerces: bo
     """
     table = _TypeTable(schema.get("$defs", {}))
     parts = list(table.alternatives(schema))
-    plain = Parameter(name, required=required)
+    has_text_bytes = coerces and '"format": "binary"' in json.dumps(schema, default=str)  # pydantic's name for UTF-8
+    plain = Parameter(name, required=required, text_bytes=has_text_bytes or msgspec.UNSET)
     if not coerces:
         plain = replace(plain, shapes=_shapes(parts), choices=_choices(parts))
         if plain.shapes is not None and not {"array", "object"}.intersection(plain.shapes):

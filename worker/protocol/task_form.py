@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final, Literal
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 MAX_PARAMETERS: Final = 100
 MAX_TYPES: Final = 1_000
@@ -59,6 +59,7 @@ class Parameter(Struct, frozen=True):
         types: the parameter's type, followed by those nested in it; empty if unknown or if `shapes` says it all. They
             only decide between versions of a task.
         coerces: the worker may also accept values of other JSON types than `types` lists.
+        text_bytes: the worker reads bytes in this parameter from UTF-8 text, so it would not decode Base64.
     """
 
     name: Name
@@ -67,6 +68,7 @@ class Parameter(Struct, frozen=True):
     required: bool = True
     types: Annotated[tuple[Alternatives, ...], Meta(max_length=MAX_TYPES)] = ()
     coerces: bool = False
+    text_bytes: bool | UnsetType = UNSET
 
 
 class TaskForm(Struct, frozen=True, cache_hash=True):

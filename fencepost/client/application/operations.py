@@ -2,10 +2,11 @@
 
 import logging
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import lru_cache
+from http import HTTPStatus
 from typing import Final, Literal, NotRequired, TypedDict, TypeVar, Unpack
 
 import msgspec
@@ -24,13 +25,23 @@ from fencepost.client.application.arguments import (
 )
 from fencepost.client.application.errors import Conflict, NotFound, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 from fencepost.client.application.retries import Retrier
+from fencepost.client.application.task_arguments import base64_arguments
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import equals_json, to_json
 from fencepost.client.failover import Steps
 from fencepost.models.calls import Change, Read
 from fencepost.models.common import JobStateName, ScheduleName
 from fencepost.models.definitions import Applied
-from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, SUBMIT_JOB, JobChanged, JobForm, JobName, RescheduleBody
+from fencepost.models.jobs import (
+    BASE64_NOT_DECODED,
+    CANCEL_JOB,
+    RESCHEDULE_JOB,
+    SUBMIT_JOB,
+    JobChanged,
+    JobForm,
+    JobName,
+    RescheduleBody,
+)
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved, ShowForm
 from fencepost.models.schedules import (
     DELETE_SCHEDULE,
@@ -95,7 +106,8 @@ class Operations:
         """Call a task once, now or later. The same `id` returns the same job; a different call raises `Conflict`."""
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
         call = to_call(task, args) | {"timeout_ms": timeout_ms}
-        return self._accept_equal_job(self._submit({"call": call, "on_unknown": on_unknown}, options), call, options)
+        submission = self._submit({"call": call, "on_unknown": on_unknown}, options, base64_arguments(call["args"]))
+        return self._accept_equal_job(submission, call, options)
 
     def _accept_equal_job(
         self, submission: Steps[JobChanged], call: Mapping[str, object], options: JobOptions
@@ -125,7 +137,9 @@ class Operations:
         webhook = {"endpoint": endpoint, "body": to_webhook_body(body), "method": method}
         return self._submit({"webhook": without_none(webhook)}, options)
 
-    def _submit(self, target: Mapping[str, object], options: JobOptions) -> Steps[JobChanged]:
+    def _submit(
+        self, target: Mapping[str, object], options: JobOptions, base64_args: Sequence[str] = ()
+    ) -> Steps[JobChanged]:
         """Return the steps that submit a job with this target; raise TypeError for an unknown or missing option."""
         if unknown := options.keys() - JobOptions.__annotations__.keys():
             raise TypeError(f"unexpected keyword argument {min(unknown)!r}; a task's arguments belong in args")
@@ -140,7 +154,23 @@ class Operations:
             "retention_s": to_whole_units("retention", options.get("retention")),
         }
         call = Change(SUBMIT_JOB.path, JobChanged, body=to_json(with_durations(without_none(body))).encode())
+        if base64_args:
+            return _logging_warnings(self._submit_checking_bytes(call, base64_args, options.get("key")))
         return _logging_warnings(self.retrier.change(call, options.get("key")))
+
+    def _submit_checking_bytes(
+        self, call: Change[JobChanged], base64_args: Sequence[str], key: str | None
+    ) -> Steps[JobChanged]:
+        """Have the owner check that workers decode these arguments, if it can. Raises TypeError if they do not."""
+        try:
+            return (yield from self.retrier.change(call.with_query(base64_args=",".join(base64_args)), key))
+        except (Refused, OutcomeUnknown) as fault:
+            if isinstance(fault, Refused) and fault.code == BASE64_NOT_DECODED:
+                raise TypeError(str(fault)) from None
+            if fault.status != HTTPStatus.BAD_REQUEST:  # how voters up to 0.3 reject the parameter
+                raise
+            key = fault.key if isinstance(fault, OutcomeUnknown) else key
+        return (yield from self.retrier.change(call, key))
 
     def job_status(self, namespace: str, job_id: str) -> Steps[JobForm]:
         """Fetch a job's current state."""

@@ -2,7 +2,7 @@
 
 msgspec reads `bytes` as Base64 and fields by name. pydantic reads them as UTF-8 and by alias, and runs validators again.
 If this process has imported the task, each encoding is tried on the worker's own converter. Otherwise only the class of
-a value tells which library reads it.
+a value tells which library reads it, and the owner checks any other bytes against its workers.
 """
 
 import sys
@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final, Literal, get_args, get_origin
 import msgspec
 
 from fencepost.client.application.values import Encoded, comparable, encode, flatten, is_model
-from fencepost.worker.errors import Unfit
 from fencepost.worker.task import Function, registered
 
 if TYPE_CHECKING:
@@ -51,12 +50,19 @@ def encode_arguments(task: str, args: Mapping[str, object]) -> dict[str, object]
         raise ValueError("a value contains itself or is nested too deeply") from None
 
 
+def base64_arguments(args: object) -> list[str]:
+    """Return the names in a result of `encode_arguments` whose bytes were encoded without knowing the task."""
+    named = args.items() if isinstance(args, Mapping) else ()
+    return [name for name, each in named if isinstance(each, Encoded) and each.assumes_base64]
+
+
 def _encode_argument(task: str, name: str, value: object) -> object:
     if isinstance(value, Encoded) or not any(isinstance(each, _BYTES) or _is_record(each) for each in _parts(value)):
         return value  # both libraries read the same JSON
     decoder = _parameter_decoder(registered().get(task), name)
     if decoder is None:
-        return Encoded(value, _flatten_by_class(value, _Defaults.TAGS, text_bytes=False))
+        has_bytes = any(isinstance(each, _BYTES) and each for each in _parts(value, stop_at=_instance_decoder))
+        return Encoded(value, _flatten_by_class(value, _Defaults.TAGS, text_bytes=False), assumes_base64=has_bytes)
     refusal: TypeError | None = None
     invalid: list[object] = []
     for encoding in _encodings(value, decoder):
@@ -99,7 +105,7 @@ def _flatten_by_class(value: object, defaults: _Defaults, *, text_bytes: bool) -
                     "pydantic reads bytes as UTF-8, which these are not; annotate them as plain bytes in a parameter"
                     " without pydantic types, or send Base64 in a str"
                 ) from None
-        decoder = _class_decoder(type(part)) if _is_record(part) and "pydantic" in sys.modules else None
+        decoder = _instance_decoder(part)
         return NotImplemented if decoder is None else _flatten_instance(part, decoder, defaults)
 
     return flatten(value, override)
@@ -205,9 +211,11 @@ def _is_record(value: object) -> bool:
     return is_model(value) or (is_dataclass(value) and not isinstance(value, type))
 
 
-def _parts(value: Any) -> Iterator[Any]:
-    """Yield a value and everything in it."""
+def _parts(value: Any, stop_at: Callable[[object], object] = lambda _: False) -> Iterator[Any]:
+    """Yield a value and everything in it, without entering the parts for which `stop_at` is true."""
     yield value
+    if stop_at(value):
+        return
     if is_model(value):
         inner = [each for _, each in value]
     elif _is_record(value):
@@ -217,7 +225,7 @@ def _parts(value: Any) -> Iterator[Any]:
     else:
         inner = [*value] if isinstance(value, list | tuple | set | frozenset) else []
     for each in inner:
-        yield from _parts(each)
+        yield from _parts(each, stop_at)
 
 
 def _would_change(what: str) -> TypeError:
@@ -229,7 +237,7 @@ def _would_change(what: str) -> TypeError:
 
 def _parameter_decoder(function: Function | None, name: str) -> "Decoder | None":
     """Return the decoder of a task's parameter; None if this process does not know one."""
-    with suppress(Unfit, TypeError):  # the latter for an unhashable callable
+    with suppress(Exception):  # an unhashable callable, or a task that no worker would start with
         return None if function is None else _decoders(function).get(name)
     return None
 
@@ -240,6 +248,11 @@ def _decoders(function: Function) -> "Mapping[str, Decoder]":
 
     name = next(name for name, each in registered().items() if each == function)
     return signatures({name: function})[name].decoders
+
+
+def _instance_decoder(value: object) -> "Decoder | None":
+    kind: type = type(value)
+    return _class_decoder(kind) if _is_record(value) and "pydantic" in sys.modules else None
 
 
 @lru_cache(maxsize=1_024)

@@ -27,10 +27,15 @@ class _Key(NamedTuple):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Encoded:
-    """A task's argument with the result of `flatten` that the task reads back."""
+    """A task's argument with the result of `flatten` that the task reads back.
+
+    Attributes:
+        assumes_base64: it has bytes as Base64, although it is not known how the task reads them.
+    """
 
     value: object
     flat: object
+    assumes_base64: bool = False
 
 
 def to_json(value: object) -> str:

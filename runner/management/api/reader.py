@@ -75,6 +75,8 @@ class Reader:
         arguments: dict[str, object] = {"now_ms": self.clock.wall_ms()} if read.needs_clock else {}
         if read.needs_diagnosis:
             arguments["diagnose"] = self.owner.fleet(queries.drained_workers(db)).diagnose
+        if read.needs_fleet:
+            arguments["fleet"] = self.owner.fleet()
         if read.needs_commit:
             arguments["commit"] = Commit.read_only(db, self.clock.wall_ms(), self.node.status().cluster_version)
         return read.query(db, **arguments)

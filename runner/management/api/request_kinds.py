@@ -49,6 +49,7 @@ class Read:
 
     Attributes:
         needs_diagnosis: the query is also given `DiagnoseTarget`, as `diagnose`.
+        needs_fleet: it is also given the connected workers, as `fleet`.
         needs_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time does not advance while it is idle.
         needs_commit: it is also given a read-only `Commit` with that time and the cluster version, as `commit`.
     """
@@ -57,6 +58,7 @@ class Read:
     needs_diagnosis: bool = False
     needs_clock: bool = False
     needs_commit: bool = False
+    needs_fleet: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +89,7 @@ class DeferredChange:
             because a retry must get that result.
     """
 
-    query: Callable[[sqlite3.Connection], Change | Steps[Change] | Steps[Read]]
+    query: Callable[[sqlite3.Connection], Change | Read | Steps[Change] | Steps[Read]]
     retry: Callable[[OpResult], Change | Steps[Change | Read]]
 
 

@@ -7,13 +7,16 @@ import sys
 import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime, timedelta
+from typing import Annotated
 
+import pydantic
 import pytest
 
 import fencepost
 from fencepost import call
+from fencepost.client.application import task_arguments
 from fencepost.testing import AsyncClient, Client, Webhook, clients
 from tests.support.processes import ENVIRON, ROOT
 
@@ -209,6 +212,26 @@ async def test_work_in_flight_when_the_test_is_cancelled_is_not_repeated():
         await advancing
     await client.advance(3600)
     assert ((await job.status()).state, charges) == ("Quiesced", [1])
+
+
+@pytest.mark.parametrize("has_imported_task", [True, False])
+def test_bytes_arrive_equal_or_are_refused(client, monkeypatch, has_imported_task):
+    received = []
+
+    @fencepost.task("upload")
+    def upload(_run, plain: bytes = b"", limited: Annotated[bytes, pydantic.Field(max_length=100)] = b""):
+        received.append(plain + limited)
+
+    def submit(name):
+        return client.submit("upload", namespace="shop", id=name, args={name: b"hello"}).wait()
+
+    if not has_imported_task:
+        monkeypatch.setattr(task_arguments, "registered", dict)
+    submit("plain")
+    with nullcontext() if has_imported_task else pytest.raises(TypeError, match="'limited' with pydantic"):
+        submit("limited")
+    client.advance()
+    assert received == [b"hello"] * (1 + has_imported_task)
 
 
 async def test_clients_share_a_cluster_only_if_asked(client, shop):

@@ -10,8 +10,16 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.jobs import RESCHEDULE_JOB, SCHEDULED, SUBMIT_JOB, JobBody, JobForm, RescheduleBody
-from fencepost.models.queries import GET_JOB, LIST_JOBS, MAX_ROWS, JobQuery, JobsQuery, NoQuery
+from fencepost.models.jobs import (
+    BASE64_NOT_DECODED,
+    RESCHEDULE_JOB,
+    SCHEDULED,
+    SUBMIT_JOB,
+    JobBody,
+    JobForm,
+    RescheduleBody,
+)
+from fencepost.models.queries import GET_JOB, LIST_JOBS, MAX_ROWS, JobQuery, JobsQuery, SubmitQuery
 from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
@@ -23,6 +31,7 @@ from fencepost.runner.management.api.replies import TITLES, not_found
 from fencepost.runner.management.api.request_kinds import (
     CHEAP_ROWS_PER_STEP,
     Change,
+    DeferredChange,
     DiagnoseTarget,
     Page,
     ParsedRequest,
@@ -34,14 +43,15 @@ from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.schedule_spec import ScheduleSpec
+from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import TaskTarget
 
 router: Final = Router()
 
 
-@router.post(SUBMIT_JOB)
+@router.post(SUBMIT_JOB, query=SubmitQuery)
 def post_job(request: Request) -> ParsedRequest:
-    decode_query(request, NoQuery)
+    options = decode_query(request, SubmitQuery)
     body = parameters.decode_body(request, JobBody, partial(decode_any_spelling, struct=JobBody))
     require_access(request.principal, body.namespace)
     try:
@@ -50,10 +60,30 @@ def post_job(request: Request) -> ParsedRequest:
         raise _invalid_job(error) from error
     delay_ms = (body.delay_ms or 0) if body.at is None else None
     bounded = request.principal.namespaces is not None
-    return Change(
+    change = Change(
         lambda operation, new_id: SubmitJob(operation, replace(spec, schedule_id=new_id()), delay_ms, bounded),
         warnings=partial(_submission_warnings, spec),
     )
+    if options.base64_args is None:
+        return change
+    check = partial(_unless_misread, change=change, spec=spec, base64_args=options.base64_args.split(","))
+    return DeferredChange(lambda _: Read(check, needs_fleet=True), retry=lambda _: change)
+
+
+def _unless_misread(
+    db: sqlite3.Connection, *, fleet: Fleet, change: Change, spec: ScheduleSpec, base64_args: Collection[str]
+) -> Change:
+    """Return a submission; raise a 422 if it is new and a worker would pass Base64 to the task as the bytes themselves."""
+    if not isinstance(spec.target, TaskTarget) or jobs.by_name(db, spec.namespace, spec.name) is not None:
+        return change
+    task = spec.target.task
+    if misread := fleet.text_bytes_parameters(task, spec.pool, spec.namespace).intersection(base64_args):
+        detail = (
+            f"Task {task} reads the bytes in argument {min(misread)!r} with pydantic, which does not decode Base64;"
+            " import the task and submit it with fencepost.call, or pass the content as a str."
+        )
+        raise Problem(422, TITLES[422], detail, "not_done", code=BASE64_NOT_DECODED)
+    return change
 
 
 @router.post(RESCHEDULE_JOB)

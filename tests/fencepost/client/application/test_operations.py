@@ -332,3 +332,13 @@ def test_a_stop_request_interrupts_a_tasks_wait_but_not_its_cleanup():
         return finishes()
 
     assert call_blocking(work, run, ()).evidence == "returned 'Cancelled'"
+
+
+@pytest.mark.parametrize("first", [[], [LOST]])
+def test_bytes_are_submitted_unchecked_to_a_voter_that_cannot_check_them(first):
+    script = Script(*first, error(400), ok(created=True))
+    assert script.run(script.operations.submit("upload", namespace="shop", id="1", args={"content": b"hi"})).created
+    checked, plain = script.sent[-2:]
+    assert (checked.target, plain.target) == ("/v1/jobs?base64_args=content", "/v1/jobs")
+    assert json.loads(plain.body)["call"]["args"] == {"content": "aGk="}
+    assert not first or plain.headers == checked.headers, "a try that may have taken effect keeps its key"
