@@ -28,6 +28,7 @@ from fencepost.runner.checkpoint.tables import queries, schema
 from fencepost.worker import protocol as workers
 from tests.support.checkpoint import CLUSTER
 from tests.support.processes import Cluster, running_cluster, wait_for
+from tests.support.releases import fixtures_of
 from tests.upgrades.formats import describe_structs
 from tests.upgrades.freeze import RELEASES
 
@@ -35,6 +36,7 @@ SAVED = Path(__file__).parent / "saved"
 LOGS, FOLDERS = SAVED / "logs.msgpack.gz", SAVED / "folders.tar.gz"
 DATA, IMAGE = ("node1", "worker1"), "image"
 KEPT: dict[str, tuple[str, list[bytes]]] = msgspec.msgpack.decode(gzip.decompress(LOGS.read_bytes()))
+RELEASED_TABLES = msgspec.json.decode((fixtures_of("0.1.0") / "formats.json").read_bytes())["sql"].keys()
 MESSAGES = [
     msgspec.json.decode(path.read_bytes())
     for path in (SAVED / "messages.json", *sorted(RELEASES.glob("*/messages.json")))
@@ -63,7 +65,7 @@ def outcome(commands: Iterable[bytes]) -> str:
             found = db.execute(f"SELECT * FROM {table}")
             names = [each[0] for each in found.description]
             rows = [{name: each for name, each in zip(names, row, strict=True) if each is not None} for row in found]
-            if rows or table not in {"rollbacks", "routine_events"}:  # the release lacked these, so they stay empty
+            if rows or table in RELEASED_TABLES:  # tables that the release lacked must stay empty
                 seen.update(msgspec.msgpack.encode([table, rows] if rows else None, order="sorted"))
     return seen.hexdigest()
 
