@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Build and smoke-test the image without an image registry: `make image`. Needs root, mmdebstrap and buildah.
-# Arguments go to `buildah build`.
+# Arguments go to `buildah build`; --base-only stops after the base image, localhost/fencepost-base.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export BUILDAH_ISOLATION="${BUILDAH_ISOLATION:-chroot}"
@@ -16,6 +16,7 @@ containers+=("$(buildah from scratch)")
 buildah add --quiet "${containers[0]}" build/image-base.tar /
 buildah config --env PATH=/usr/local/bin:/usr/sbin:/usr/bin "${containers[0]}"
 buildah commit --quiet "${containers[0]}" localhost/fencepost-base
+[ "${1:-}" != --base-only ] || exit 0
 
 buildah build --pull-never --build-arg BASE=localhost/fencepost-base --tag localhost/fencepost \
   --file deploy/container/Containerfile --ignorefile deploy/container/Containerfile.dockerignore "$@" .

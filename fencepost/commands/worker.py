@@ -32,8 +32,8 @@ def register(commands: Commands) -> None:
         "--own-cgroup",
         action="store_true",
         help=(
-            "declare that the worker has a delegated cgroup to itself; an empty child cgroup then proves that its "
-            "commands have stopped"
+            "declare that the worker has a delegated cgroup to itself; an empty child cgroup then shows that its "
+            "commands have stopped, and proves it if they cannot gain privileges"
         ),
     )
     process.set_defaults(main=_serve)

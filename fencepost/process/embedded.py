@@ -18,18 +18,17 @@ from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.log import ROOT, get_logger
 from fencepost.process.accounts import root_warnings
 from fencepost.process.certificates import open_admission
+from fencepost.process.host_identity import identify_host
 from fencepost.process.host_shutdown import stop_scope
 from fencepost.process.system import SystemClock
 from fencepost.process.task_engines import task_engines
 from fencepost.worker import errors
-from fencepost.worker.engine import host
 from fencepost.worker.engine.code_version import code_version
 from fencepost.worker.engine.isolated_tasks import check_importable, isolated_names
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_instance
-from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.task import registered
@@ -83,7 +82,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
                 isolated_tasks=isolated_names(tasks),
                 code_version=code_version(),
                 host_id=settings.host_id,
-                host=Host(host.machine(), host.boot_id()),
+                host=identify_host(),
                 output_log=OutputLog(folder, ledger, clock) if settings.log_output else None,
             )
             _log_start(settings, ledger.worker, tasks)

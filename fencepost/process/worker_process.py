@@ -17,6 +17,7 @@ from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
 from fencepost.process.certificates import open_admission
+from fencepost.process.host_identity import identify_host
 from fencepost.process.host_limits import ensure_limits
 from fencepost.process.host_shutdown import drain_for_signal, notify_systemd, stop_scope
 from fencepost.process.ledger_upgrade import await_migrated_voters
@@ -28,7 +29,7 @@ from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_thresh
 from fencepost.process.task_modules import discover_tasks
 from fencepost.startup_signal import remember_sigterm, seconds_since_sigterm
 from fencepost.worker import errors
-from fencepost.worker.engine import cgroup, forks, host
+from fencepost.worker.engine import cgroup, forks
 from fencepost.worker.engine.base import Engine
 from fencepost.worker.engine.code_version import code_version
 from fencepost.worker.engine.command import CommandEngine
@@ -102,7 +103,7 @@ def run(
     refuse_root_by_hand("worker", config.name, config.data_dir)
     ensure_limits(config.slots, DEFAULT_KINDS if config.serves is None else config.serves)
     check_accounts(config, os.geteuid())
-    this_host = Host(host.machine(), host.boot_id(), _enter_own_cgroup() if own_cgroup else None)
+    this_host = identify_host(_enter_own_cgroup() if own_cgroup else None)
     clock, randomness = SystemClock(), SystemRandom()
     if config.kubernetes is not None:
         asyncio.run(check_kubernetes_client(config.kubernetes, clock))

@@ -25,6 +25,20 @@ SCHEDULES = "".join(
     for name, script in SCRIPTS.items()
 )
 TASK_SCHEDULE = '[[schedule]]\nnamespace = "demo"\nname = "task"\nmanual = true\ncall.task = "wait"\n'
+SUDO_SCHEDULE = """
+[[schedule]]
+namespace = "demo"
+name = "sudo"
+manual = true
+on_unknown = "prove"
+command.argv = ["sudo", "-i", "-u", "app", "sh", "/var/tmp/sudo.sh"]
+
+[[schedule]]
+namespace = "demo"
+name = "pause"
+manual = true
+command.argv = ["sleep", "3"]
+"""
 TASKS = """
 import os, time
 from fencepost import task
@@ -127,6 +141,30 @@ def test_jobs_that_outlast_the_limit_are_stopped_with_evidence(host):
     for _, attempt in results:
         assert "stopped by a shutdown of its host" in attempt["evidence"]
     host.run("systemctl enable fencepost-worker")
+
+
+def test_a_reboot_straight_after_a_restart_waits_for_jobs(host):
+    (run,) = start(host, "plain")
+    host.run("echo 'time.sleep(3)' >> /opt/jobs.py && systemctl restart fencepost-worker")  # a slow import
+    with host.rebooting():
+        until_ok(host, "journalctl --boot --unit fencepost-worker | grep host_shutdown")
+        host.run("cp jobs.py /opt; touch /var/tmp/enough", check=False)
+    assert finished(host, run)[0] == "Succeeded"
+
+
+def test_a_job_that_left_the_cgroup_through_sudo_is_not_proved_stopped(host):
+    host.put("sudo.toml", SUDO_SCHEDULE.encode())
+    host.run(f"echo '{WAIT.replace('NAME', 'sudo')}' > /var/tmp/sudo.sh")
+    host.run("useradd -m app; echo 'fencepost-worker ALL=(app) NOPASSWD: ALL' > /etc/sudoers.d/jobs")
+    assert "set command.user instead" in host.stdout_of("fencepost apply -f sudo.toml 2>&1")
+    (run,) = start(host, "sudo")
+    assert "fencepost-worker" not in host.stdout_of("grep ^0: /proc/$(cat /var/tmp/sudo.started)/cgroup")
+    host.run("systemctl kill --signal KILL fencepost-worker")
+    until_ok(host, f"fencepost show {run} --json | grep 'the supervisor'")
+    host.run("fencepost trigger demo/pause --wait")  # outlasts the worker's next check for a proof
+    host.run("kill -0 $(cat /var/tmp/sudo.started)")
+    assert json.loads(host.stdout_of(f"fencepost show {run} --json"))["state"] == "Unknown"
+    host.run("touch /var/tmp/enough")
 
 
 def test_a_reboot_while_the_worker_is_stopped_gives_no_false_success(host):

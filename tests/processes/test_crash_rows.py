@@ -94,7 +94,7 @@ if host.machine() is not None and os.geteuid() == 0:  # what a new boot takes he
     WORKERS = (*WORKERS, reboot)
 if CAN_CREATE_CGROUPS and host.machine() is not None:
     service = Row(
-        "service", "worker, keeper and command killed at once", "as a reboot", worker_stories.all_of_a_service_is_killed
+        "service", "worker, keeper and command killed at once", "Unknown", worker_stories.all_of_a_service_is_killed
     )
     WORKERS = (*WORKERS, service)
 OWNERS = (

@@ -8,8 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import ENVIRON, HANG_S, wait_for
+from tests.support.processes import ENVIRON, HANG_S, ROOT, wait_for
 
+_IMPORT_PATH = [ROOT, *(Path(each).absolute() for each in os.environ.get("PYTHONPATH", "").split(":") if each)]
+_ENVIRON = {**ENVIRON, "PYTHONPATH": ":".join(map(str, _IMPORT_PATH))}
+"""Keeps the packages of the host tests, such as Django."""
 UNSHARE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
 INIT = [
     sys.executable,
@@ -43,18 +46,25 @@ class Container:
         init: its first process, by its PID on the host.
     """
 
-    def __init__(self, argv, folder, log):
+    def __init__(self, argv, folder, log, pod=None):
+        """With `pod`, join that container's PID namespace, as with `shareProcessNamespace`."""
+        runtime = UNSHARE if pod is None else ["nsenter", f"--target={pod.init}", "--pid", "--mount", f"--wd={folder}"]
         with log.open("ab") as output:
             self._runtime = subprocess.Popen(
-                [*UNSHARE, *argv], cwd=folder, env=ENVIRON, stdin=subprocess.DEVNULL, stdout=output, stderr=output
+                [*runtime, *argv], cwd=folder, env=_ENVIRON, stdin=subprocess.DEVNULL, stdout=output, stderr=output
             )
         (self.init,) = wait_for("the container's init", lambda: children(self._runtime.pid))
+        wait_for("its program", lambda: Path(f"/proc/{self.init}/comm").read_text().strip() != runtime[0])
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
         self.kill()
+
+    @property
+    def namespace(self):
+        return Path(f"/proc/{self.init}/ns/pid")
 
     def terminate(self):
         os.kill(self.init, signal.SIGTERM)
@@ -68,7 +78,7 @@ class Container:
             return None
 
     def kill(self):
-        """Send SIGKILL, and wait until the kernel has emptied the namespace."""
+        """Send SIGKILL to its first process, and wait for its exit. That empties a namespace of its own."""
         if self._runtime.poll() is None:
             os.kill(self.init, signal.SIGKILL)
             self._runtime.wait()

@@ -379,6 +379,7 @@ class World:
         self.unknown_reason: str | None = None
         self.ended_late: dict[Key, Outcome] = {}
         self.empty_cgroups: set[str] = set()
+        self.ended_containers = set()
         self.submit_takes_s = 0.0
         self.disk_has_space = True
         self.written: dict[tuple[str, int, str], bytes] = {}
@@ -435,6 +436,9 @@ class World:
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         return self.ended_late.get((ref.run_id, ref.attempt))
+
+    def proof_of_container_end(self, earlier, _current):
+        return "its container has ended" if earlier in self.ended_containers else None
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
         return cgroup in self.empty_cgroups

@@ -6,6 +6,7 @@ import pytest
 
 from fencepost.worker.engine.base import WorkRef
 from fencepost.worker.engine.command import CommandEngine
+from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
@@ -204,7 +205,7 @@ def test_only_a_new_boot_of_the_same_machine_proves_that_nothing_is_alive(
     assert world.owner.attempts[RUN].state == "Unknown"
 
 
-IN_ITS_OWN = Host("m1 02:fc", "boot 1", "unit/1")
+IN_ITS_OWN = Host("m1 02:fc", "boot 1", "unit/1", is_confined=True)
 
 
 @pytest.mark.parametrize(
@@ -220,8 +221,28 @@ def test_an_earlier_incarnations_empty_cgroup_proves_that_nothing_is_alive(
     loop: VirtualLoop, world: World, emptied: str, next_host: Host | None, *, proved: bool
 ) -> None:
     killed_with_work(loop, world, IN_ITS_OWN)
-    world.empty_cgroups = {emptied}
+    world.empty_cgroups, world.alive = {emptied}, set()
     assert loop.run_until_complete(world.run_incarnation(host=next_host))
+    assert heard(world)[-1] is (Quiet if proved else CannotTell)
+
+
+@pytest.mark.parametrize(("is_confined", "alive"), [(False, set()), (False, {RUN}), (True, {RUN})])
+def test_an_empty_cgroup_is_only_evidence_if_the_job_could_leave_it_or_is_alive(loop, world, is_confined, alive):
+    killed_with_work(loop, world, Host("m1 02:fc", "boot 1", "unit/1", is_confined))
+    world.empty_cgroups, world.alive = {"unit/1"}, alive
+    until_s = loop.time() + 30
+    next_host = Host("m1 02:fc", "boot 1", "unit/2", is_confined=True)
+    assert loop.run_until_complete(world.run_incarnation(lambda: loop.time() > until_s, host=next_host))
+    assert Quiet not in heard(world)
+    assert "cgroup is empty, which is no proof" in world.owner.attempts[RUN].reports[-1].evidence
+
+
+@pytest.mark.parametrize(("boot", "has_ended", "proved"), [("1", True, True), ("1", False, False), ("2", True, False)])
+def test_the_end_of_a_container_is_a_proof_within_one_boot(loop, world, boot, has_ended, proved):
+    earlier = Container(100, 5, 6)
+    killed_with_work(loop, world, Host(None, "1", container=earlier))
+    world.ended_containers = {earlier} if has_ended else set()
+    assert loop.run_until_complete(world.run_incarnation(host=Host(None, boot, container=Container(100, 8, 9))))
     assert heard(world)[-1] is (Quiet if proved else CannotTell)
 
 
@@ -230,7 +251,7 @@ def test_an_attempt_is_proved_quiet_once_the_old_cgroup_empties(loop: VirtualLoo
 
     def proved() -> bool:
         if heard(world)[-1] is CannotTell:
-            world.empty_cgroups = {"unit/1"}
+            world.empty_cgroups, world.alive = {"unit/1"}, set()
         return heard(world)[-1] is Quiet
 
     assert loop.run_until_complete(world.run_incarnation(proved, host=Host("m1 02:fc", "boot 1", "unit/2")))

@@ -7,6 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
+from fencepost.worker.engine.container import Container
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, RemoteTarget, StreamName
 from fencepost.worker.protocol.slots import KindName
@@ -206,6 +207,10 @@ class HostEngine(Engine, Protocol):
 
     def delete_files(self, run_id: str, attempt: int) -> None:
         """Delete the files of an attempt whose run was pruned. Idempotent."""
+        ...
+
+    def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
+        """Say what confirms that every process of an earlier incarnation of this boot has exited; None if nothing."""
         ...
 
     def is_cgroup_empty(self, cgroup: str) -> bool:

@@ -1,6 +1,7 @@
 """A dedicated cgroup for each worker incarnation and its descendants.
 
-An empty cgroup proves that all of them have exited, even those that changed session, environment or parent.
+An empty cgroup proves that all of them have exited, even those that changed session, environment or parent, but only
+if none could leave it. `su` and `sudo -i` do, because `pam_systemd` moves them into a login session.
 """
 
 import os
@@ -35,16 +36,35 @@ def enter_new_cgroup() -> str:
     return own
 
 
+def is_confined() -> bool:
+    """Return whether descendants of this process lack the ordinary means of leaving the service's cgroup.
+
+    Those are root, capabilities, setuid programs, and the user's own systemd, which moves processes on request.
+    """
+    try:
+        lines = Path("/proc/self/status").read_text(errors="replace").splitlines()
+    except OSError:
+        return False
+    status = {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
+    is_unprivileged = 0 not in os.getresuid() and not status.get("CapPrm", "?").strip("0")
+    return is_unprivileged and status.get("NoNewPrivs") == "1" and not _has_user_manager()
+
+
+def _has_user_manager() -> bool:
+    return os.access(f"/run/user/{os.geteuid()}", os.F_OK)
+
+
 def is_empty(earlier: str) -> bool:
     """Return whether an earlier incarnation's cgroup is provably empty.
 
     It must be a sibling of this process's cgroup. A missing cgroup was empty, because the kernel removes no others. Any
-    process in the parent or in an unrelated sibling may have escaped from it, and voids the proof.
+    process in the parent or in an unrelated sibling may have escaped from it, and voids the proof. So does a user manager,
+    which may have started after that incarnation.
     """
     cgroup = Path(earlier)
     try:
         unit = _current_cgroup().parent
-        if cgroup.parent != unit or Path(unit, "cgroup.procs").read_text():
+        if cgroup.parent != unit or Path(unit, "cgroup.procs").read_text() or (os.geteuid() and _has_user_manager()):
             return False
         unrelated = [each for each in unit.iterdir() if each.is_dir() and not each.name.startswith(_PREFIX)]
         return not any(map(_is_populated, (cgroup, *unrelated)))

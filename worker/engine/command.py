@@ -25,11 +25,13 @@ from fencepost.worker.engine.base import (
 )
 from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.command_tree import leftover_warning
+from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.keeper_pool import Keeper, KeeperPool
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output import not_stored_warning
 from fencepost.worker.engine.output_folder import OutputFolder
+from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
@@ -216,6 +218,10 @@ class CommandEngine:
         if record is None or not record.is_final:
             return None
         return _attribute_stop(record, is_cancelled=ref.stop_requested)
+
+    def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
+        """Say what confirms that an earlier incarnation's container has ended; None if nothing does."""
+        return proof_of_end(earlier, current)
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
         """Return whether an earlier incarnation's cgroup provably has no processes."""

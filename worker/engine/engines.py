@@ -5,6 +5,7 @@ from typing import Final
 
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import Engine, HostEngine, Liveness, ReceiptIssuer, Work, WorkRef
+from fencepost.worker.engine.container import Container
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
 
@@ -77,6 +78,10 @@ class Engines:
     def delete_files(self, run_id: str, attempt: int) -> None:
         """Delete the stored output and keeper record of a pruned attempt."""
         self._host.delete_files(run_id, attempt)
+
+    def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
+        """Say what confirms that an earlier incarnation's container has ended; None if nothing does."""
+        return self._host.proof_of_container_end(earlier, current)
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
         """Return whether an earlier incarnation's cgroup provably has no processes."""

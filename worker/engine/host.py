@@ -164,6 +164,22 @@ def children(parent: int) -> list[Process]:
         return []
 
 
+def unrelated_processes(since_ticks: int) -> list[Process]:
+    """Return the running processes started since then, except this one, its ancestors and its descendants.
+
+    Raises:
+        OSError: the scan is incomplete.
+    """
+    table, pid = _process_table(), os.getpid()
+    related = {each.pid for each in _descendants_in(table, pid)}
+    while pid in table and pid not in related:
+        related.add(pid)
+        pid = table[pid].parent
+    return [
+        each for each in table.values() if each.alive and each.started_ticks >= since_ticks and each.pid not in related
+    ]
+
+
 def find_by_environment(run_id: str, attempt: int) -> list[Process]:
     """Return the running processes whose initial environment has this run ID and attempt number; [] on failure."""
     try:

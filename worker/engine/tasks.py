@@ -15,9 +15,11 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import instrumentation, stuck_code
 from fencepost.worker.engine.base import Liveness, StillRunning, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.cgroup import is_empty
+from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.loop_watchdog import LoopWatchdog
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
+from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_attempt import (
@@ -142,6 +144,10 @@ class TaskEngine:
 
     def delete_files(self, run_id: str, attempt: int) -> None:
         """Do nothing: in-process tasks leave no files (see `base.HostEngine`)."""
+
+    def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
+        """Say what confirms that an earlier incarnation's container has ended (see `base.HostEngine`)."""
+        return proof_of_end(earlier, current)
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
         """Return whether an earlier incarnation's cgroup is empty (see `base.HostEngine`)."""

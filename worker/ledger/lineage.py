@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from enum import Enum
 
+from fencepost.worker.engine.container import Container
 from fencepost.worker.protocol import Binding
 from fencepost.worker.protocol.history import HistoryMark, Witnessed, may_repeat_number
 
@@ -28,11 +29,15 @@ class Host:
         machine: a unique machine identity; None if there is no reliable one, as in a container.
         boot: the boot ID.
         cgroup: the incarnation's dedicated cgroup, if it has one.
+        is_confined: its jobs cannot leave that cgroup.
+        container: its PID namespace, if it runs in a container.
     """
 
     machine: str | None
     boot: str
     cgroup: str | None = None
+    is_confined: bool = False
+    container: Container | None = None
 
     def was_rebooted_since(self, earlier: "Host | None") -> bool:
         """Return whether this is the same machine after a reboot, which proves that earlier processes are gone."""

@@ -16,6 +16,9 @@ from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 _RESTARTED: Final = "the host has rebooted, so the job is not running and cannot start"
 _EMPTIED: Final = "the previous worker's cgroup is empty, so the job is not running and cannot start"
+_EMPTIED_UNCONFINED: Final = (
+    "; the previous worker's cgroup is empty, which is no proof: a process can leave it, for example with su or sudo -i"
+)
 _ENDS_WITH_WORKER: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.is_delivery)
 _RUNS_ON_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_on_host)
 _SENDER_EXITED: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
@@ -56,6 +59,8 @@ def recover_rows(
         proof = _SENDER_EXITED if row.kind in _ENDS_WITH_WORKER else _proof_of_stop(row, engine, host)
         if proof is not None:
             loss = MarkLost(f"{proof}; before that: {loss.evidence}", quiet=True)
+        elif note := _cgroup_evidence(row, engine, host):
+            loss = MarkLost(loss.evidence + note, loss.alive, loss.quiet)
         commands.append((key, loss))
         _log.warning("attempt_lost", run_id=key[0], attempt=key[1], evidence=loss.evidence)
     return resumed, commands
@@ -96,25 +101,41 @@ def recheck_lost(
         return outcome_command(outcome)
     if row.quiet:
         return None
-    proof = _proof_of_stop(row, engine, host)
+    proof = _proof_of_stop(row, engine, host, may_scan=scan_processes or not row.alive)
     if proof is not None:
         return MarkLost(f"{proof}; before that: {row.evidence}", quiet=True)
     if row.kind == "pod":  # may also be found running again, after an outage
         now = engine.check_liveness(work_ref(row))
         return None if now.alive == row.alive else MarkLost(now.description, now.alive)
     if row.alive and scan_processes and not (now := engine.check_liveness(work_ref(row))).alive:
-        return MarkLost(f"the surviving processes have exited; {now.description}")
+        return MarkLost(f"the surviving processes have exited; {now.description}{_cgroup_evidence(row, engine, host)}")
     return None
 
 
-def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None) -> str | None:
-    """Describe the reboot or empty cgroup that proves an attempt stopped for good; None without such proof."""
+def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None, *, may_scan: bool = True) -> str | None:
+    """Describe what proves that an attempt stopped for good: a reboot, its container's end or an empty cgroup."""
     if host is None or row.host is None or row.kind not in _RUNS_ON_HOST:
         return None
     if host.was_rebooted_since(row.host):
         return _RESTARTED
+    container = row.host.container if row.host.boot == host.boot and row.host != host else None
+    if container and host.container and (end := engine.proof_of_container_end(container, host.container)):
+        return f"{end}, so the job is not running and cannot start"
+    proof = _empty_cgroup(row, engine, host) if row.host.is_confined and may_scan else None
+    return None if proof is None or engine.check_liveness(work_ref(row)).alive else proof
+
+
+def _empty_cgroup(row: LedgerRow, engine: HostEngine, host: Host | None) -> str | None:
+    """Describe the empty cgroup of an attempt's earlier incarnation; None if it is not known to be empty."""
+    if host is None or row.host is None or row.kind not in _RUNS_ON_HOST:
+        return None
     earlier = row.host.cgroup if row.host.boot == host.boot else None
     return _EMPTIED if earlier not in {None, host.cgroup} and engine.is_cgroup_empty(earlier) else None
+
+
+def _cgroup_evidence(row: LedgerRow, engine: HostEngine, host: Host | None) -> str:
+    """Return a note to append if the attempt's cgroup is empty, although that proves nothing."""
+    return _EMPTIED_UNCONFINED if _empty_cgroup(row, engine, host) else ""
 
 
 def loss_command(row: LedgerRow, engine: Engine) -> MarkLost:

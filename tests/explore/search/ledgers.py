@@ -104,7 +104,7 @@ class LedgerModel:
 
     def host(self, incarnation: str) -> Host | None:
         """Return an incarnation's host and cgroup, if the search models keepers."""
-        return Host("m", "b", incarnation) if self._keeps else None
+        return Host("m", "b", incarnation, is_confined=True) if self._keeps else None
 
     def recheck_lost(self, task: Task, incarnation: str) -> Task | None:
         """Recheck a lost attempt and return the updated task, or None if unchanged."""

@@ -23,8 +23,8 @@ class CauseChecker:
         self.reruns: set[str] = set()
 
     def interrupted(self, key: Key, host: str) -> None:
-        """Check that only a shutdown of its host interrupts a command."""
-        is_shutting_down = self._world.live_workers[host].is_host_shutdown
+        """Check that only a shutdown of its host or container interrupts a command."""
+        is_shutting_down = self._world.live_workers[host].stops_jobs
         self._world.checker.report_all(f"work {key}", promises.check_stop_cause([is_shutting_down]))
 
     def stopped(self, key: Key) -> None:

@@ -17,6 +17,7 @@ from fencepost.worker.engine.base import (
     TemporarilyRefused,
     WorkRef,
 )
+from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, FailureReason, WebhookTarget
@@ -33,6 +34,9 @@ FOR_EVER_S = 1e6
 OK = 200
 NEVER_ENDS = 0.06  # share of misbehaving jobs
 PODS = 0.5  # share of misbehaving jobs that a restarted worker can reattach to
+CONTAINERS = 0.2  # share of hosts whose jobs all die with the worker
+CONFINED = 0.6  # share of hosts whose jobs cannot leave their cgroup
+ESCAPES = 0.5  # share of the other hosts' jobs
 STOP_DEADLINE_S = 1.5  # a job still running this long after a stop has an unknown outcome
 
 
@@ -96,6 +100,7 @@ class Work:
     completed: bool = False  # it did all its work, whereas a stopped job may exit with 0 early
     reported: bool = False  # its worker has seen its exit
     watched: bool = True
+    escaped: bool = False  # it left its cgroup, and a scan for its processes misses it
     given_up: bool = False  # its worker has stopped observing it and freed its slot
 
     @property
@@ -111,6 +116,8 @@ class Machine:
         self.works: dict[Key, Work] = {}
         self.boots = 1
         self.cgroups: dict[str, Incarnation] = {}
+        self.is_container = Random(f"{world.plan.seed} {name} is a container").random() < CONTAINERS
+        self.confines_jobs = Random(f"{world.plan.seed} {name} confines its jobs").random() < CONFINED
 
     def create_cgroup(self, life: Incarnation) -> str:
         """Register a new cgroup for a worker incarnation and return its name."""
@@ -119,9 +126,11 @@ class Machine:
         return name
 
     def is_empty(self, cgroup: str) -> bool:
-        """Return whether a cgroup's worker incarnation and all its jobs are dead."""
+        """Return whether a cgroup's worker incarnation and the jobs that stayed in it are dead."""
         life = self.cgroups[cgroup]
-        return not life.alive and not any(work.alive and work.life is life for work in self.works.values())
+        return not life.alive and not any(
+            work.alive and work.life is life and not work.escaped for work in self.works.values()
+        )
 
     def start(self, claim: Claim, behaviour: Behaviour, life: Incarnation) -> Work:
         """Start a job, check the slot and overlap limits, and schedule its exit."""
@@ -132,6 +141,7 @@ class Machine:
         )
         work = Work(key, task, claim.binding.schedule_id, behaviour, self.name, life, world.loop.now_s, now_ms)
         self.works[key] = work
+        work.escaped = not self.confines_jobs and Random(f"{world.plan.seed} {key} escapes").random() < ESCAPES
         mine = (each.task for each in self.works.values() if each.alive and each.life is life and not each.given_up)
         world.checker.report_all(self.name, promises.check_slots(slot_usage(world.plan, mine)))
         world.note("work starts", host=self.name, run=key)
@@ -160,7 +170,7 @@ class Machine:
             work.stopped, work.cause = True, cause if work.alive else None
             if cause is StopCause.SHUTDOWN and work.behaviour.reception is None:
                 self._world.checker.causes.interrupted(work.key, self.name)
-            elif not (cause is StopCause.SHUTDOWN and self._world.live_workers[self.name].is_host_shutdown):
+            elif not (cause is StopCause.SHUTDOWN and self._world.live_workers[self.name].stops_jobs):
                 self._world.checker.causes.stopped(work.key)
             if work.behaviour.stop_delay_s is not None:
                 self._world.loop.after(work.behaviour.stop_delay_s, None, self.end, work, work.behaviour.stop_exit_code)
@@ -171,7 +181,7 @@ class Machine:
         for work in self.works.values():
             if work.life is life:
                 work.watched = False
-            if work.alive and (power or (work.life is life and work.behaviour.dies_with_worker)):
+            if work.alive and (power or self.is_container or (work.life is life and work.behaviour.dies_with_worker)):
                 self.end(work, None)
 
 
@@ -189,6 +199,10 @@ class SimulatedWork:
 
     def interrupt(self) -> None:
         self.stop(StopCause.SHUTDOWN)
+
+    def kill(self) -> None:
+        if self._work.behaviour.reception is None and self._work.behaviour.lasts_s < FOR_EVER_S:
+            self._machine.end(self._work, -9)
 
     def release(self) -> None:
         pass
@@ -300,10 +314,14 @@ class SimulatedEngine:
             self._lost_results.add(work.key)
         return _outcome(work, work.exit_code)
 
+    def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
+        """Confirm only some restarts, as the kernel does."""
+        return "its container has ended" if earlier.namespace == current.namespace else None
+
     def is_cgroup_empty(self, cgroup: str) -> bool:
         return self._machine.is_empty(cgroup)
 
     def check_liveness(self, ref: WorkRef) -> Liveness:
         work = self._machine.works.get((ref.run_id, ref.attempt))
-        alive = work is not None and work.alive
+        alive = work is not None and work.alive and not work.escaped
         return Liveness("it is alive" if alive else "nothing of it is alive", alive)

@@ -11,6 +11,7 @@ import structlog
 
 from fencepost.worker.admission.client import ReplyLost, Unreachable
 from fencepost.worker.admission.http_client import HttpAdmission
+from fencepost.worker.engine.container import Container
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
@@ -128,22 +129,36 @@ class WorkerProcess:
             timing=world.timing.worker,
             hands_over=Random(f"{world.plan.seed} {host_name} hands over {self.ledger.life}").random() < HANDS_OVER,
             host_id=host_id_of(world.plan.seed, name),
-            host=Host(host_name, f"boot {self.machine.boots}", self._cgroup()),
+            host=self._host(),
         )
         host = world.network.hosts[host_name]
         host.life, host.powered = self.life, True
         world.loop.spawn(self.life, self._run())
+
+    def _host(self) -> Host:
+        machine = self.machine
+        if not machine.is_container:
+            return Host(self.host_name, f"boot {machine.boots}", self._cgroup(), machine.confines_jobs)
+        namespace = Random(f"{self.world.plan.seed} {self.host_name} namespace {self.ledger.life}").randrange(2)
+        container = Container(namespace, self.ledger.life, self.ledger.life)
+        return Host(None, f"{self.host_name} boot {machine.boots}", container=container)
 
     def _cgroup(self) -> str | None:
         """Create this incarnation's cgroup; return its name, or at random None to simulate a host without cgroups."""
         own = self.machine.create_cgroup(self.life)
         return own if Random(f"{self.world.plan.seed} {own}").random() < OWN_CGROUP else None
 
+    @property
+    def stops_jobs(self) -> bool:
+        """Whether its host or container is stopping."""
+        return self.is_host_shutdown or (self.stop_requested and self.machine.is_container)
+
     def stop(self, host_shutdown: bool = False) -> None:
         """Begin draining, as on SIGTERM. After a `host_shutdown`, the host reboots."""
         self.is_host_shutdown |= host_shutdown and not self.stop_requested
+        scope = Stopping.CONTAINER if self.machine.is_container else Stopping.PROCESS
         self.stop_requested = True
-        self.worker.drain(Stopping.HOST if host_shutdown else Stopping.PROCESS)
+        self.worker.drain(Stopping.HOST if host_shutdown else scope)
 
     async def _run(self) -> None:
         """Run the worker until it exits, check that the exit had a cause, and kill the process."""

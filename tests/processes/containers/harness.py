@@ -64,14 +64,16 @@ class Site:
         shutil.copy(Path(__file__).with_name("jobs.py"), folder)
         (folder / "project.py").write_text('import jobs\nINSTALLED_APPS = ["fencepost.django"]\n')
 
-    def container(self, argv):
-        return Container(argv, self.folder, self.cluster.log("worker"))
+    def container(self, argv, pod=None):
+        return Container(argv, self.folder, self.cluster.log("worker"), pod)
 
     def start_jobs(self, engines):
         self.cluster.apply("".join(map(schedule, engines)))
         for engine in engines:
             assert self.cluster.cli("trigger", f"test/{engine}").returncode == 0
         wait_for("every job to start", lambda: all(map(self.effects, engines)))
+        for engine in engines:
+            wait_for("its receipt", lambda engine=engine: self.run(engine)["attempts"][0]["state"] == "Accepted")
 
     def discard_disk(self):
         for ledger in list(self.cluster.dir.glob("data/worker1/*/")):

@@ -1,15 +1,24 @@
 """What each container event does to a long job of each engine. Effects are counted from a file."""
 
-import functools
+import os
+import signal
+import sys
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
 import pytest
 
-from tests.processes.containers.harness import PROGRAMS, engines_of, running_site
-from tests.support.processes import HANG_S
-from tests.support.side_effects import release_jobs
+from fencepost.worker.engine import host
+from fencepost.worker.lost_work import CHECK_INTERVAL_S
+from tests.processes.containers.harness import ENGINES, PROGRAMS, engines_of, running_site
+from tests.support.pid_namespaces import children
+from tests.support.processes import HANG_S, wait_for
+from tests.support.side_effects import command_schedule, release_jobs
 
 pytestmark = pytest.mark.processes
+
+PAUSE = [sys.executable, "-Sc", "import signal; signal.signal(signal.SIGCHLD, signal.SIG_IGN); signal.pause()"]
 
 
 @dataclass(frozen=True)
@@ -36,10 +45,10 @@ AFTER_STOP = {
 }
 
 
-def results(site, program):
+def results(site, program, *states):
     found = {}
     for engine in engines_of(program):
-        run = site.wait_for_state(engine, "Succeeded", "Failed", "Quiesced", "Unknown")
+        run = site.wait_for_state(engine, *states)
         found[engine] = Result(run["state"], [each["state"] for each in run["attempts"]], site.effects(engine))
     return found
 
@@ -54,24 +63,94 @@ def stop_and_replace(folder, program, *, grace_s, **timing):
         site.discard_disk()
         release_jobs(folder)
         with site.container(PROGRAMS[program]):
-            return results(site, program)
+            return results(site, program, "Succeeded", "Failed", "Quiesced", "Unknown")
+
+
+def kill_and_restart(folder, program):
+    """Kill the container, and restart it on its volume until the kernel reuses the namespace's number."""
+    with running_site(folder) as site:
+        with site.container(PROGRAMS[program]) as old:
+            site.start_jobs(engines_of(program))
+            number = old.namespace.stat().st_ino
+
+        def restart():
+            with site.container(PROGRAMS[program]) as new:
+                return new.namespace.stat().st_ino == number and results(site, program, "Quiesced")
+
+        return wait_for("the same number", restart)
+
+
+def kill_and_restart_unconfirmed(folder, program):
+    """The same while something keeps the empty namespace in existence, so that nothing confirms its end."""
+    with running_site(folder) as site, site.container(PROGRAMS[program]) as old, old.namespace.open():
+        site.start_jobs(engines_of(program))
+        old.kill()
+        return restart_without_proof(site, program)
+
+
+def kill_worker_only(folder, program):
+    """Kill a worker whose container lives on with its jobs, and start another container on the same volume."""
+    with running_site(folder) as site, site.container(PAUSE) as pod:
+        with site.container(PROGRAMS[program], pod):
+            site.start_jobs(engines_of(program))
+        return restart_without_proof(site, program)
+
+
+def restart_without_proof(site, program):
+    with site.container(PROGRAMS[program]):
+        results(site, program, "Unknown", "Quiesced")
+        wait_for_rechecks(site)
+        return results(site, program, "Unknown", "Quiesced")
+
+
+def wait_for_rechecks(site):
+    """Return once the worker has checked its lost attempts again, by running a job that outlasts the interval."""
+    site.cluster.apply(command_schedule("pause", f"sleep {CHECK_INTERVAL_S * 1.5}", every="365d"))
+    assert site.cluster.cli("trigger", "test/pause", "--wait").returncode == 0
+
+
+def kill_and_restart_in_pod(folder, program):
+    """Kill the worker in a PID namespace that outlives it, and only later its other processes."""
+    with running_site(folder) as site, site.container(PAUSE) as pod:
+        with site.container(PROGRAMS[program], pod):
+            site.start_jobs(engines_of(program))
+        with site.container(PROGRAMS[program], pod):
+            site.wait_for_state("blocking", "Unknown", "Quiesced")
+            wait_for_rechecks(site)
+            assert site.run("blocking")["state"] == "Unknown", "the daemon that it started is still running"
+            for orphan in children(pod.init):
+                for pid in (orphan, *(each.pid for each in host.descendants(host.key_of(orphan)))):
+                    with suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGKILL)
+            return results(site, program, "Quiesced")
 
 
 EVENTS = {
-    "short-drain": functools.partial(stop_and_replace, grace_s=HANG_S, drain_s=0.1, flush_s=4),
-    "stop-30s": functools.partial(stop_and_replace, grace_s=30),
-    "stop-10s": functools.partial(stop_and_replace, grace_s=10, termination_grace_s=10),
+    "short-drain": (partial(stop_and_replace, grace_s=HANG_S, drain_s=0.1, flush_s=4), AFTER_STOP),
+    "stop-30s": (partial(stop_and_replace, grace_s=30), AFTER_STOP),
+    "stop-10s": (partial(stop_and_replace, grace_s=10, termination_grace_s=10), AFTER_STOP),
+    "kill": (kill_and_restart, dict.fromkeys(ENGINES, QUIESCED)),
+    "kill-in-pod": (kill_and_restart_in_pod, dict.fromkeys(ENGINES, QUIESCED)),
+    "kill-unconfirmed": (kill_and_restart_unconfirmed, dict.fromkeys(ENGINES, UNKNOWN)),
+    "kill-worker-only": (kill_worker_only, dict.fromkeys(ENGINES, UNKNOWN)),
 }
 GATE = [("short-drain", "init")]
-EXTENDED = [*(("stop-30s", program) for program in PROGRAMS), ("stop-10s", "pid-1")]
-
-
-def expected(program, engine):
-    return UNKNOWN if (program, engine) == ("embedded", "blocking") else AFTER_STOP[engine]
+EXTENDED = [
+    *(("stop-30s", program) for program in PROGRAMS),
+    ("stop-10s", "pid-1"),
+    ("kill", "pid-1"),
+    ("kill", "embedded"),
+    ("kill-in-pod", "pid-1"),
+    ("kill-unconfirmed", "pid-1"),
+    ("kill-worker-only", "pid-1"),
+]
 
 
 @pytest.mark.parametrize(
     ("event", "program"), [*GATE, *(pytest.param(*each, marks=pytest.mark.extended) for each in EXTENDED)]
 )
 def test_each_engine(tmp_path, event, program):
-    assert EVENTS[event](tmp_path, program) == {each: expected(program, each) for each in engines_of(program)}
+    scenario, expected = EVENTS[event]
+    if expected is AFTER_STOP and program == "embedded":
+        expected = {**expected, "blocking": UNKNOWN}  # it cannot end its application's threads
+    assert scenario(tmp_path, program) == {each: expected[each] for each in engines_of(program)}

@@ -216,7 +216,7 @@ def host_is_started_again(worker: CrashWorker) -> None:
 
 
 def all_of_a_service_is_killed(worker: CrashWorker) -> None:
-    """Worker, keeper and command at once, as by `systemctl kill`: the next start finds its cgroup empty."""
+    """Worker, keeper and command at once, as by `systemctl kill`: a root job could have left its cgroup."""
     worker.enable_proofs()
     with delegated_cgroup(worker.worker_name) as unit:
         worker.mark.symlink_to(unit)
@@ -227,12 +227,8 @@ def all_of_a_service_is_killed(worker: CrashWorker) -> None:
         (unit / "cgroup.kill").write_text("1")
         worker.wait_for_exit()
         worker.start("delegated", "--own-cgroup")
-        shown = worker.until(run_id, "Quiesced")
-        assert attempts(shown) == [("Quiesced", "proved_quiet")]
-        assert "cgroup is empty" in shown["attempts"][0]["evidence"]
-        worker.release_jobs()
-        assert attempts(worker.until(worker.trigger(), "Succeeded")) == [SUCCEEDED], "the schedule must resume"
-        assert worker.effects() == [1, 1]
+        left_unknown(worker, run_id, "the supervisor", "died")
+        assert worker.effects() == [1]
 
 
 def keeper_is_killed(worker: CrashWorker) -> None:

@@ -1,5 +1,6 @@
 """A worker incarnation in its own cgroup, with real processes. Needs root, outside a container."""
 
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -100,3 +101,27 @@ def test_the_root_cgroup_is_not_a_dedicated_cgroup() -> None:
         pytest.skip("this process is in another one")
     with pytest.raises(OSError, match="not in a dedicated cgroup"):
         cgroup.enter_new_cgroup()
+
+
+CONFINED = """
+import os, sys
+from fencepost.worker.engine import cgroup
+if sys.argv[1] == "user":
+    os.setresuid(64123, 64123, 64123)
+print(cgroup.is_confined())
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize(
+    ("account", "options", "confined"),
+    [
+        ("user", ["--no-new-privs"], True),
+        ("user", [], False),
+        ("user", ["--no-new-privs", "--securebits=+no_setuid_fixup"], False),  # it keeps root's capabilities
+        ("root", ["--no-new-privs", "--bounding-set=-all"], False),
+    ],
+)
+def test_only_jobs_that_cannot_gain_privileges_are_confined(account, options, confined):
+    argv = ["setpriv", *options, sys.executable, "-c", CONFINED, account]
+    assert subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=True).stdout == f"{confined}\n"

@@ -1,0 +1,21 @@
+"""The identity of a container. Unlike `pid_namespace`, which reads it, this can be imported on any system."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Container:
+    """The PID namespace of a worker. Its fields are stored in the ledger, and compare only within one boot.
+
+    Attributes:
+        namespace: its inode number, which the kernel reuses once the namespace is destroyed.
+        init_ticks: when its PID 1 started; `worker_ticks` likewise.
+        name: the pod UID and container name, if the namespace belongs to one Kubernetes container.
+        instance: distinguishes the starts of that container.
+    """
+
+    namespace: int
+    init_ticks: int
+    worker_ticks: int
+    name: str | None = None
+    instance: str | None = None
