@@ -80,6 +80,11 @@ class Contact(Protocol):
         ...
 
     @property
+    def host(self) -> str | None:
+        """The name or instance ID of its host, if it reports one."""
+        ...
+
+    @property
     def denied_pools(self) -> frozenset[str]:
         """Pools that it lists but its credential does not allow."""
         ...
