@@ -2,8 +2,10 @@
 
 import os
 import re
+import runpy
 import subprocess
 import sys
+import tomllib
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -11,10 +13,30 @@ import pytest
 
 from tests.support.processes import HANG_S, ROOT, wait_for
 
+SCRIPT = ROOT / "deploy/helm/fencepost/files/volumes.py"
+
+
+@pytest.mark.parametrize(
+    ("extra", "timing"),
+    [
+        ("", {}),
+        ("timing.flush_s = 1", {"flush_s": 1}),
+        ("[timing]  # tuned\nflush_s = 1", {"flush_s": 1}),
+        ("timing = { flush_s = 1 }", {"flush_s": 1}),
+        ("timing = {}", {}),
+        ("[timing]\ntermination_grace_s = 7", {"termination_grace_s": 7}),
+    ],
+)
+def test_a_workers_configuration_combines_the_grace_period_with_extra_settings(extra, timing):
+    worker_config = runpy.run_path(str(SCRIPT))["worker_config"]
+    first, second = (tomllib.loads(worker_config(f'name = "w"\n{extra}\n[kubernetes]\n', n, 40)) for n in "12")
+    assert first == {"name": "w", "timing": {"termination_grace_s": 40} | timing, "kubernetes": {}}
+    assert second == first | {"copies": True}
+
 
 @pytest.mark.processes
 def test_setup_outlives_a_load_that_has_yet_to_report(tmp_path):
-    source = (ROOT / "deploy/helm/fencepost/files/volumes.py").read_text().replace('Path("/', 'Path("')
+    source = SCRIPT.read_text().replace('Path("/', 'Path("')
     for name in ("mnt/chart", "mnt/credentials", "etc/fencepost", "var/lib/fencepost", "node1"):
         (tmp_path / name).mkdir(parents=True)
     for name in ("node1", "operator", "recovery"):

@@ -17,7 +17,8 @@ from tests.support.helm import CHART, REQUIRED_VALUES, allow_pods, helm
 from tests.support.kube_api import shared_api_server
 from tests.support.kubelet import Kubelet
 from tests.support.pods import MARKS
-from tests.support.processes import HANG_S, Cluster, wait_for
+from tests.support.processes import HANG_S, ROOT, Cluster, wait_for
+from tests.support.releases import export_source
 from tests.support.system_calls import skip_unless_ci
 
 pytestmark = [*MARKS, pytest.mark.timeout(600)]
@@ -35,6 +36,7 @@ def render(values):
         ({"image": ""}, "set image"),
         ({"clusterId": ""}, "set clusterId"),
         ({"voter": {"replicas": 5}}, "replicas"),
+        ({"worker": {"terminationGracePeriodSeconds": 0}}, "terminationGracePeriodSeconds"),
         ({"console": {"tlsSecret": "tls"}}, "requires console.url"),
         ({"worker": {"pods": [allow_pods("default")]}}, "could mount Fencepost's credentials"),
     ],
@@ -69,6 +71,30 @@ def test_an_upgrade_restarts_only_the_pods_whose_configuration_changed():
     assert [each["metadata"]["name"] for each in after if each not in before] == ["fencepost-worker"]
 
 
+@pytest.mark.parametrize("options", [[], ["--reuse-values"]], ids=["new defaults", "reused values"])
+def test_an_installation_of_0_3_0_upgrades_to_two_workers(tmp_path, options):
+    api = shared_api_server()
+    namespace, jobs = api.new_namespace(), api.new_namespace()
+    export_source("95503831", tmp_path / "released")
+    values = REQUIRED_VALUES | {"worker": {"pods": [allow_pods(jobs)]}}
+    for command in (("install", tmp_path / "released" / CHART.relative_to(ROOT)), ("upgrade", CHART, *options)):
+        done = helm(api.admin_kubeconfig, command[0], "fencepost", *command[1:], f"-n={namespace}", values=values)
+        assert done.returncode == 0, done.stderr
+    spec = api.request("GET", f"/apis/apps/v1/namespaces/{namespace}/statefulsets/fencepost-worker")["spec"]
+    pod = spec["template"]["spec"]
+    assert (spec["replicas"], pod["terminationGracePeriodSeconds"]) == (2, 40)
+    assert [each["topologyKey"] for each in pod["topologySpreadConstraints"]] == ["kubernetes.io/hostname"]
+    (budget,) = api.request("GET", f"/apis/policy/v1/namespaces/{jobs}/poddisruptionbudgets")["items"]
+    assert budget["spec"]["minAvailable"] == 1_000_000
+
+
+def test_the_grace_period_reaches_the_pod_and_the_worker():
+    objects = yaml.safe_load_all(render({"worker": {"terminationGracePeriodSeconds": 600}}).stdout)
+    voter, worker = (each["spec"]["template"]["spec"] for each in objects if each["kind"] == "StatefulSet")
+    assert (voter["terminationGracePeriodSeconds"], worker["terminationGracePeriodSeconds"]) == (40, 600)
+    assert {"name": "GRACE_PERIOD_S", "value": "600"} in worker["initContainers"][0]["env"]
+
+
 class Release:
     """An installation of the chart with empty volumes and no container started. `cleanup` stops its processes."""
 
@@ -91,13 +117,13 @@ class Release:
         done = helm(api.admin_kubeconfig, "install", "fencepost", CHART, f"--namespace={namespace}", values=values)
         assert done.returncode == 0, done.stderr
         assert LOAD in done.stdout
-        *self.voters, self.worker = (
+        *self.voters, self.worker, self.second_worker = (
             ChartPod(api, each, each["spec"]["ordinals"]["start"] + index, folder)
             for each in api.request("GET", f"/apis/apps/v1/namespaces/{namespace}/statefulsets")["items"]
             for index in range(each["spec"]["replicas"])
         )
         self.kubelet = cleanup.enter_context(Kubelet(api, jobs, folder / "jobs"))
-        for pod in (*self.voters, self.worker):
+        for pod in (*self.voters, self.worker, self.second_worker):
             cleanup.callback(pod.kill)
 
     def archive(self, name):
@@ -173,6 +199,9 @@ def test_a_release_survives_new_addresses_a_lost_volume_and_a_restore(release, t
         pod.start_after_setup(container)
     release.wait_until_ready()
     assert (worker.data / "worker1.pem").read_text() == renewed
+
+    release.second_worker.start_after_setup("worker")
+    wait_for("both workers", lambda: "worker1/" in release.cli("status").stdout)
 
     # A voter with a lost volume refuses `load` and does not vote until an operator accepts the new disk.
     third.kill()

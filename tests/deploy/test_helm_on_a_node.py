@@ -87,13 +87,13 @@ class Release:
             conditions = [each for pod in self.pods() for each in pod["status"].get("conditions", ())]
             return sum((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
 
-        wait_for("three voters and the worker", lambda: count() == 4, LONG_S)
+        wait_for("three voters and two workers", lambda: count() == 5, LONG_S)
 
     def install(self):
         """Follow steps 2 to 4, enforcing the `restricted` Pod Security Standard."""
         Cluster(self.folder, tls=True)
         (self.folder / "deploy").symlink_to(CHART.parents[1])
-        for n in range(4):
+        for n in range(5):
             self.add_volume(f"volume{n}")
         self.run_documented("create namespace fencepost", "create namespace jobs", "create secret")
         self.run("kubectl label namespace fencepost pod-security.kubernetes.io/enforce=restricted")

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A disposable single-node Kubernetes with a real kubelet, containerd and runc. It needs root and no image registry.
+# A disposable Kubernetes node with a real kubelet, containerd and runc. It needs root and no image registry.
 #
 #   kubernetes-node.sh check            print why the node cannot run: status 3 for the host, 4 for a missing program
 #   kubernetes-node.sh up               start; returns when a pod can run
@@ -9,6 +9,11 @@
 #   kubernetes-node.sh stop NAME [SIG]  stop a daemon; containers keep running
 #   kubernetes-node.sh start NAME       start it again
 #   kubernetes-node.sh reboot [--wipe]  kill every process and boot again; --wipe loses containerd's records
+#   kubernetes-node.sh off              kill every process, and keep the disk
+#   kubernetes-node.sh partition|heal   cut or restore a second node's link to the first; containers keep running
+#
+# With JOIN set to a running node's NODE_DIR, these commands control a second node of its cluster, which runs only
+# containerd and a kubelet. Give it its own NODE_DIR and NODE_NAME, and take it down first. Pods of both reach each other.
 #
 # Daemons: etcd apiserver controllers scheduler containerd kubelet dns. Their logs are in $NODE_DIR/log.
 # The image localhost/busybox:1 is preloaded. There is no kube-proxy, so only headless Services and the API's work.
@@ -30,10 +35,15 @@ BUSYBOX=$RUNTIME/bin/busybox
 : "${KUBELET_CONFIG:=}"         # more lines of KubeletConfiguration
 : "${CONTROLLER_FLAGS:=}"       # such as --node-monitor-grace-period=20s
 : "${LIFELINE:=}"               # a FIFO; the node powers off when its last writer exits
-export NODE_DIR NODE_NAME START_TIMEOUT KUBELET_CONFIG CONTROLLER_FLAGS
+: "${JOIN:=}"                   # the first node's NODE_DIR
+export JOIN NODE_DIR NODE_NAME START_TIMEOUT KUBELET_CONFIG CONTROLLER_FLAGS
 
 SELF=$(realpath "$0")
-NODE_IP=10.244.0.1
+CLUSTER_DIR=${JOIN:-$NODE_DIR}
+DNS_IP=10.244.0.1
+NODE_IP=$DNS_IP
+[ -z "$JOIN" ] || NODE_IP=10.244.1.1
+LINK=10.250.0 # between two nodes; the first has .1 and the second .2
 API_IP=10.96.0.1 # the `kubernetes` Service's address; listening on it replaces kube-proxy
 CGROUP=kubernetes-node-$(printf %s "$NODE_DIR" | cksum | cut -d' ' -f1)
 
@@ -79,9 +89,9 @@ remove_cgroups() {
 exec_in_cgroups() {
   local group pid=$BASHPID
   while read -r group; do echo "$pid" >"$group/cgroup.procs"; done <"$NODE_DIR/cgroups"
-  exec env -i PATH="$PATH" HOME="$NODE_DIR" LANG=C.UTF-8 KUBECONFIG="$NODE_DIR/admin.kubeconfig" \
+  exec env -i PATH="$PATH" HOME="$NODE_DIR" LANG=C.UTF-8 KUBECONFIG="$CLUSTER_DIR/admin.kubeconfig" \
     NODE_DIR="$NODE_DIR" NODE_NAME="$NODE_NAME" START_TIMEOUT="$START_TIMEOUT" CONTROLLER_FLAGS="$CONTROLLER_FLAGS" \
-    LIFELINE="$LIFELINE" "$@"
+    LIFELINE="$LIFELINE" JOIN="$JOIN" "$@"
 }
 
 on_node() {
@@ -96,7 +106,7 @@ issue_certificate() { # NAME SUBJECT [OPENSSL OPTION...]
 
 write_credentials() {
   local name signed=(-CA "$NODE_DIR/pki/ca.crt" -CAkey "$NODE_DIR/pki/ca.key" -addext basicConstraints=CA:FALSE)
-  issue_certificate ca /CN=test-ca
+  if [ -n "$JOIN" ]; then cp "$JOIN"/pki/ca.{crt,key} "$NODE_DIR/pki"; else issue_certificate ca /CN=test-ca; fi
   issue_certificate server /CN=apiserver "${signed[@]}" -addext \
     "subjectAltName=IP:$API_IP,IP:127.0.0.1,DNS:kubernetes.default.svc"
   issue_certificate admin /O=system:masters/CN=admin "${signed[@]}"
@@ -115,7 +125,7 @@ END
 }
 
 write_configuration() {
-  echo "nameserver $NODE_IP" >"$NODE_DIR/resolv.conf"
+  echo "nameserver $DNS_IP" >"$NODE_DIR/resolv.conf"
   cat >"$NODE_DIR/Corefile" <<END
 . {
   bind $NODE_IP
@@ -153,7 +163,7 @@ protectKernelDefaults: true # fail rather than change a kernel setting
 makeIPTablesUtilChains: false
 volumePluginDir: /var/lib/kubelet/volume-plugins
 resolvConf: $NODE_DIR/resolv.conf
-clusterDNS: [$NODE_IP]
+clusterDNS: [$DNS_IP]
 clusterDomain: cluster.local
 # The host's disk and memory are shared: never evict pods or delete images because of them.
 evictionHard: {memory.available: "0%", nodefs.available: "0%", nodefs.inodesFree: "0%", imagefs.available: "0%"}
@@ -182,12 +192,32 @@ build_images() (
   tar -cf ../images.tar manifest.json busybox.json pause.json layer.tar
 )
 
+in_first_network() { nsenter --target "$(cat "$JOIN/init.pid")" --net "$@"; }
+
+partition() { in_first_network ip link set "$NODE_NAME" down; }
+
+heal() {
+  in_first_network ip link set "$NODE_NAME" up
+  in_first_network ip route replace "${NODE_IP%.*}.0/24" via "$LINK.2"
+}
+
+connect() {
+  local forward='echo 1 >/proc/sys/net/ipv4/ip_forward' # of that network namespace only
+  in_first_network ip link delete "$NODE_NAME" 2>/dev/null || true
+  in_first_network ip link add "$NODE_NAME" type veth peer name uplink netns "$(cat "$NODE_DIR/init.pid")"
+  in_first_network ip address add "$LINK.1/30" dev "$NODE_NAME"
+  in_first_network sh -c "$forward"
+  heal
+  on_node sh -ec "ip address add $LINK.2/30 dev uplink; ip link set uplink up; ip route add default via $LINK.1; $forward"
+}
+
 power_on() {
   rm -f "$NODE_DIR"/{init.pid,booted,cgroups}
   create_cgroups
   (exec_in_cgroups setsid unshare --net --mount --pid --ipc --uts --cgroup --fork "$SELF" _init) \
     </dev/null >>"$NODE_DIR/log/init.log" 2>&1 &
   wait_for "the namespaces" test -e "$NODE_DIR/booted"
+  [ -z "$JOIN" ] || connect
   on_node "$SELF" _boot
 }
 
@@ -274,7 +304,7 @@ init() {
   mount --make-rshared / # within this namespace only: unshare has detached it from the host
   hostname "$NODE_NAME"
   ip link set lo up
-  ip address add "$API_IP/32" dev lo
+  [ -n "$JOIN" ] || ip address add "$API_IP/32" dev lo
   ip link add pods address 02:00:00:00:00:01 type bridge
   ip address add "$NODE_IP/24" dev pods
   ip link set pods up
@@ -284,12 +314,13 @@ init() {
 }
 
 boot() {
-  local name
-  for name in etcd containerd apiserver; do start "$name"; done
+  local name first=(etcd containerd apiserver) later=(controllers scheduler kubelet dns)
+  [ -z "$JOIN" ] || first=(containerd) later=(kubelet)
+  for name in "${first[@]}"; do start "$name"; done
   wait_for containerd ctr version
   ctr --namespace k8s.io images import "$NODE_DIR/images.tar" >/dev/null
   wait_for "the API server" kubectl get --raw /readyz
-  for name in controllers scheduler kubelet dns; do start "$name"; done
+  for name in "${later[@]}"; do start "$name"; done
   wait_for "the default service account" kubectl get serviceaccount default
   wait_for "the kubelet" kubectl get --raw "/api/v1/nodes/$NODE_NAME/proxy/healthz"
   wait_for "the node" is_schedulable
@@ -336,7 +367,8 @@ stop() {
 }
 
 case ${1:-} in
-  check | up | down) "$1" ;;
+  check | up | down | partition | heal) "$1" ;;
+  off) power_off ;;
   reboot) reboot "${2:-}" ;;
   exec) on_node "${@:2}" ;;
   import) on_node ctr --namespace k8s.io images import "$(realpath "$2")" ;;

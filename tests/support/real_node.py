@@ -1,4 +1,4 @@
-"""A single-node Kubernetes with a real kubelet, containerd and runc, and Fencepost running pods on it."""
+"""Kubernetes on one or two nodes with a real kubelet, containerd and runc, and Fencepost running pods on it."""
 
 import json
 import os
@@ -57,6 +57,17 @@ class RealNode(ApiClient):
 
     def kubectl(self, *words, stdin=""):
         return self.control("exec", "kubectl", *words, stdin=stdin)
+
+    @contextmanager
+    def second_node(self):
+        """Join `node2` to this cluster, and yield it for `control`, such as `off`, `partition` and `heal`."""
+        environ = {**self._environ, "JOIN": str(self.folder), "NODE_NAME": "node2"}
+        second = RealNode(self.folder.with_name("node2"), self.port, environ)
+        try:
+            second.control("up")
+            yield second
+        finally:
+            second.control("down")
 
 
 class _Relay(socketserver.BaseRequestHandler):

@@ -27,6 +27,13 @@ voter:
   extraConfig: ""
 
 worker:
+  # With two or more, work continues when one's node is lost, and the others adopt its pods and remote jobs.
+  replicas: 2
+  # Workers are spread evenly over the values of this node label. Empty lets them share a node.
+  spreadKey: kubernetes.io/hostname
+  # The time in which a stopping worker finishes or stops its commands, tasks and webhooks. Job pods keep running.
+  terminationGracePeriodSeconds: 40
+  # These two apply to each worker.
   storage: {size: 5Gi, className: ""}
   slots: 100
   pools: [default]
@@ -35,6 +42,11 @@ worker:
   # Where each Fencepost namespace may run pods. The Kubernetes namespaces and service accounts must exist.
   #   - {namespace: billing, kubernetesNamespace: billing-jobs, serviceAccounts: [default]}
   pods: []
+  # Add a PodDisruptionBudget to each of those namespaces, so that a node drain waits for running jobs.
+  # Turn it off if they have one already: Kubernetes refuses to evict a pod that has two.
+  protectPods: true
+  # Let workers read nodes, to show an out-of-service taint as evidence. This needs a ClusterRole.
+  readNodes: true
   # For each Fencepost namespace, an existing Secret whose keys jobs can use as { secret = "KEY" }.
   secrets: {}
   resources:

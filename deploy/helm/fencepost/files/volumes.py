@@ -10,6 +10,7 @@ until `fencepost voter replace`.
 import fcntl
 import http.client
 import os
+import re
 import shutil
 import ssl
 import subprocess
@@ -124,12 +125,35 @@ def extract_directory(target: Path) -> None:
     fsync(target)
 
 
-def set_up_worker() -> None:
+def worker_config(text: str, ordinal: str, grace_s: int) -> str:
+    """Return a worker's configuration. Settings from `worker.extraConfig`, which is part of `text`, take precedence.
+
+    All workers use the credential worker1. The first has its name, and the others are instances of it.
+    """
+    try:
+        given = tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        sys.exit(f"worker.extraConfig is not valid TOML: {error}")
+    if ordinal != "1" and "copies" not in given:
+        text = f"copies = true\n{text}"
+    timing, setting = given.get("timing", {}), f"termination_grace_s = {grace_s}"
+    if not isinstance(timing, dict) or "termination_grace_s" in timing:
+        return text
+    # TOML allows a table to be defined in only one place.
+    if table := re.search(r"(?m)^\s*\[\s*timing\s*\].*\n?", text):
+        return f"{text[: table.end()]}\n{setting}\n{text[table.end() :]}"
+    if inline := re.search(r"(?m)^\s*timing\s*=\s*\{", text):
+        return f"{text[: inline.end()]} {setting}{',' if timing else ''}{text[inline.end() :]}"
+    return f"timing.{setting}\n{text}"
+
+
+def set_up_worker(ordinal: str) -> None:
     """Install the configuration and secrets. Keep the worker's renewed certificate unless the Secret's has changed."""
     copy_secret(CREDENTIALS, CONFIG / "credentials")
     for namespace in SECRETS.glob("*"):
         copy_secret(namespace, CONFIG / "secrets" / namespace.name)
-    shutil.copyfile(CHART / "worker.toml", CONFIG / "worker.toml")
+    config = worker_config((CHART / "worker.toml").read_text(), ordinal, int(os.environ["GRACE_PERIOD_S"]))
+    (CONFIG / "worker.toml").write_text(config)
     (DATA / "worker1").mkdir(exist_ok=True)
     supplied = (CREDENTIALS / "worker1.pem").read_bytes()
     current, original = DATA / "worker1.pem", DATA / "worker1.original.pem"
@@ -151,10 +175,10 @@ def main() -> None:
             lock_until_exit(fcntl.LOCK_EX)  # this container's exit would kill a `load` that has yet to report success
         case ["load"], "1" | "2" | "3":
             load_voter(f"node{ordinal}")
-        case ["worker"], "1":
-            set_up_worker()
-        case ["voter" | "worker" | "load"], _:
-            sys.exit("the chart runs three voters and one worker; scale this StatefulSet back")
+        case ["worker"], _:
+            set_up_worker(ordinal)
+        case ["voter" | "load"], _:
+            sys.exit("the chart runs three voters; scale this StatefulSet back")
         case _:
             sys.exit("usage: volumes.py voter|worker|load")
 

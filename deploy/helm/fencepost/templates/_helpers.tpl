@@ -25,12 +25,25 @@ labels: {{- include "fencepost.labels" . | nindent 2 }}
 {{- toJson $urls }}
 {{- end }}
 
-{{/* The pod settings that voters and the worker share. Takes (list $ COMPONENT_VALUES). */}}
+{{/* A component's grace period. Takes its values.
+Like other values added after 0.3.0, it is read with `dig`: `helm upgrade --reuse-values` ignores new defaults. */}}
+{{- define "fencepost.grace" -}}
+{{ dig "terminationGracePeriodSeconds" 40 . | int }}
+{{- end }}
+
+{{/* The Kubernetes namespaces of job pods, as a JSON array. Takes $. */}}
+{{- define "fencepost.jobNamespaces" -}}
+{{- $namespaces := list }}
+{{- range .Values.worker.pods }}{{ $namespaces = append $namespaces .kubernetesNamespace }}{{ end }}
+{{- uniq $namespaces | sortAlpha | toJson }}
+{{- end }}
+
+{{/* The pod settings that voters and workers share. Takes (list $ COMPONENT_VALUES). */}}
 {{- define "fencepost.pod" -}}
 # Makes the pause container PID 1, so that orphans are reaped and signals work during startup.
 shareProcessNamespace: true
 enableServiceLinks: false
-terminationGracePeriodSeconds: 40
+terminationGracePeriodSeconds: {{ include "fencepost.grace" (last .) }}
 securityContext:
   runAsNonRoot: true
   runAsUser: 7100

@@ -1,14 +1,25 @@
 {{- $worker := list $ "worker" -}}
-# A StatefulSet, so that a restarted worker finds its ledger and two workers never share it.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {{- include "fencepost.metadata" $worker | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {{- include "fencepost.labels" $worker | nindent 6 }}
+---
+# A StatefulSet, so that a restarted worker finds its ledger and job logs, and two workers never share them.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {{- include "fencepost.metadata" $worker | nindent 2 }}
 spec:
   serviceName: {{ .Release.Name }}-worker
-  replicas: 1
+  replicas: {{ dig "replicas" 2 .Values.worker | int }}
   ordinals: {start: 1}
   # Lets an upgrade replace a pod that cannot start.
   podManagementPolicy: Parallel
+  # Lets a restarted worker connect before the next one stops.
+  minReadySeconds: 10
   selector:
     matchLabels: {{- include "fencepost.labels" $worker | nindent 6 }}
   volumeClaimTemplates: {{- include "fencepost.claim" .Values.worker.storage | nindent 4 }}
@@ -22,6 +33,16 @@ spec:
       {{- include "fencepost.pod" (list $ .Values.worker) | nindent 6 }}
       serviceAccountName: {{ .Release.Name }}-worker
       automountServiceAccountToken: {{ not (empty .Values.worker.pods) }}
+      {{- with dig "spreadKey" "kubernetes.io/hostname" .Values.worker }}
+      # Unlike anti-affinity, this also schedules more workers than there are nodes.
+      topologySpreadConstraints:
+        - topologyKey: {{ quote . }}
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: {{- include "fencepost.labels" $worker | nindent 14 }}
+      {{- end }}
       initContainers:
         - name: setup
           {{- include "fencepost.container" (list $ .Values.worker 7100) | nindent 10 }}
@@ -29,6 +50,8 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: GRACE_PERIOD_S
+              value: {{ include "fencepost.grace" .Values.worker | quote }}
           volumeMounts:
             - {name: chart, mountPath: /mnt/chart}
             - {name: credentials, mountPath: /mnt/credentials}
@@ -41,10 +64,8 @@ spec:
         - name: worker
           {{- include "fencepost.container" (list $ .Values.worker 7100) | nindent 10 }}
           command: [fencepost, worker, --config, /etc/fencepost/worker.toml]
-          {{- if not (has "command" .Values.worker.serves | or (has "task" .Values.worker.serves)) }}
-          # Pods and remote jobs outlive the container; commands and tasks would not.
+          # Pods and remote jobs outlive the container. Commands and tasks are stopped within the grace period.
           args: [--hand-over]
-          {{- end }}
           volumeMounts:
             - {name: config, mountPath: /etc/fencepost, readOnly: true}
             - {name: data, mountPath: /var/lib/fencepost}

@@ -1,0 +1,9 @@
+{{- if dig "protectPods" true .Values.worker }}
+{{- range include "fencepost.jobNamespaces" . | fromJsonArray }}
+{{- $budget := $.Files.Get "files/job-budget.yaml" | fromYaml }}
+{{- $_ := set $budget.metadata "name" (printf "%s.%s-jobs" $.Release.Namespace $.Release.Name) }}
+{{- $_ := set $budget.metadata "namespace" . }}
+---
+{{ toJson $budget }}
+{{- end }}
+{{- end }}
