@@ -139,12 +139,14 @@ class Admission:
         if contact is None:  # out of order: respond, but ignore its stale contents
             listing = await self._read_listing(worker, message, {})
             return self._poll_reply(owned, worker, listing, relist=True)
-        is_new_report = owned.record_rollback_report(worker, report)
+        owned.record_rollback_report(worker, report)
+        is_stopped = message.witnessed is not None and message.witnessed.proof is not None
+        must_learn = is_stopped is (report is None)  # of the rollback, or of the restore that has resolved it
         if previous is None or previous.incarnation != incarnation:
             owned.deadline_check_mono_s = mono_s  # check the previous incarnation's attempts immediately
         self._runner.request_turn()
         may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the next poll completes a partial list
-        wait_s = min(message.wait_s, self._max_hold_s) if may_wait and not is_new_report else 0.0
+        wait_s = min(message.wait_s, self._max_hold_s) if may_wait and not must_learn else 0.0
         held_poll = owned.workers.polls.hold(worker)
         self._held_polls += 1
         try:

@@ -280,12 +280,11 @@ class OwnedEpoch:
             self.last_claims[claim.namespace] = number
             self.backlogs.record_claim(claim.namespace, claim.op.run_id, self.now_ms)
 
-    def record_rollback_report(self, worker: str, report: RollbackReport | None) -> bool:
-        """Store or clear the evidence in a worker's latest poll, drop that of evicted workers, and return if it is new."""
-        is_new = self.history.reports.pop(worker, None) is None and report is not None
+    def record_rollback_report(self, worker: str, report: RollbackReport | None) -> None:
+        """Store or clear the evidence in a worker's latest poll, and drop that of evicted workers."""
+        self.history.reports.pop(worker, None)
         if report is not None:
             self.history.reports = {**self.rollback_reports(), worker: report}
-        return is_new
 
     def rollback_reports(self) -> dict[str, RollbackReport]:
         """Return the evidence of known workers whose credentials are still valid."""

@@ -179,7 +179,9 @@ class Checker:
         if reply.status != 200:
             return
         if call.path == "/v1/poll":
-            self.crashes.polled(msgspec.json.decode(reply.body), reply)
+            polled, seen = msgspec.json.decode(reply.body), msgspec.json.decode(call.body).get("witnessed") or {}
+            self.expect(not polled["rollback"] and "proof" not in seen, f"false alarm of a rollback: {seen}")
+            self.crashes.polled(polled, reply)
             return
         asked, answers = msgspec.json.decode(call.body)["items"], msgspec.json.decode(reply.body)["items"]
         for item, answer in zip(asked, answers, strict=True):

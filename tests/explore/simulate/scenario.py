@@ -24,6 +24,8 @@ from tests.explore.simulate.operations.plans import draw_operations
 from tests.explore.simulate.operations.scenario import Scenario
 from tests.explore.simulate.overload import OverloadScenario, draw_overload
 from tests.explore.simulate.plan import FAULTY_S, Plan, draw, with_cache_size
+from tests.explore.simulate.reverts.plans import draw_reverts
+from tests.explore.simulate.reverts.scenario import RevertScenario
 from tests.explore.simulate.timings import permits_expire_early
 from tests.explore.simulate.twins import find_divergence
 from tests.explore.simulate.world import CLUSTER_ID, World
@@ -34,9 +36,16 @@ DRAW = {
     "faults": draw,
     "jobs": lambda seed: with_cache_size(draw_jobs(seed)),
     "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
+    "reverts": draw_reverts,
     "overload": draw_overload,
 }
-_SCENARIOS = {"operations": Scenario, "jobs": JobScenario, "backlog": BacklogScenario, "overload": OverloadScenario}
+_SCENARIOS = {
+    "operations": Scenario,
+    "jobs": JobScenario,
+    "backlog": BacklogScenario,
+    "reverts": RevertScenario,
+    "overload": OverloadScenario,
+}
 
 
 @dataclass(frozen=True)

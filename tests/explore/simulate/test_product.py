@@ -15,11 +15,12 @@ from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
 from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
 from tests.explore.simulate.plan import Plan, draw
 from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.reverts.oracle import Oracle as RevertOracle
 from tests.explore.simulate.scenario import DRAW, run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (10, 49)))
-PLANTED_IN = {"operations": OperationsOracle, "jobs": JobOracle, "backlog": BacklogOracle}
+PLANTED_IN = {"operations": OperationsOracle, "jobs": JobOracle, "backlog": BacklogOracle, "reverts": RevertOracle}
 ROOT = Path(__file__).parents[3]
 
 

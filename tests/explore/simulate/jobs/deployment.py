@@ -26,7 +26,7 @@ def endpoint(name, namespace=NAMESPACE):
 class Deployment:
     """Runs a plan, whose actions are the `do_` methods. Subclasses add `_create_oracle`, `_set_up` and `_finish`."""
 
-    timing = TIMING
+    timing, cluster_type = TIMING, Cluster
 
     def __init__(self, plan):
         self.plan, self.violations, self.transcript, self.hosts = plan, [], [], {}
@@ -50,7 +50,7 @@ class Deployment:
 
     async def _run(self):
         async with asyncio.TaskGroup() as tasks:
-            self.cluster = Cluster(self.plan, tasks, self.timing)
+            self.cluster = self.cluster_type(self.plan, tasks, self.timing)
             self.oracle = self._create_oracle()
             self.application = Application(self.cluster.now_s, self)
             await self.cluster.start()

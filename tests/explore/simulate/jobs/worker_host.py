@@ -117,7 +117,7 @@ class WorkerHost:
             life.alive = False
             self._admission.disconnect()
             self._scenario.application.kill(life)
-            self._ledger.close()
+            self.ledger.close()
             self._loop.after(RESTART_S, self._scenario.life, self._start)
 
     def _start(self):
@@ -125,7 +125,7 @@ class WorkerHost:
         clock, folder = scenario.cluster.clock, scenario.home / self._name
         self.lives.append(life)
         self._is_draining = False
-        self._ledger = Ledger.open(folder, worker=self._name, clock=clock, randomness=self._random)
+        self.ledger = Ledger.open(folder, worker=self._name, clock=clock, randomness=self._random)
         self._admission = DirectAdmission(scenario.cluster, scenario.life.context, self._name)
         advertised, loadable = map(signatures, scenario.application.tasks(self.release))
         task_engine = tasks.TaskEngine(loadable, clock, folder)
@@ -133,7 +133,7 @@ class WorkerHost:
         webhooks._client = scenario.application
         self._worker = Worker(
             places=Places(self._slots),
-            ledger=self._ledger,
+            ledger=self.ledger,
             engine=Engines(task_engine, {"task": task_engine, "webhook": webhooks}),
             admission=self._admission,
             clock=clock,

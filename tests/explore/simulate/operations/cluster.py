@@ -63,7 +63,7 @@ class Cluster:
         runner = self._runner = Runner(
             **shared, name="node1", voters=1, timing=self._timing, trusts_any_outage=self._trusts_any_outage
         )
-        self.admission = Admission(**shared, runner=runner, urls=URLS, timing=self._timing)
+        self.admission = self._create_admission(**shared, runner=runner, timing=self._timing)
         unused = {"relay": None, "timing": {}, "bearers": Authenticator([]), "join_config": JoinConfig(URLS)}
         management = Management(**shared, **unused, name="node1", owner=runner, randomness=self._random)
         self._routes = RouteTable((each.method, each.path, each) for each in management_routes(management))
@@ -73,6 +73,9 @@ class Cluster:
         assert runner.is_owner
         for delay_s in (0.2, 0.4):  # a new owner briefly defers schedules whose worker has not polled yet
             self.pulse_in(delay_s)
+
+    def _create_admission(self, **parts):
+        return Admission(**parts, urls=URLS, keys=lambda: [b"cluster token"])
 
     def pulse_in(self, delay_s):
         """Add an idle tick where the product relies on having one every second."""

@@ -1,0 +1,20 @@
+"""Revert plans: fixed seeds pass, and exercise every reaction to a rollback."""
+
+from collections import Counter
+
+import pytest
+
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.reverts.plans import draw_reverts
+from tests.explore.simulate.scenario import run_plan
+
+
+@pytest.mark.slow
+def test_fixed_seeds():
+    counts = Counter()
+    for seed in range(16):
+        with logs_silenced():
+            result = run_plan(draw_reverts(seed))
+        assert not result.violations, result.plan.to_json()
+        counts += result.oracle.counts
+    assert counts.keys() >= {"halts", "stopped workers", "reverts of old voters", "reruns"}
