@@ -140,8 +140,8 @@ class Admission:
             listing = await self._read_listing(worker, message, {})
             return self._poll_reply(owned, worker, listing, relist=True)
         owned.record_rollback_report(worker, report)
-        is_stopped = message.witnessed is not None and message.witnessed.proof is not None
-        must_learn = is_stopped is (report is None)  # of the rollback, or of the restore that has resolved it
+        # A worker learns at once of a rollback, and of the restore that has resolved one.
+        must_learn = message.witnessed is not None and (message.witnessed.proof is None) is not (report is None)
         if previous is None or previous.incarnation != incarnation:
             owned.deadline_check_mono_s = mono_s  # check the previous incarnation's attempts immediately
         self._runner.request_turn()

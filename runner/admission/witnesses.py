@@ -41,8 +41,8 @@ class Witnesses:
         Raises:
             NotApplied, OutcomeUnknown: this voter may have been deposed, so its being behind proves nothing.
         """
-        history, seen = owned.history, poll.witnessed
-        if seen is None or poll.generation != history.inherited.generation:
+        history, seen = owned.history, poll.witnessed or Witnessed(poll.epoch)  # all that a worker before 0.4 knows
+        if poll.generation != history.inherited.generation:
             return None
         if self._find(owned, seen) is not None and seen.token > history.token:
             await self._read_token(owned)

@@ -5,10 +5,12 @@ import shutil
 import pytest
 
 from tests.support.processes import Cluster, events, running_cluster, wait_for
+from tests.support.releases import release_build
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = pytest.mark.processes
 
+STOPPED = "rollback detected: the voters have lost history, and this worker starts no work"
 STATEMENT = ("--attester", "Olga", "--statement", "All old voters are permanently stopped", "--evidence", "stopped")
 
 
@@ -55,8 +57,7 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
         assert refused.returncode != 0
         assert "fencepost restore" in refused.stderr
         assert events(cluster, "node1", "rollback detected: the voters have lost history, and no work starts")
-        logged = "rollback detected: the voters have lost history, and this worker starts no work"
-        wait_for("the worker's error", lambda: events(cluster, "worker", logged))
+        wait_for("the worker's error", lambda: events(cluster, "worker", STOPPED))
 
         cluster.processes["node1"].terminate()
         cluster.processes.pop("node1").wait()
@@ -72,3 +73,54 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
         assert (status["rollback"], status["rollback_reports"], status["frozen"]) == (None, [], None)
         assert cluster.json("show", run_id)["state"] == "Unknown"
         assert launches(tmp_path, "charge").total() == 1
+
+
+@pytest.mark.extended
+def test_one_reverted_voter_of_three_halts_the_majority_that_it_forms(tmp_path):
+    with running_cluster(tmp_path, workers=0) as cluster:
+        cluster.apply(command_schedule("charge", RECORD_LAUNCH, every="365d"))
+        run_id = trigger(cluster, "charge")
+        data, snapshot = cluster.dir / "data" / "node2", tmp_path / "snapshot"
+        cluster.kill(*cluster.voters)
+        shutil.copytree(data, snapshot)
+        cluster.start("node1", "node2", "worker")
+        wait_for_state(cluster, run_id, "Succeeded")
+
+        cluster.kill("node1", "node2")
+        shutil.rmtree(data)
+        shutil.copytree(snapshot, data)
+        cluster.start("node2", "node3")
+        wait_for("the halt", lambda: (cluster.json("status") or {}).get("rollback"))
+        assert launches(tmp_path, "charge").total() == 1
+
+
+@pytest.mark.host
+def test_a_worker_stops_itself_when_a_voter_of_an_earlier_release_is_reverted(tmp_path):
+    old = release_build("0.3.0")
+    cluster = Cluster(tmp_path, voters=1, init_with=old)
+    data, snapshot = cluster.dir / "data" / "node1", tmp_path / "snapshot"
+
+    def start_voter():
+        cluster.start("node1", program=old)
+        cluster.wait_for_owner()
+
+    try:
+        start_voter()
+        cluster.apply(command_schedule("charge", RECORD_LAUNCH, every="365d"))
+        run_id = trigger(cluster, "charge")
+        cluster.kill("node1")
+        shutil.copytree(data, snapshot)
+        start_voter()
+        cluster.start("worker")
+        wait_for_state(cluster, run_id, "Succeeded")
+
+        cluster.kill("node1", "worker")
+        shutil.rmtree(data)
+        shutil.copytree(snapshot, data)
+        start_voter()
+        cluster.start("worker")
+        assert wait_for("the worker's error", lambda: events(cluster, "worker", STOPPED))[0]["run_id"] == run_id
+        wait_for_state(cluster, run_id, "Pending")
+        assert launches(tmp_path, "charge").total() == 1
+    finally:
+        cluster.stop()
