@@ -5,6 +5,7 @@ Without a handler, the signal would kill the worker before it adopts its jobs, a
 
 import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -15,9 +16,13 @@ _received_mono_s: Final[list[float]] = []
 
 
 def remember_sigterm() -> None:
-    """Record the first SIGTERM, and exit at the second. Does nothing outside the main thread."""
-    if threading.current_thread() is threading.main_thread():
+    """Record the first SIGTERM, and exit at the second. Does nothing outside Linux or the main thread.
+
+    A parent may have blocked the signal, so that one sent during the interpreter's startup is delivered now.
+    """
+    if sys.platform == "linux" and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, _record)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
 
 
 @contextmanager

@@ -66,7 +66,7 @@ class ActiveAttempt(Protocol):
         ...
 
 
-def kill_work(work: Work | None) -> bool:
+def kill_work(work: object) -> bool:
     """Implement `ActiveAttempt.kill`."""
     if isinstance(work, KillableWork):
         work.kill()

@@ -157,13 +157,15 @@ class Worker:
             if self._output_log is not None:
                 await self._output_log.close()
 
-    def drain(self, stopping: Stopping = Stopping.PROCESS, *, elapsed_s: float = 0.0) -> None:
+    def drain(self, stopping: Stopping = Stopping.PROCESS, *, elapsed_s: float = 0.0, hands_over: bool = False) -> None:
         """Request graceful shutdown without blocking; `run` then fences unlaunched attempts and drains the rest.
 
         Args:
             elapsed_s: the time since the stop signal, which the shutdown no longer has.
+            hands_over: as for the constructor.
         """
         if not self._drain_requested.is_set():
+            self._hands_over |= hands_over
             self.plan = plan_shutdown(self._timing, stopping, hands_over=self._hands_over)
             self._signal_age_s = elapsed_s
             if self.plan.stops_jobs:

@@ -31,6 +31,7 @@ from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.protocol.kinds import Kind
+from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.task import registered
 from fencepost.worker.worker import Worker
 
@@ -40,18 +41,19 @@ _log = get_logger("fencepost.embedded")
 
 
 @asynccontextmanager
-async def run_embedded(config: str | Path, on_failure: Callable[[BaseException], None]) -> AsyncIterator[None]:
+async def run_embedded(
+    config: str | Path, on_failure: Callable[[BaseException], None], hands_over: Callable[[], bool]
+) -> AsyncIterator[None]:
     """Run a worker on the current event loop, and drain it when the block exits.
 
     Opens a ledger, which stays locked if tasks outlive the drain, and adds a log handler if there is none. Calls
-    `on_failure` if the worker stops unexpectedly.
+    `on_failure` if the worker stops unexpectedly. `hands_over` is asked when the block exits.
 
     Raises:
         fencepost.errors.InputError: the configuration is invalid.
         fencepost.cluster.errors.Unfit: there is no task, a task is invalid, or the data directory is unusable.
     """
-    if platform.system() != "Linux":
-        raise Unfit(f"workers require Linux, but this is {platform.system()}")
+    _require_linux()
     _add_fallback_handler()
     settings, scope = _load_settings(Path(config)), stop_scope(hands_over=False)
     clock, randomness = SystemClock(), SystemRandom()
@@ -93,12 +95,17 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
                 yield
             finally:
                 stop_requested.set()
-                worker.drain(scope)
+                worker.drain(Stopping.PROCESS if hands_over() else scope, hands_over=hands_over())
                 await _wait_drained(worker_task)
     finally:
         if engine.calls:
             _log.warning("tasks_still_run", worker=ledger.worker, attempts=sorted(map(str, engine.calls)))
         ledger.close(keep_lock=bool(engine.calls))  # while they run, no other incarnation may report them stopped
+
+
+def _require_linux() -> None:
+    if platform.system() != "Linux":
+        raise Unfit(f"workers require Linux, but this is {platform.system()}")
 
 
 def _log_start(settings: WorkerConfig, worker: str, tasks: Iterable[str]) -> None:

@@ -239,7 +239,8 @@ def _supervise_processes(
         programs["console"] = ["console"]
         for name, words in programs.items():
             argv = [sys.executable, "-m", "fencepost", *words, "--config", str(folder / f"{name}.toml")]
-            started.append(SupervisedProcess(name, argv, folder / f"{name}.log", write))
+            log = folder / f"{name}.log"
+            started.append(SupervisedProcess(name, argv, log, write, defers_sigterm=name == "worker"))
         yield restart_exited
     except Failure:
         for each in started[: len(voters)]:

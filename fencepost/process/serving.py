@@ -46,6 +46,7 @@ class EmbeddedWorker(AsyncContextDecorator):
         self._on_failure = on_failure
         self._pid: int | None = None  # a forked child inherits this object, but not the worker
         self._stack = AsyncExitStack()
+        self._hands_over = False
         self._thread: _WorkerThread | None = None
 
     @property
@@ -70,8 +71,13 @@ class EmbeddedWorker(AsyncContextDecorator):
         self._thread = thread
         _before_exit(thread.drain)
 
-    def stop(self) -> None:
-        """Drain the worker that `start` started: wait for running tasks, then cancel the rest. Idempotent."""
+    def stop(self, *, hand_over: bool = False) -> None:
+        """Drain the worker that `start` started: wait for running tasks, then cancel the rest. Idempotent.
+
+        Args:
+            hand_over: only this process is being replaced, so leave isolated tasks running for the next one.
+        """
+        self._hands_over = hand_over
         if self._thread is not None:
             self._thread.drain()
 
@@ -87,8 +93,10 @@ class EmbeddedWorker(AsyncContextDecorator):
         """Start the worker on the running event loop; raise RuntimeError if it is already started."""
         if self._pid is not None:
             raise RuntimeError("this worker is already started; stop it first, or call serving() again")
-        self.error = None
-        await self._stack.enter_async_context(run_embedded(self._config, self._record_failure))
+        self.error, self._hands_over = None, False
+        await self._stack.enter_async_context(
+            run_embedded(self._config, self._record_failure, lambda: self._hands_over)
+        )
         self._pid = os.getpid()
 
     async def __aexit__(self, *_: object) -> None:

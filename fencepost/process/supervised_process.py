@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -42,6 +43,8 @@ class SupervisedProcess:
         log: Path,
         write: Callable[[str], None],
         mono_s: Callable[[], float] = time.monotonic,
+        *,
+        defers_sigterm: bool = False,
     ) -> None:
         """Start the process. Use this object from one thread: the parent-death signal fires when that thread exits.
 
@@ -49,8 +52,10 @@ class SupervisedProcess:
             argv: the program's absolute path and its arguments.
             log: receives its standard output and error.
             write: prints a line to the user at each restart.
+            defers_sigterm: start it with SIGTERM blocked, until it has installed its handler (`startup_signal`).
         """
         self._name, self._argv, self._log, self._write, self._mono_s = name, argv, log, write, mono_s
+        self._blocked = [signal.SIGTERM] if defers_sigterm else []
         self._failed_starts = 0
         self._is_first_start = True
         self._start()
@@ -58,7 +63,10 @@ class SupervisedProcess:
     def _start(self) -> None:
         """Spawn the child in its own session, appending its output to the log; it dies with this process."""
         self._started_s = self._mono_s()
-        with self._log.open("ab") as log:
+        with self._log.open("ab") as log, ExitStack() as stack:
+            stack.callback(
+                signal.pthread_sigmask, signal.SIG_SETMASK, signal.pthread_sigmask(signal.SIG_BLOCK, self._blocked)
+            )
             # A new session, so that Ctrl-C reaches only the supervisor.
             self._process = subprocess.Popen(  # noqa: S603 -- our own program
                 [sys.executable, "-I", "-S", "-c", _DIE_WITH_PARENT, str(os.getpid()), *self._argv],

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.worker.engine import host
 from tests.processes.containers.harness import PROGRAMS, WORKER, running_site
-from tests.support.processes import ENVIRON, HANG_S, events, wait_for
+from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, events, wait_for
 from tests.support.side_effects import release_jobs
 
 pytestmark = pytest.mark.processes
@@ -18,6 +19,17 @@ SLOW_IMPORT = """
 Path("importing").touch()
 while not Path("imported").exists():
     time.sleep(0.01)
+"""
+RECYCLING = """
+import os, signal, time, fencepost, jobs
+worker = fencepost.serving("cluster/worker.toml")
+worker.start()
+while not os.path.exists("recycle"):
+    time.sleep(0.01)
+worker.stop(hand_over=True)
+worker.start()
+open("recycled", "w").close()
+signal.pause()
 """
 ORPHANS = """
 import asyncio, os, subprocess
@@ -65,6 +77,24 @@ def test_a_sigterm_during_startup_is_remembered(tmp_path, program):
             (tmp_path / "imported").touch()
             assert container.wait() == 0
         assert events(site.cluster, "worker", "drained")
+
+
+def test_a_sigterm_that_the_parent_deferred_is_remembered(tmp_path):
+    with running_site(tmp_path) as site:
+        argv = [*FENCEPOST, "worker", "--config", str(site.cluster.dir / "worker.toml")]
+        SupervisedProcess("worker", argv, site.cluster.log("worker"), print, defers_sigterm=True).stop(HANG_S)
+        assert events(site.cluster, "worker", "drained")
+
+
+@pytest.mark.extended
+def test_an_embedded_worker_that_is_recycled_in_a_container_hands_over_isolated_tasks(tmp_path):
+    with running_site(tmp_path, termination_grace_s=10) as site, site.container([sys.executable, "-c", RECYCLING]):
+        site.start_jobs(["isolated"])
+        (tmp_path / "recycle").touch()
+        wait_for("the restart", (tmp_path / "recycled").exists)
+        release_jobs(tmp_path)
+        site.wait_for_state("isolated", "Succeeded")
+        assert site.effects("isolated") == ["start", "done"]
 
 
 def processes_in(folder, text):
