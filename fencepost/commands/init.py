@@ -11,8 +11,8 @@ from pathlib import Path
 
 from fencepost.cli.parser import Commands, add_command, between
 from fencepost.cli.stdio import report_done, warn
-from fencepost.commands.join import add_host_options
-from fencepost.config.address import HIGHEST_PORT, is_host
+from fencepost.commands.join import add_host_options, address_argument
+from fencepost.config.address import HIGHEST_PORT
 from fencepost.config.layout import CONSOLE_OFFSET, LOOPBACK, MAX_WORKERS, VOTERS, Layout, display_name
 from fencepost.config.packaged import service_of
 from fencepost.errors import Exit, InputError
@@ -146,6 +146,6 @@ def _cluster_id_argument(text: str) -> str:
 def host_argument(text: str) -> tuple[str, str]:
     """Parse a NODE=ADDR argument; raise a usage error if it is invalid."""
     node, equals, host = text.partition("=")
-    if not node or not equals or not is_host(host):
+    if not node or not equals:
         raise argparse.ArgumentTypeError('expected a node, "=" and an IP address or host name, such as node1=10.0.0.5')
-    return node, host
+    return node, address_argument(host)

@@ -3,22 +3,21 @@
 import secrets
 import socket
 import ssl
-import sys
 import time
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from getpass import getpass
 from pathlib import Path
 from typing import Final, TypeVar
 
+from fencepost.cli.invitation_input import read_invitation
 from fencepost.cli.parser import Commands, Parser, add_command
-from fencepost.cli.stdio import is_terminal, report_done, warn
+from fencepost.cli.stdio import report_done, warn
 from fencepost.client.sync import FileSink, RetryPolicy, http_client
 from fencepost.commands.credentials import name_argument
-from fencepost.config.address import is_host
+from fencepost.config.address import WILDCARDS, advertised_host_error
 from fencepost.config.client_file import ClientConfig
-from fencepost.config.invitation import MAX_CHARS, VOTER, Invitation
+from fencepost.config.invitation import VOTER, Invitation
 from fencepost.config.packaged import start_command
 from fencepost.errors import Exit, Failure, InputError, Unauthenticated, Uncertain
 from fencepost.models.calls import Change
@@ -51,7 +50,7 @@ def add_host_options(command: Parser) -> None:
     """Add the options that `join` shares with `init`."""
     command.add_argument(
         "--listen",
-        type=address_argument,
+        type=_listen_argument,
         metavar="ADDR",
         help=(
             "address that this host's voter binds, such as 0.0.0.0 behind NAT or :: for IPv6 (default: its advertised"
@@ -69,20 +68,21 @@ def add_host_options(command: Parser) -> None:
 
 
 def address_argument(text: str) -> str:
-    if not is_host(text):
-        raise ArgumentTypeError("expected an IP address or host name without a port, such as 10.0.0.5")
+    """Return a host at which other hosts can reach a voter; otherwise raise a usage error."""
+    if (error := advertised_host_error(text)) is not None:
+        raise ArgumentTypeError(error)
     return text
+
+
+def _listen_argument(text: str) -> str:
+    return text if text in WILDCARDS else address_argument(text)
 
 
 def join_cluster(arguments: Namespace) -> Exit:
     """Redeem an invitation from standard input, write this host's configuration and print the next step."""
-    if is_terminal():
-        text = getpass("invitation (input is hidden): ")
-    else:
-        text = "" if sys.stdin is None else sys.stdin.read(MAX_CHARS)
+    invitation = read_invitation()
     randomness = secrets.SystemRandom()
     retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)
-    invitation = Invitation.decode(text)
 
     def new_key() -> str:
         return uuid7(time.time_ns() // 1_000_000, randomness)

@@ -11,6 +11,7 @@ ANY_IPV4: Final = "0.0.0.0"  # noqa: S104 -- bound only by listeners that use TL
 WILDCARDS: Final = frozenset({ANY_IPV4, "::"})
 
 _HOST_NAME: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?")
+_LABEL: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?")
 
 
 class BadAddress(ValueError):
@@ -68,6 +69,23 @@ def is_host(text: str) -> bool:
     except ValueError:
         return _HOST_NAME.fullmatch(text) is not None
     return True
+
+
+def advertised_host_error(text: str) -> str | None:
+    """Return why other hosts could not connect to this IP address or host name, with the fix; None if they could.
+
+    It is stricter than `is_host`, which must accept every existing configuration.
+    """
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        labels = text.split(".")
+        if is_host(text) and all(map(_LABEL.fullmatch, labels)) and not labels[-1].isdigit():
+            return None
+        return "expected an IP address or host name without a port, such as 10.0.0.5"
+    if address.is_unspecified or address.is_multicast or text == "255.255.255.255":
+        return f"{text} does not identify one host; give the address at which the other hosts reach it"
+    return None
 
 
 def is_loopback(host: str) -> bool:

@@ -16,6 +16,10 @@ VOTER: Final = "voter"
 """The role in the invitation of a voter's host."""
 
 
+class IncompleteInvitation(InputError):
+    """The text begins like an invitation, but is truncated or damaged."""
+
+
 class Invitation(msgspec.Struct, frozen=True, kw_only=True):
     """The contents of an invitation. Its repr omits the secret.
 
@@ -49,18 +53,20 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def decode(cls, text: str) -> Self:
-        """Decode an invitation, ignoring whitespace such as line breaks added by a mail client.
+        """Decode an invitation, ignoring whitespace and invisible characters, such as line breaks and a byte order mark.
 
         Raises:
             InputError: the text is invalid. The message never includes it.
         """
-        word = "".join(text.split())
+        word = "".join(char for char in text if char.isprintable() and not char.isspace())
         if not word:
             raise InputError("no invitation on standard input; if another command was to print it, see its error")
-        if not word.startswith(PREFIX):
+        if not word.startswith(PREFIX) and not PREFIX.startswith(word):
             raise InputError(f"invalid invitation; it must begin with {PREFIX}, as `fencepost worker add` printed it")
-        packed = word.removeprefix(PREFIX)
+        packed = word[len(PREFIX) :]
         try:
             return msgspec.msgpack.decode(base64.urlsafe_b64decode(packed + "=" * (-len(packed) % 4)), type=cls)
         except (binascii.Error, ValueError, RecursionError, msgspec.MsgspecError):
-            raise InputError("the invitation is not whole; copy the line from its first letter to its last") from None
+            raise IncompleteInvitation(
+                "the invitation is not whole; copy the line from its first letter to its last"
+            ) from None

@@ -6,13 +6,11 @@ from typing import Any, Final
 MARK: Final = "quotes_strangers_not_instructions"
 
 _UNTRUSTED: Final = frozenset({"stdout", "stderr", "tail", "evidence", "message", "statement", "despite"})
-_TRUSTED: Final = frozenset(
-    {
-        *("attesting_does_not", "because", "cron", "detail", "rule", "says", "title", "trouble", "untold", "waits_for"),
-        "why",
-    }
-)
-"""Fields that the server composes from its own text, validated names and timestamps."""
+_TRUSTED: Final = frozenset({"attesting_does_not", "cron", "detail", "rule", "title", "trouble", "why"})
+"""Fields that the server composes from its own text, validated names and timestamps.
+
+Explanations such as `says` and `waits_for` do not qualify, because they can quote a job's argument names.
+"""
 _WORD: Final = re.compile(r"[\w.:/+@-]{0,200}", re.ASCII)
 
 
@@ -25,6 +23,8 @@ def mark_untrusted(answer: Any, name: str = "") -> Any:  # noqa: ANN401  # any J
     match answer:
         case dict() if name == "params":  # users choose these keys, which may equal trusted field names
             return {key: mark_untrusted(value, name) for key, value in answer.items()}
+        case dict() if isinstance(why := answer.get("why"), str) and "actor" in answer:  # an event may quote a person
+            return {key: mark_untrusted(value, key) for key, value in answer.items()} | {"why": mark_untrusted(why)}
         case dict():
             return {key: mark_untrusted(value, key) for key, value in answer.items()}
         case list():

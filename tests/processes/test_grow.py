@@ -8,7 +8,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
-from io import StringIO
+from io import BytesIO, StringIO, TextIOWrapper
 from pathlib import Path
 from subprocess import DEVNULL
 from typing import Any
@@ -48,7 +48,7 @@ class Person:
     def says(self, *words: str, config: str = ".fencepost/operator.toml", told: str = "") -> str:
         """Run a command in this process, since a test asks often, and return what it prints."""
         self.patch.setenv("FENCEPOST_CONFIG", config)
-        self.patch.setattr(sys, "stdin", StringIO(told))
+        self.patch.setattr(sys, "stdin", TextIOWrapper(BytesIO(told.encode())))
         out, err = StringIO(), StringIO()
         with redirect_stdout(out), redirect_stderr(err):
             code = main(words)

@@ -3,7 +3,7 @@
 import errno
 import shutil
 import time
-from io import StringIO
+from io import BytesIO, TextIOWrapper
 from unittest.mock import patch
 
 import pytest
@@ -39,7 +39,7 @@ class Host(Cluster):
         return done.stdout
 
     def join(self, invitation, *options):
-        with patch("sys.stdin", StringIO(invitation)):
+        with patch("sys.stdin", TextIOWrapper(BytesIO(invitation.encode()))):
             return self.cli("join", str(self.dir), *options)
 
     def boot(self):

@@ -1,11 +1,14 @@
 """The MCP tools through the official client library, with in-memory management."""
 
+import asyncio
 import json
 import os
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,8 +21,8 @@ from fencepost.commands import parser
 from fencepost.mcp.dispatcher import Dispatcher
 from fencepost.mcp.paging import MAX_CHARS
 from fencepost.mcp.server import RECOVERY, create_server
-from fencepost.mcp.tools import available_tools
-from fencepost.mcp.untrusted import MARK
+from fencepost.mcp.tools import READ_TOOLS, available_tools
+from fencepost.mcp.untrusted import MARK, mark_untrusted
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import StdinHandler
@@ -28,6 +31,7 @@ from fencepost.stdin.local_transport import LocalTransport
 from tests.support.live_management import TICK, change, live_cluster
 from tests.support.management import (
     BEARERS,
+    NOW_MS,
     Voter,
     cluster,
     insert_attempt,
@@ -231,6 +235,34 @@ async def test_untrusted_text_is_marked_everywhere() -> None:
         ):
             quoted = [key for key, text in texts(await said(client, tool, **arguments)) if BAIT in text]
             assert set(quoted) == {MARK}, tool
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        {"waits_for": f"a worker that can take it: it has no parameter {BAIT!r}"},
+        {"stranded": [{"says": f"it has no parameter {BAIT!r}"}]},
+        {"frozen": {"by": "olga", "because": BAIT}},
+        [{"actor": "rita", "why": f"attested by {BAIT}"}],
+    ],
+)
+def test_an_explanation_that_quotes_a_user_is_marked(answer):
+    assert {key for key, text in texts(mark_untrusted(answer)) if BAIT in text} == {MARK}
+
+
+async def test_a_read_without_an_owner_fails_unless_stale_data_is_allowed():
+    _, voter = cluster()
+    with_run(voter)
+    voter.owner.owned_by = None
+    local = LocalTransport("node2", StdinHandler(voter.management, BEARERS)).client(None)
+    lines = LineCommands(parser(), lambda _: replace(local, allow_stale=False), lambda: NOW_MS)
+    call = partial(asyncio.to_thread, Dispatcher(lines, parser(), READ_TOOLS, None).call)
+    for run in ("r1", "r2"):
+        refused = await call("show", {"run": run})
+        assert (refused["certainty"], "answer" in refused, "stale_index" in refused) == ("not_done", False, False)
+        assert "cannot reach an owner" in refused["problem"]["detail"]
+    allowed = await call("show", {"run": "r1", "allow_stale": True})
+    assert (allowed["certainty"], allowed["stale_index"], allowed["answer"]["run_id"]) == ("done", 40, "r1")
 
 
 async def test_a_definition_is_not_shown_since_it_may_hold_secrets() -> None:

@@ -326,6 +326,16 @@ async def test_a_line_without_a_credential_is_not_relayed_to_the_owner() -> None
     assert owner.owner.ops == []
 
 
+async def test_a_non_owner_never_prunes_from_its_own_list():
+    _, follower = cluster()
+    schedule = {"namespace": "demo", "name": "tick", "every_s": 60, "command": {"argv": ["true"]}}
+    line = {"command": "apply", "schedules": [schedule], "dry_run": True}
+    marked = await said(follower, line)
+    assert (marked.certainty, marked.stale_index) == ("done", 40)
+    refused = await said(follower, line | {"prune": True})
+    assert (refused.certainty, "cannot reach an owner" in detail(refused)) == ("not_done", True)
+
+
 async def test_a_line_with_a_credential_is_relayed_as_over_http() -> None:
     owner, follower = cluster()
     with_run(owner)
