@@ -178,6 +178,8 @@ class PeerStatus:
         low: its disk is full or nearly full.
         version: the highest cluster version that it supports.
         tzdata: its time zone data version, if it reports one.
+        behind: its log lacks committed entries and is not catching up, so it cannot help to commit.
+        disk_bytes: its free space and the size of its tables, if it reports them.
     """
 
     name: str
@@ -189,6 +191,8 @@ class PeerStatus:
     low: bool = False
     version: int = 0
     tzdata: str = ""
+    behind: bool = False
+    disk_bytes: tuple[int, int] | None = None
 
 
 @dataclass(frozen=True, slots=True)

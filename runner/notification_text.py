@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.tables.notifications import SUBJECT_TYPES, Draft, subject_key
 from fencepost.runner.ids import format_timestamp, is_job
-from fencepost.runner.schedule_spec import STRANDED
+from fencepost.runner.schedule_spec import CONDITION, STRANDED
 
 TYPES: Final[dict[str, str]] = {
     "failed": "schedule.run.failed",
@@ -29,6 +29,7 @@ _ALL_TYPES: Final = TYPES | {
     "endpoint_failing": "endpoint.failing",
     "endpoint_recovered": "endpoint.recovered",
     STRANDED: "work.stranded",
+    CONDITION: "condition",
 }
 _TEXTS: Final = {
     "failed": ("{name} failed{cause}: run scheduled for {at}", "See `fencepost show {run_id}`."),
@@ -81,6 +82,7 @@ _OBSTACLES: Final = {
     "not_started": "attempts to run {} keep failing before the work begins",
 }
 """By `StrandedCause`."""
+_NO_MENTIONS: Final = str.maketrans({"<": "(", ">": ")", "@": "@\N{ZERO WIDTH SPACE}"})
 _NAME_CHARS: Final = 600
 """A job's percent-encoded ID can be four times as long. This keeps a headline within PagerDuty's 1,024 characters, one
 event within a Discord message, and a whole notification within Slack's 40,000 characters."""
@@ -162,7 +164,7 @@ def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, obje
     payload = {
         "summary": _headline_and_advice(event)[0],
         "source": _shortened(event.subject, _PAGERDUTY_KEY_CHARS),
-        "severity": "info" if event.kind == "test" else "error",
+        "severity": event.severity or ("info" if event.kind == "test" else "error"),
         "timestamp": format_timestamp(event.at_ms),
         "class": _ALL_TYPES[event.kind],
         "custom_details": _event_json(event),
@@ -189,6 +191,8 @@ def _overflow_lines(draft: Draft) -> list[str]:
 
 def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
     """Fill in the headline and advice templates for an event's kind and reason. The advice may be empty."""
+    if event.kind == CONDITION:
+        return _condition_text(event)
     at = "" if event.planned_ms is None else format_timestamp(event.planned_ms)
     runs = (
         f"its run at {at}"
@@ -208,6 +212,18 @@ def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
         obstacle = _OBSTACLES.get(cause, "{}").format(subject)
         fields |= {"namespace": event.namespace, "count": str(event.count), "obstacle": obstacle}
     return headline.format_map(fields), advice.format_map(fields)
+
+
+def _condition_text(event: NotificationEvent) -> tuple[str, str]:
+    """Return a condition's first sentence and the rest, on one line. Names from workers cannot mention anyone."""
+    if event.is_over:
+        name, _, subject = event.of.partition("/")
+        about = "/".join(filter(None, (event.namespace, subject)))
+        text = f"Resolved: {name}" + (f" ({_shortened(about, _NAME_CHARS)})" if about else "")
+    else:
+        text = f"{event.severity.capitalize()}: {event.text}"
+    headline, _, advice = " ".join(text.split()).translate(_NO_MENTIONS).partition(". ")
+    return headline.removesuffix("."), advice
 
 
 def _cause_suffix(event: NotificationEvent) -> str:
@@ -237,6 +253,7 @@ def _event_json(event: NotificationEvent) -> dict[str, object]:
         "reason": event.reason,
         "exit_code": event.exit_code,
         "http_status": event.http_status,
+        "severity": event.severity or None,
         "is_over": event.is_over or None,
         "text": event_text(event),
     }

@@ -12,7 +12,7 @@ from fencepost.runner.owner.epoch_history import RollbackReport
 from fencepost.runner.owner.loop import Loop
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.ownership import Ownership
-from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
+from fencepost.runner.owner.stranded import GroupKey, StrandedGroup, Survey
 from fencepost.runner.owner.ticker import Ticker
 from fencepost.runner.owner.trusted_time import clock_state_of
 from fencepost.runner.ports import CheckpointCache, Node
@@ -151,6 +151,7 @@ class Runner:
                 listed_pools=contact.listed_pools,
                 places=contact.places,
                 taken=contact.taken,
+                resources=contact.resources,
                 host=contact.host,
             )
             for contact in (owned.workers if owned is not None else ())
@@ -189,6 +190,11 @@ class Runner:
         if owned is None or owned.time_estimate is None:
             return {}
         return owned.stranded.groups(db, self.fleet(queries.drained_workers(db)), owned.time_estimate.now_ms)
+
+    def last_survey(self) -> Survey | None:
+        """Return this owner's last complete survey of the waiting work."""
+        owned = self._loop.owned
+        return None if owned is None else owned.stranded.latest
 
     def upcoming(self, until_ms: int, limit: int, namespaces: Collection[str] | None) -> list[str]:
         """Return the IDs of up to `limit` schedules in `namespaces` that fire by `until_ms`; empty on a non-owner."""

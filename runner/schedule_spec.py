@@ -71,6 +71,7 @@ class Manual(Struct, frozen=True, tag="manual"):
 
 
 STRANDED: Final = "stranded"
+CONDITION: Final = "condition"
 CLUSTER_EVENT_KINDS: Final = frozenset[EventType](("no_worker", "voter_away"))
 
 

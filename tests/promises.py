@@ -272,6 +272,24 @@ def check_delivery_delay(waited_s: float, limit_s: float) -> Iterator[str]:
         yield "invariant 24: a valid delivery waits although its receiver is healthy"
 
 
+def check_stall_is_reported(stalled: str | None, conditions: Iterable[str]) -> Iterator[str]:
+    """Yield a violation if work has been stalled for a while, and none of the conditions that explain that is shown."""
+    if stalled is not None and not conditions:
+        yield f"invariant 25: no condition explains the stall of {stalled}"
+
+
+def check_tolerance(stated: int, actual: int) -> Iterator[str]:
+    """Yield a violation if `status` overstates how many voters may fail."""
+    if stated > actual:
+        yield f"invariant 25: status tolerates {stated} voter failures, but the cluster only {actual}"
+
+
+def check_no_conditions(conditions: Iterable[str]) -> Iterator[str]:
+    """Yield a violation if a healthy cluster reports any condition."""
+    if conditions:
+        yield f"invariant 25: a healthy cluster reports {', '.join(sorted(conditions))}"
+
+
 def check_occurrences(
     planned: Sequence[int], runs: Iterable[int], skipped: Iterable[tuple[int, int, int]], since_ms: int = 0
 ) -> Iterator[str]:

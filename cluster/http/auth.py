@@ -112,6 +112,11 @@ class Authenticator:
         """Return the names of the principals that have a role."""
         return frozenset(each.name for each in self._principals.values() if each.role == role)
 
+    def scoped_namespaces(self, role: str) -> frozenset[str]:
+        """Return the namespaces to which some principal with this role is limited."""
+        principals = (each for each in self._principals.values() if each.role == role)
+        return frozenset(name for each in principals for name in each.namespaces or ())
+
     def authenticate(self, authorization: Sequence[bytes]) -> Principal | None:
         """Return the principal for a request's raw Authorization headers, or None.
 

@@ -1,12 +1,13 @@
 """Tracks each peer's link and last reported state, and detects well-formed but impossible frames."""
 
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.cluster.entry import INITIAL_INDEX, TABLES_INDEX
 from fencepost.cluster.messages import Conflict, Frame, Full, Matched, VoterStatus
 from fencepost.cluster.ports import Link, PeerClock, PeerStatus
+from fencepost.cluster.raft.lag import Lag
 
 _ALONE: Final = 1 << 32  # more than any version: a lone voter has no peer to wait for
 
@@ -25,6 +26,9 @@ class _PeerState:
     low: bool = False  # its disk is nearly full
     doubts: bool = False  # it considers its tables corrupt
     tzdata: str = ""  # its time zone data version
+    disk_bytes: tuple[int, int] | None = None
+    lag: Lag = field(default_factory=Lag)  # of its log, behind this voter
+    own_lag: Lag = field(default_factory=Lag)  # of this voter's log, behind it
 
 
 class Peers:
@@ -58,7 +62,7 @@ class Peers:
         del self.links[link.peer]
         state = self._states[link.peer]
         state.genesis, state.version, state.full, state.low, state.doubts = 0, 0, False, False, False
-        state.tzdata = ""
+        state.tzdata, state.disk_bytes, state.lag, state.own_lag = "", None, Lag(), Lag()
 
     def record_frame(self, peer: str, frame: Frame, seen_mono_s: float) -> None:
         """Update a peer's clock, applied index and status from a frame.
@@ -73,6 +77,7 @@ class Peers:
                 if version != state.version:
                     self._confirmed.clear()
                 state.version, state.low, state.doubts, state.tzdata = version, low, doubts, tzdata
+                state.disk_bytes = frame.message.disk_bytes
                 state.genesis = last_index if frame.term == 0 and last_index <= TABLES_INDEX else 0
             case Full():
                 state.full = True
@@ -81,6 +86,23 @@ class Peers:
             case _:
                 pass
         self._confirmed.add(peer)
+
+    def compare_logs(self, peer: str, frame: Frame, last_index: int, applied_index: int) -> None:
+        """If the frame is a status, check whether its sender is behind this voter, or the reverse."""
+        if isinstance(frame.message, VoterStatus):
+            self._states[peer].lag.sample(frame.message.last_index, applied_index)
+            self._states[peer].own_lag.sample(last_index, frame.applied_index)
+
+    @property
+    def own_lag_problem(self) -> str | None:
+        """The message for operators if this voter is behind a peer and not catching up; otherwise None."""
+        for peer, state in self._states.items():
+            if state.own_lag.is_behind:
+                return (
+                    f"it is behind {peer} and has not caught up; if this lasts, check the network, and that both disks"
+                    " have room for a snapshot"
+                )
+        return None
 
     def may_campaign(self, term: int, last_index: int, is_on_assigned_disk: Callable[[str], bool]) -> bool:
         """Whether a voter with this term and last index may campaign.
@@ -139,6 +161,8 @@ class Peers:
                 low=self._states[peer].low or self._states[peer].full,
                 version=self._states[peer].version,
                 tzdata=self._states[peer].tzdata,
+                behind=self._states[peer].lag.is_behind,
+                disk_bytes=self._states[peer].disk_bytes,
             )
             for peer, disk in disks.items()
         )

@@ -26,7 +26,6 @@ from fencepost.cluster.messages import (
     Hello,
     Malformed,
     Matched,
-    VoterStatus,
     check_hello,
     decode_session_frame,
     encode_hello,
@@ -39,7 +38,7 @@ from fencepost.cluster.raft.outbox import Outbox
 from fencepost.cluster.raft.peers import Peers, implausible_frame_reason
 from fencepost.cluster.raft.proposals import OutcomeCallback, Proposals
 from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, patched_library
-from fencepost.cluster.raft.status import build_status
+from fencepost.cluster.raft.status import build_status, status_message
 from fencepost.cluster.raft.tick_timer import TickTimer
 from fencepost.cluster.raft.voter import Voter
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
@@ -324,6 +323,7 @@ class Replica:
             link.close(f"{link.peer} {why}")
             return
         self._peers.record_frame(link.peer, frame, mono_s)
+        self._peers.compare_logs(link.peer, frame, self._log.last_index, self._checkpoint.applied_index)
         if frame.term <= self._voter.term:  # under a later leader it may have applied entries that this log lacks
             self._rights.record_applied_index(link.peer, frame.applied_index)
         if isinstance(frame.message, Digests) and self._rights.is_on_assigned_disk(link.peer):
@@ -346,6 +346,7 @@ class Replica:
         if (now_s := self._clock.mono_s()) < self._status_due_mono_s:
             return
         self._status_due_mono_s = now_s + STATUS_PERIOD_S
+        self._disk_space.measure_tables(self._checkpoint.path)
         self._integrity.compare(self.identity.name, self._integrity.digests(), self._voter.leader)
         if self._voter.role == "leader":
             propose_version_raise(self._proposals, self._checkpoint, self._peers, self._voter.followers.voting_peers)
@@ -359,15 +360,15 @@ class Replica:
 
     def _send_status(self, peer: str) -> None:
         """Queue our status (log end, supported version, disk space, corruption, tzdata) and digests for a peer."""
-        version, tzdata = self._checkpoint.supported_version, self._peers.own_tzdata
-        status = VoterStatus(self._log.last_index, version, self._disk_space.low, self._integrity.is_corrupt, tzdata)
+        status = status_message(self._log, self._checkpoint, self._peers, self._disk_space, self._integrity)
         self._outbox.post(peer, self._voter.term, status)
         self._outbox.post(peer, self._voter.term, self._integrity.digests())
 
     @property
     def not_ready_reason(self) -> str | None:
-        """The first of: full disk, lost log entries, corrupt or disputed tables, no voting rights; None if ready."""
-        return self._disk_space.problem or self._log.problem or self._integrity.problem or self._rights.no_vote_reason
+        """The first of: full disk, lost log entries, corrupt or disputed tables, no voting rights, lag; or None."""
+        problem = self._disk_space.problem or self._log.problem or self._integrity.problem
+        return problem or self._rights.no_vote_reason or self._peers.own_lag_problem
 
     def catch_up(self) -> int:
         """For a reader, stop deferring committed entries and delay the next trial; return the index to wait for."""
@@ -494,6 +495,5 @@ class Replica:
             self._peers,
             self._rights,
             not_ready_reason=self.not_ready_reason,
-            low=self._disk_space.low,
-            full=self._disk_space.full,
+            disk_space=self._disk_space,
         )

@@ -1,11 +1,22 @@
 """Builds a voter's status between ticks, when memory and disk agree."""
 
 from fencepost.cluster.membership.voting_rights import VotingRights
+from fencepost.cluster.messages import VoterStatus
 from fencepost.cluster.ports import Identity, PeerStatus, Status
+from fencepost.cluster.raft.integrity import IntegrityMonitor
 from fencepost.cluster.raft.peers import Peers
 from fencepost.cluster.raft.voter import Voter
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
+from fencepost.cluster.storage.disk_space import DiskSpace
 from fencepost.cluster.storage.raft_db import LogStore
+
+
+def status_message(
+    log: LogStore, checkpoint: CheckpointStore, peers: Peers, disk_space: DiskSpace, integrity: IntegrityMonitor
+) -> VoterStatus:
+    """Assemble the status that this voter sends to its peers."""
+    version, disk_bytes = checkpoint.supported_version, disk_space.reported_bytes
+    return VoterStatus(log.last_index, version, disk_space.low, integrity.is_corrupt, peers.own_tzdata, disk_bytes)
 
 
 def build_status(
@@ -17,10 +28,9 @@ def build_status(
     voting_rights: VotingRights,
     *,
     not_ready_reason: str | None,
-    low: bool,
-    full: bool,
+    disk_space: DiskSpace,
 ) -> Status:
-    """Assemble the local status. `not_ready_reason` is why the voter is not ready; `low` and `full` describe its disk."""
+    """Assemble the local status. `not_ready_reason` is why the voter is not ready."""
     name, disk_id, applied_index = identity.name, identity.disk_id, checkpoint.applied_index
     voting_status = voting_rights.voting_status
     own = PeerStatus(
@@ -29,10 +39,12 @@ def build_status(
         applied_index=applied_index,
         disk_id=disk_id,
         suffrage=voting_status(name, disk_id),
-        full=full,
-        low=low,
+        full=disk_space.full,
+        low=disk_space.low,
         version=checkpoint.supported_version,
         tzdata=peers.own_tzdata,
+        behind=peers.own_lag_problem is not None,
+        disk_bytes=disk_space.reported_bytes,
     )
     return Status(
         name=name,

@@ -6,6 +6,7 @@ voter neither writes nor acknowledges anything.
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -47,12 +48,14 @@ class DiskSpace:
     Attributes:
         full: the voter must not write.
         low: the disk is full or nearly full. Free pages in checkpoint.db count as free space.
+        reported_bytes: the free space and the size of checkpoint.db, as of `measure_tables`.
     """
 
     def __init__(self, free_bytes: FreeBytes, reusable_bytes: FreeBytes = lambda: 0) -> None:
         """Run the first check. `reusable_bytes` reports the free pages in checkpoint.db, which never shrinks."""
         self._free_bytes, self._reusable_bytes = free_bytes, reusable_bytes
         self.full = self.low = False
+        self.reported_bytes: tuple[int, int] | None = None
         self.refresh()
 
     def refresh(self) -> None:
@@ -63,6 +66,11 @@ class DiskSpace:
         self.low = self._free < enough and (self.full or self._free + self._reusable_bytes() < enough)
         if self.full != was_full:
             _log.warning(self.problem or "disk space recovered")
+
+    def measure_tables(self, path: Path) -> None:
+        """Update `reported_bytes`."""
+        with suppress(OSError):  # only informational
+            self.reported_bytes = self._free, path.stat().st_size
 
     def has_space_for(self, needed_bytes: int) -> bool:
         """Whether background work can write this much without using the reserve."""

@@ -20,7 +20,18 @@ from contracts.generator.parts import (
     yaml_text,
 )
 from fencepost.cluster.http.access import NamespaceScope
-from fencepost.models import cluster, common, credentials, definitions, deliveries, jobs, recovery, runs, schedules
+from fencepost.models import (
+    cluster,
+    common,
+    conditions,
+    credentials,
+    definitions,
+    deliveries,
+    jobs,
+    recovery,
+    runs,
+    schedules,
+)
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.management.api.routes import ENDPOINTS
@@ -121,7 +132,19 @@ REFUSED: Final = {
     },
 }
 
-_MODULES: Final = (cluster, common, credentials, definitions, deliveries, jobs, recovery, runs, schedules, targets)
+_MODULES: Final = (
+    cluster,
+    common,
+    conditions,
+    credentials,
+    definitions,
+    deliveries,
+    jobs,
+    recovery,
+    runs,
+    schedules,
+    targets,
+)
 _VIA_OWNER: Final = {(each.method, each.path) for each in ENDPOINTS}
 _REQUEST_SCHEMAS: Final = msgspec.json.schema_components([each.body for each in OPERATIONS.values() if each.body])[1]
 

@@ -1671,6 +1671,11 @@ components:
           - $ref: '#/components/schemas/Witnessed'
           - type: 'null'
           default: null
+        resources:
+          anyOf:
+          - $ref: '#/components/schemas/Resources'
+          - type: 'null'
+          default: null
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'
@@ -1842,6 +1847,35 @@ components:
           minimum: 0
           maximum: 9007199254740991
           default: 0
+    Resources:
+      description: A worker's remaining resources, for warnings only. Each is null if it is unknown or unlimited.
+      type: object
+      required: []
+      properties:
+        free_mib:
+          description: in its data directory.
+          anyOf:
+          - type: integer
+            minimum: 0
+            maximum: 9007199254740991
+          - type: 'null'
+          default: null
+        free_inodes:
+          description: in its data directory.
+          anyOf:
+          - type: integer
+            minimum: 0
+            maximum: 9007199254740991
+          - type: 'null'
+          default: null
+        certificate_ends_ms:
+          description: when the certificate that its next start will use expires.
+          anyOf:
+          - type: integer
+            minimum: 0
+            maximum: 9007199254740991
+          - type: 'null'
+          default: null
     RollbackProof:
       description: Why a worker is certain that the cluster has lost history.
       type: object

@@ -4217,6 +4217,24 @@ components:
           type: array
           items:
             type: string
+    CalendarEndForm:
+      description: The last date of a calendar, and how many enabled schedules that exclude it continue after that
+        date.
+      type: object
+      required:
+      - last_date
+      - namespace
+      - name
+      - schedules
+      properties:
+        last_date:
+          type: string
+        namespace:
+          type: string
+        name:
+          type: string
+        schedules:
+          type: integer
     CalendarSize:
       description: A calendar that `exclude` names, and how many dates it holds.
       type: object
@@ -4357,6 +4375,49 @@ components:
           minimum: 1
           maximum: 1073741824
           default: null
+    ConditionForm:
+      description: A condition that is present now.
+      type: object
+      required:
+      - name
+      - severity
+      - namespace
+      - subject
+      - count
+      - cause
+      - next_step
+      - is_symptom
+      properties:
+        name:
+          description: a stable name from docs/reference/conditions.md. Later releases may add names.
+          type: string
+        severity:
+          description: '`critical` if work is stopped, failing or at risk; `info` if no action is needed.'
+          enum:
+          - critical
+          - info
+          - warning
+        namespace:
+          description: null if it concerns the cluster.
+          type:
+          - string
+          - 'null'
+        subject:
+          description: the voter, worker, host, pool, task or other thing affected; null for the cluster or namespace
+            itself.
+          type:
+          - string
+          - 'null'
+        count:
+          description: the runs, jobs or schedules that it stands for, or 1.
+          type: integer
+        cause:
+          type: string
+        next_step:
+          type: string
+        is_symptom:
+          description: another condition is its cause.
+          type: boolean
     CountForm:
       description: Numbers of all, disabled and unhealthy schedules.
       type: object
@@ -5074,6 +5135,56 @@ components:
             - type: string
             - type: integer
             - type: boolean
+    FailingTaskForm:
+      description: A task with an unusual number of one-off jobs that failed in the last 24 hours and are still
+        Failed.
+      type: object
+      required:
+      - namespace
+      - task
+      - failed
+      - run_id
+      - error
+      properties:
+        namespace:
+          type: string
+        task:
+          description: its name; `endpoint:NAME` for webhook jobs.
+          type: string
+        failed:
+          description: counted up to 10,000.
+          type: integer
+        run_id:
+          description: the latest of them.
+          type: string
+        error:
+          description: that run's last line of output; null if there is none or the caller may not read it.
+          type:
+          - string
+          - 'null'
+    FailingWorkerForm:
+      description: A worker that has only failed some work lately, while other workers completed it.
+      type: object
+      required:
+      - worker
+      - namespace
+      - work
+      - failed
+      - run_id
+      properties:
+        worker:
+          type: string
+        namespace:
+          type: string
+        work:
+          description: the task, or else the endpoint or schedule.
+          type: string
+        failed:
+          description: the runs among a sample of recent failures.
+          type: integer
+        run_id:
+          description: the latest of them.
+          type: string
     FreezeForm:
       description: 'The active freeze: start time, principal and reason (null if none was given).'
       type: object
@@ -5684,6 +5795,7 @@ components:
           items:
             anyOf:
             - enum:
+              - condition
               - endpoint_off
               - failed
               - missed
@@ -5881,6 +5993,24 @@ components:
           - 'null'
           maxLength: 200
           default: null
+    PastTimeoutForm:
+      description: The attempts of a task that are still running although their timeout has passed; `run_id` is
+        the oldest.
+      type: object
+      required:
+      - namespace
+      - task
+      - attempts
+      - run_id
+      properties:
+        namespace:
+          type: string
+        task:
+          type: string
+        attempts:
+          type: integer
+        run_id:
+          type: string
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
       type: object
@@ -6104,6 +6234,23 @@ components:
           type: array
           items:
             type: string
+    QuotaForm:
+      description: A namespace's usage of `jobs`, `job_bytes`, `definitions` or `definition_bytes`.
+      type: object
+      required:
+      - namespace
+      - unit
+      - used
+      - limit
+      properties:
+        namespace:
+          type: string
+        unit:
+          type: string
+        used:
+          type: integer
+        limit:
+          type: integer
     RangeForm:
       description: Consecutive occurrences that were skipped for the same reason.
       type: object
@@ -7375,6 +7522,8 @@ components:
       - uncalled
       - overloaded
       - stranded
+      - missing
+      - survey
       - redirected
       - runs
       - waiting_pools
@@ -7394,6 +7543,13 @@ components:
       - untold
       - trouble
       - certificates
+      - unresolved_hosts
+      - past_timeout
+      - failing_tasks
+      - failing_workers
+      - quotas
+      - notifies_conditions
+      - conditions
       properties:
         caller:
           description: the request's credential.
@@ -7468,6 +7624,18 @@ components:
           - 'null'
           items:
             $ref: '#/components/schemas/StrandedForm'
+        missing:
+          description: see `WorkersForm`; null unless this voter is the owner.
+          type:
+          - array
+          - 'null'
+          items:
+            type: string
+        survey:
+          description: see `WorkersForm`; null unless this voter is the owner.
+          anyOf:
+          - $ref: '#/components/schemas/SurveyForm'
+          - type: 'null'
         redirected:
           description: workers that keep polling this voter although another one is the owner.
           type: array
@@ -7542,7 +7710,7 @@ components:
           items:
             $ref: '#/components/schemas/HeldUpForm'
         uncovered_namespaces:
-          description: namespaces with no notification rule for `failed` or `unknown`; long lists are truncated.
+          description: namespaces with no notification rule for failures; long lists are truncated.
           type: array
           items:
             type: string
@@ -7561,6 +7729,39 @@ components:
           type: object
           additionalProperties:
             type: integer
+        unresolved_hosts:
+          description: the attempts of `unresolved` by host, except those in `past_timeout`.
+          type: array
+          items:
+            $ref: '#/components/schemas/UnresolvedHostForm'
+        past_timeout:
+          type: array
+          items:
+            $ref: '#/components/schemas/PastTimeoutForm'
+        failing_tasks:
+          type: array
+          items:
+            $ref: '#/components/schemas/FailingTaskForm'
+        failing_workers:
+          type: array
+          items:
+            $ref: '#/components/schemas/FailingWorkerForm'
+        quotas:
+          description: those that are at least half used, of namespaces that have credentials of their own.
+          type: array
+          items:
+            $ref: '#/components/schemas/QuotaForm'
+        notifies_conditions:
+          description: whether a rule for all namespaces subscribes to `condition`; null for a namespace-restricted
+            caller, or if the cluster version lacks that event.
+          type:
+          - boolean
+          - 'null'
+        conditions:
+          description: everything that needs an operator, as far as the other fields show it.
+          type: array
+          items:
+            $ref: '#/components/schemas/ConditionForm'
     StrandedForm:
       description: The work of a namespace that cannot start for one reason. In a large cluster, the counts lag.
       type: object
@@ -7605,6 +7806,23 @@ components:
         says:
           description: the reason for the example, and the fix.
           type: string
+    SurveyForm:
+      description: Results of the owner's last pass over schedules and waiting runs.
+      type: object
+      required:
+      - ready_since
+      - calendars
+      properties:
+        ready_since:
+          description: by pool, since when its oldest waiting run has needed nothing but a slot.
+          type: object
+          additionalProperties:
+            type: string
+        calendars:
+          description: those that end first; long lists are truncated.
+          type: array
+          items:
+            $ref: '#/components/schemas/CalendarEndForm'
     TaskTarget:
       description: A Python function to call on a worker that has registered it.
       type: object
@@ -7697,11 +7915,17 @@ components:
       required:
       - name
       - by
+      - task
       properties:
         name:
           type: string
         by:
           type: string
+        task:
+          description: the Python task that it calls, if any.
+          type:
+          - string
+          - 'null'
     UncalledForm:
       description: An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run,
         and the reason.
@@ -7834,6 +8058,24 @@ components:
           type: integer
         why:
           type: string
+    UnresolvedHostForm:
+      description: The attempts on one host that await attestation; if `host` is null, those of one worker.
+      type: object
+      required:
+      - host
+      - workers
+      - attempts
+      properties:
+        host:
+          type:
+          - string
+          - 'null'
+        workers:
+          type: array
+          items:
+            type: string
+        attempts:
+          type: integer
     UpcomingForm:
       description: A schedule that is due soon, and its next occurrence.
       type: object
@@ -7892,6 +8134,9 @@ components:
       - version
       - clock_ahead_s
       - tzdata
+      - behind
+      - free_bytes
+      - data_bytes
       properties:
         name:
           type: string
@@ -7931,6 +8176,19 @@ components:
           description: version of its time zone data; null if it is disconnected or does not report one.
           type:
           - string
+          - 'null'
+        behind:
+          description: its log lacks committed entries and is not catching up, so it does not count toward the quorum.
+          type: boolean
+        free_bytes:
+          description: in its data directory; null if it is disconnected or does not report it.
+          type:
+          - integer
+          - 'null'
+        data_bytes:
+          description: the size of its tables, and so of a snapshot; null likewise.
+          type:
+          - integer
           - 'null'
     WaitingForm:
       description: Why a Pending run has not started.
@@ -8045,6 +8303,9 @@ components:
       - denied_pools
       - listed_pools
       - host
+      - free_bytes
+      - free_inodes
+      - certificate_days
       properties:
         name:
           type: string
@@ -8089,6 +8350,21 @@ components:
           type:
           - string
           - 'null'
+        free_bytes:
+          description: in its data directory; null if it does not report it.
+          type:
+          - integer
+          - 'null'
+        free_inodes:
+          description: likewise.
+          type:
+          - integer
+          - 'null'
+        certificate_days:
+          description: until the certificate that its next start will use expires; null likewise.
+          type:
+          - integer
+          - 'null'
     WorkerPoolsBody:
       description: Body of POST /v1/credentials/pools; `pools` replaces the pools that the worker `name` may serve.
       type: object
@@ -8117,6 +8393,8 @@ components:
       - overloaded
       - stranded
       - rollback_reports
+      - missing
+      - survey
       properties:
         workers:
           description: workers that have polled this owner and still have a valid credential.
@@ -8158,6 +8436,16 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/RollbackForm'
+        missing:
+          description: those of `unheard` that were out of contact for a long time before.
+          type: array
+          items:
+            type: string
+        survey:
+          description: null until this owner has completed one.
+          anyOf:
+          - $ref: '#/components/schemas/SurveyForm'
+          - type: 'null'
     Problem:
       description: RFC 9457.
       type: object

@@ -30,6 +30,23 @@ tests:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m}
 
+  - name: No worker is left to send a notification. Symptoms, and conditions with their own alert, add nothing.
+    interval: 15s
+    input_series:
+      - *owner
+      - *other
+      - {series: 'fencepost_condition{job="fencepost", instance="a", condition="no_workers", severity="warning", symptom="false"}', values: '1x40 stale'}
+      - {series: 'fencepost_condition{job="fencepost", instance="a", condition="pool_stalled", severity="critical", subject="default", symptom="true"}', values: '1x40 stale'}
+      - {series: 'fencepost_condition{job="fencepost", instance="a", condition="frozen", severity="warning", symptom="false"}', values: '1x40 stale'}
+      - {series: 'fencepost_condition{job="fencepost", instance="b", condition="voter_behind", severity="critical", subject="node3", symptom="false"}', values: '1x40 stale'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="FencepostCondition", alertstate="firing", job="fencepost", condition="no_workers", severity="warning"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 12m}
+
   - name: The owner moves.
     interval: 15s
     input_series:

@@ -22,6 +22,19 @@ groups:
             and start those that are down. `fencepost doctor` diagnoses a host.
             If the voters are healthy, Prometheus cannot reach them: check its targets.
 
+      - alert: FencepostCondition
+        # Every condition without an alert of its own, including those that stop notifications, such as `no_workers`.
+        expr: >-
+          max by (cluster, job, condition, severity, namespace, exported_namespace, subject) (
+          max_over_time(fencepost_condition{symptom="false", severity!="info",
+          condition!~"no_owner|voter_unreachable|not_ready|disk_low|disk_full|overloaded|stranded|long_wait|clock_stepped|clock_behind|clock_skew|certificate|worker_out_of_contact|unresolved|unhealthy_schedules|endpoint|backup_old|frozen"}[1m])
+          and on (cluster, job, instance) max_over_time(fencepost_owner[1m]) == 1) > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.condition }}: {{ or $labels.exported_namespace $labels.namespace }} {{ $labels.subject }} (count: {{ $value }})"
+          description: >-
+            `fencepost status` prints the cause and the next step. See docs/reference/conditions.md.
+
       - alert: FencepostVoterAway
         expr: max by (cluster, job, voter) (fencepost_voter_connected == 0 and on (cluster, job, instance) fencepost_owner == 1) == 0
         for: 5m

@@ -58,6 +58,8 @@ def headline(view: StatusForm) -> list[Part]:
 
 def _voting_cell(voter: VoterForm) -> str | None:
     """Return the table cell for a voter's voting rights; a full disk always gives "no, disk full"."""
+    if voter.behind and voter.suffrage == "voter" and not voter.disk_full:
+        return "no, behind"
     return "no, disk full" if voter.disk_full else _SUFFRAGE.get(voter.suffrage or "", voter.suffrage)
 
 

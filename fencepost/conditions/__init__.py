@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from fencepost.conditions import history, voters, work, workers
@@ -38,7 +39,7 @@ def summarize(conditions: Iterable[Condition], limit: int = MAX_NAMED) -> list[t
     for kind, groups in by_type.items():
         for first, *others in list(groups.values())[:limit]:
             label = first.label and abbreviate([each.label for each in (first, *others)])
-            lines.append((kind, Condition(kind, first._replace(label=label)).message))
+            lines.append((kind, Condition(kind, replace(first, label=label)).message))
         if (more := len(groups) - limit) > 0:
             lines.append((kind, f"{more} more of the condition {kind.name}. See `fencepost status --json`."))
     return lines

@@ -13,7 +13,8 @@ SOON_S: Final = 30.0
 """Long enough for a burst to be counted together."""
 
 
-class Finding(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Finding:
     """One occurrence of a condition.
 
     Attributes:

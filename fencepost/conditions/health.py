@@ -59,9 +59,9 @@ class WorkerState(Enum):
     NOT_SEEN = "Not seen"
 
 
-def can_vote(*, connected: bool, suffrage: str | None, disk_full: bool) -> bool:
-    """Return whether a voter counts toward the quorum: connected, with voting rights, and its disk not full."""
-    return connected and suffrage == "voter" and not disk_full
+def can_vote(*, connected: bool, suffrage: str | None, disk_full: bool, behind: bool) -> bool:
+    """Return whether a voter counts toward the quorum: connected, with voting rights, disk space and a current log."""
+    return connected and suffrage == "voter" and not disk_full and not behind
 
 
 def quorum(status: StatusForm) -> Quorum:
@@ -72,7 +72,7 @@ def quorum(status: StatusForm) -> Quorum:
     voting = [
         voter
         for voter in status.voters
-        if can_vote(connected=voter.connected, suffrage=voter.suffrage, disk_full=voter.disk_full)
+        if can_vote(connected=voter.connected, suffrage=voter.suffrage, disk_full=voter.disk_full, behind=voter.behind)
     ]
     low = sum(voter.disk_low for voter in voting if voter.name not in {status.node, status.owner})
     unconfirmed = 0 if status.node == status.owner else low
@@ -137,7 +137,7 @@ def workers_by_credential(status: StatusForm) -> dict[str, list[WorkerForm]]:
 
 def unseen_workers(status: StatusForm) -> list[str]:
     """Return the workers that have a valid credential and have not contacted the current owner, for no known reason."""
-    explained = {*(status.refused or ()), *status.redirected}
+    explained = {*(status.refused or ()), *status.redirected, *(status.missing or ())}
     return [name for name in status.unheard or () if name not in explained]
 
 
@@ -204,7 +204,7 @@ def describe_expiry(days: int) -> str:
 
 def has_faulty_workers(pool: str, status: StatusForm) -> bool:
     """Return whether a condition of workers explains why a pool has none that is ready."""
-    if not status.workers or any(pool in worker.denied_pools for worker in status.workers):
+    if status.missing or not status.workers or any(pool in worker.denied_pools for worker in status.workers):
         return True
     ready = {each.name.partition("/")[0] for each in status.workers if not is_out_of_contact(each, status)}
     return any(

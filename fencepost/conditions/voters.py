@@ -11,6 +11,9 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.wording import format_duration, plural
 
 BACKUP_OLD: Final = timedelta(days=2)
+SNAPSHOT_HEADROOM: Final = 1.5
+LOW_DISK_BYTES: Final = 48 << 20
+"""What a copy must leave free; see `cluster/storage/disk_space.py`."""
 _HOUR_S: Final = 3_600.0
 
 catalog: Final = Catalog()
@@ -120,6 +123,21 @@ def _voter_unreachable(status: StatusForm) -> Iterator[Finding]:
         yield Finding(f"Voter unreachable: {{}}.{_quorum_impact(status)}", name, label=name)
 
 
+@catalog.define(
+    "voter_behind",
+    "critical",
+    subject="voter",
+    cause="A voter is connected, but its log does not catch up, so it does not count toward the quorum.",
+    next_step="If this lasts, check its log and the network, and that it and the owner have disk space for a snapshot.",
+)
+def _voter_behind(status: StatusForm) -> Iterator[Finding]:
+    is_explained = bool(_lacking_snapshot_space(status))
+    for voter in status.voters:
+        if voter.behind and voter.suffrage != "not_accepted" and not voter.disk_full and voter.name != status.node:
+            cause = f"Voter behind and not catching up: {{}}.{_quorum_impact(status)}"
+            yield Finding(cause, voter.name, label=voter.name, is_symptom=is_explained)
+
+
 def _quorum_impact(status: StatusForm) -> str:
     """Return a sentence, with a leading space, on a quorum that is lost or at risk; otherwise nothing."""
     quorum = health.quorum(status)
@@ -156,7 +174,7 @@ def _certificate(status: StatusForm) -> Iterator[Finding]:
     subject="cluster",
     cause="The voters' clocks jumped, so scheduling is paused.",
     next_step="Compare `date -u` on the voters with a trusted clock and fix any that is wrong. If they are correct, run"
-    " `fencepost clock accept`; it cannot be undone.",
+    " `fencepost clock accept`.",
     notify_after_s=SOON_S,
 )
 def _clock_stepped(status: StatusForm) -> Iterator[Finding]:
@@ -169,7 +187,7 @@ def _clock_stepped(status: StatusForm) -> Iterator[Finding]:
     "critical",
     subject="cluster",
     cause="The voters' clocks are behind the recorded time, so scheduling is paused.",
-    next_step="Fix any that is wrong. If they are correct, use `fencepost trigger` for urgent jobs.",
+    next_step="Check the voters' clocks. If they are correct, run `fencepost clock rewind`; otherwise fix them.",
     notify_after_s=SOON_S,
 )
 def _clock_behind(status: StatusForm) -> Iterator[Finding]:
@@ -219,6 +237,30 @@ def _disk_low(status: StatusForm) -> Iterator[Finding]:
     for voter in status.voters:
         if voter.disk_low and not voter.disk_full:
             yield Finding(f"Disk nearly full: {{}}.{impact}", voter.name, label=voter.name)
+
+
+def _lacking_snapshot_space(status: StatusForm) -> dict[str, tuple[int, int]]:
+    """Return the free and the required bytes of voters that have no room for a copy of the largest voter's tables."""
+    largest = max((voter.data_bytes or 0 for voter in status.voters), default=0)
+    required = round(largest * SNAPSHOT_HEADROOM) + LOW_DISK_BYTES
+    free = {voter.name: voter.free_bytes for voter in status.voters if voter.free_bytes is not None}
+    return {name: (each, required) for name, each in free.items() if each < required}
+
+
+@catalog.define(
+    "snapshot_space",
+    "warning",
+    subject="voter",
+    cause=f"A voter's free space is below {SNAPSHOT_HEADROOM} times the size of the tables, plus {LOW_DISK_BYTES >> 20}"
+    " MiB. Without room for one copy, backups fail and a voter that was away cannot catch up.",
+    next_step="Free space or enlarge the disk.",
+)
+def _snapshot_space(status: StatusForm) -> Iterator[Finding]:
+    low = {voter.name for voter in status.voters if voter.disk_low}
+    for name, (free, required) in _lacking_snapshot_space(status).items():
+        if name not in low:
+            cause = f"{name} has {free >> 20:,} MiB free, but snapshots and backups need {required >> 20:,} MiB."
+            yield Finding(cause, name)
 
 
 @catalog.define(

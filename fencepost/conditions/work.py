@@ -1,13 +1,18 @@
 """Conditions of schedules, jobs, runs, endpoints and notification rules."""
 
 from collections.abc import Iterator
+from datetime import date, datetime, timedelta
 from functools import cache, partial
 from typing import Final
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.conditions.health import WorkerState
 from fencepost.models.cluster import StatusForm, StrandedForm
 from fencepost.models.wording import plural
+
+QUOTA_WARNING: Final = 0.8
+CALENDAR_WARNING: Final = timedelta(days=30)
 
 catalog: Final = Catalog()
 
@@ -54,7 +59,7 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
 )
 def _long_wait(status: StatusForm) -> Iterator[Finding]:
     blocked = {pool.name for pool in status.blocked_pools}
-    is_halted = health.disks_block_work(status)
+    is_halted = bool(status.past_timeout) or health.disks_block_work(status)
     for each in status.stranded or ():
         if each.cause == "slots":
             work, count = _describe_work(each)
@@ -85,8 +90,63 @@ def _overloaded(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=2 * SOON_S,
 )
 def _unresolved(status: StatusForm) -> Iterator[Finding]:
-    if status.unresolved:
+    for each in status.unresolved_hosts:
+        runs, place = plural(each.attempts, "run"), each.host or each.workers[0]
+        next_step = each.host and f"See `fencepost unknown --host {each.host}`."
+        yield Finding(f"{runs} with an unknown outcome on {place}.", place, next_step=next_step, count=each.attempts)
+    if status.unresolved and not status.unresolved_hosts and not status.past_timeout:  # from an older voter
         yield Finding(f"{plural(status.unresolved, 'run')} with an unknown outcome.", count=status.unresolved)
+
+
+@catalog.define(
+    "past_timeout",
+    "critical",
+    subject="task",
+    cause="A task is still running after its timeout. It keeps its slot.",
+    next_step="`fencepost show RUN` has the line at which it is stuck. Restart its worker if it does not return.",
+    notify_after_s=SOON_S,
+)
+def _past_timeout(status: StatusForm) -> Iterator[Finding]:
+    for each in status.past_timeout:
+        yield Finding(
+            f"Task {each.task} in {each.namespace} does not stop: {plural(each.attempts, 'run')} past the timeout.",
+            each.task,
+            each.namespace,
+            next_step=f"`fencepost show {each.run_id}` has the line at which it is stuck. Restart its worker if it does"
+            " not return.",
+            count=each.attempts,
+        )
+
+
+@catalog.define(
+    "task_failing",
+    "critical",
+    subject="task, or `endpoint:NAME`",
+    cause="One-off jobs of a task failed in the last 24 hours and were not rerun: 1,000 or more, or at least 10 that"
+    " made up a tenth of its jobs at the time.",
+    next_step="Fix the cause, and rerun the jobs that `fencepost jobs --state Failed` lists.",
+    notify_after_s=SOON_S,
+)
+def _task_failing(status: StatusForm) -> Iterator[Finding]:
+    explained = _work_of_failing_workers(status)
+    explained |= {each.name.replace("/", "/endpoint:", 1) for each in status.held_up}
+    for each in status.failing_tasks:
+        what = each.task.replace("endpoint:", "endpoint ", 1) if ":" in each.task else f"task {each.task}"
+        error = f", the latest with: {each.error.removesuffix('.')}" if each.error else ""
+        listing = f"fencepost jobs --namespace {each.namespace} --state Failed"
+        yield Finding(
+            f"{each.failed:,} jobs of {what} in {each.namespace} failed{error}.",
+            each.task,
+            each.namespace,
+            next_step=f"See `fencepost show {each.run_id}`. Once the cause is fixed, rerun those in `{listing}`.",
+            count=each.failed,
+            is_symptom=f"{each.namespace}/{each.task}" in explained,
+        )
+
+
+def _work_of_failing_workers(status: StatusForm) -> set[str]:
+    ready = {each.name for each in status.workers or () if health.worker_state(each, status) is WorkerState.READY}
+    return {f"{each.namespace}/{each.work}" for each in status.failing_workers if each.worker in ready}
 
 
 @catalog.define(
@@ -98,10 +158,20 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=SOON_S,
 )
 def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
+    failing = _work_of_failing_workers(status) | {f"{each.namespace}/{each.task}" for each in status.failing_tasks}
+    stalled = {each.namespace for each in status.stranded or ()} | {*(status.overloaded or ())}
+    is_halted = status.frozen is not None or status.clock not in {None, "ok"}
     for each in status.troubled:
         namespace, _, name = each.name.partition("/")
-        label = f"{each.name} ({each.by})"
-        yield Finding("Unhealthy schedules: {}.", name, namespace, label=label, is_symptom=each.by == "unknown")
+        subject = each.task or name
+        is_explained = f"{namespace}/{subject}" in failing if each.by == "failed" else is_halted or namespace in stalled
+        yield Finding(
+            "Unhealthy schedules: {}.",
+            subject,
+            namespace,
+            label=f"{each.name} ({each.by})",
+            is_symptom=is_explained or each.by == "unknown",
+        )
 
 
 @catalog.define(
@@ -132,3 +202,36 @@ def _notification(status: StatusForm) -> Iterator[Finding]:
         namespace, _, name = text.partition(":")[0].partition("/")
         cause = f"Notification delivery unconfirmed: {text}"
         yield Finding(cause, name, namespace, next_step="", is_symptom=bool(status.held_up))
+
+
+@catalog.define(
+    "quota",
+    "warning",
+    subject="`jobs`, `job_bytes`, `definitions` or `definition_bytes`",
+    cause=f"A namespace with credentials of its own has used {QUOTA_WARNING:.0%} of a quota. At 100%, they can add no more.",
+    next_step="Remove what it no longer needs or shorten its retention; see docs/reference/http-api.md.",
+    notify_after_s=SOON_S,
+)
+def _quota(status: StatusForm) -> Iterator[Finding]:
+    for each in status.quotas:
+        if each.used >= QUOTA_WARNING * each.limit:
+            usage = f"{100 * each.used // each.limit}% of its quota of {each.limit:,} {each.unit.replace('_', ' ')}"
+            yield Finding(f"Namespace {each.namespace} has used {usage}.", each.unit, each.namespace)
+
+
+@catalog.define(
+    "calendar_ending",
+    "warning",
+    subject="calendar",
+    cause=f"The last date of a calendar is past or within {CALENDAR_WARNING.days} days, and schedules that exclude it"
+    " continue after that.",
+    next_step="Add the next dates or remove the calendar, and apply the schedules again.",
+)
+def _calendar_ending(status: StatusForm) -> Iterator[Finding]:
+    for each in status.survey.calendars if status.survey else ():
+        if date.fromisoformat(each.last_date) <= datetime.fromisoformat(status.now).date() + CALENDAR_WARNING:
+            cause = (
+                f"Calendar {each.name} has no dates after {each.last_date}, and is excluded by"
+                f" {plural(each.schedules, 'schedule')} in {each.namespace}."
+            )
+            yield Finding(cause, each.name, each.namespace, count=each.schedules)

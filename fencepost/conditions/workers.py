@@ -1,13 +1,17 @@
 """Conditions of workers and pools."""
 
 from collections.abc import Iterator
+from math import inf
 from typing import Final
 
 from fencepost.conditions import health
-from fencepost.conditions.definition import Catalog, Finding
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.health import WorkerState
-from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm
+from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm, WorkerForm
 from fencepost.models.wording import MAX_NAMED, abbreviate, format_duration, plural
+
+LOW_DISK_BYTES: Final = 256 << 20
+LOW_INODES: Final = 1_000
 
 catalog: Final = Catalog()
 
@@ -47,6 +51,7 @@ def _no_workers(status: StatusForm) -> Iterator[Finding]:
 )
 def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
     cut_off, next_step = health.cut_off_workers(status), None
+    holding = {name.partition("/")[0] for each in status.unresolved_hosts for name in each.workers}
     if status.unresolved:
         next_step = (
             "Restart the worker; its report may resolve Unknown runs. If its host is lost, see docs/recovery.md."
@@ -55,7 +60,10 @@ def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
         is_lost = all(health.worker_state(worker, status) is WorkerState.OUT_OF_CONTACT for worker in instances)
         if is_lost and name not in cut_off:
             label = f"{name} ({format_duration(min(worker.last_contact_s for worker in instances))})"
-            yield Finding("Out of contact: {}.", name, next_step=next_step, label=label)
+            yield Finding("Out of contact: {}.", name, next_step=next_step, label=label, is_symptom=name in holding)
+    for name in status.missing or ():
+        if name not in cut_off:
+            yield Finding("Out of contact: {}.", name, next_step=next_step, label=name, is_symptom=name in holding)
 
 
 @catalog.define(
@@ -81,7 +89,72 @@ def _worker_no_capacity(status: StatusForm) -> Iterator[Finding]:
     stopped = {report.worker for report in status.rollback_reports or ()}
     for worker in status.workers or ():
         if health.worker_state(worker, status) is WorkerState.NO_CAPACITY and worker.name not in stopped:
-            yield Finding(f"{worker.name} is idle but accepts no work.", worker.name)
+            yield Finding(f"{worker.name} is idle but accepts no work.", worker.name, is_symptom=_is_disk_low(worker))
+
+
+def _is_disk_low(worker: WorkerForm) -> bool:
+    return worker.free_bytes is not None and worker.free_bytes < LOW_DISK_BYTES
+
+
+def _in_contact(status: StatusForm) -> Iterator[WorkerForm]:
+    return (worker for worker in status.workers or () if not health.is_out_of_contact(worker, status))
+
+
+@catalog.define(
+    "worker_disk",
+    "warning",
+    subject="host",
+    cause=f"A worker's data directory has less than {LOW_DISK_BYTES >> 20} MiB or {LOW_INODES:,} inodes free. Without"
+    " space it accepts no work, and without inodes it loses job output.",
+    next_step="Free space or files on that file system, or enlarge it.",
+    notify_after_s=SOON_S,
+)
+def _worker_disk(status: StatusForm) -> Iterator[Finding]:
+    for worker in _in_contact(status):
+        if _is_disk_low(worker):
+            left = f"{(worker.free_bytes or 0) >> 20} MiB"
+        elif worker.free_inodes is not None and worker.free_inodes < LOW_INODES:
+            left = plural(worker.free_inodes, "inode")
+        else:
+            continue
+        yield Finding("Worker disk nearly full: {}.", worker.host or worker.name, label=f"{worker.name} ({left} free)")
+
+
+@catalog.define(
+    "worker_certificate",
+    "warning",
+    subject="worker credential",
+    cause=f"The certificate that a worker will use at its next start expires within {health.CERTIFICATE_WARNING_DAYS}"
+    " days. Renewal failed, or its result is not kept, as with an image or a Secret.",
+    next_step="Check its log for renewal errors, or deploy a new certificate; see docs/how-to/tls.md.",
+)
+def _worker_certificate(status: StatusForm) -> Iterator[Finding]:
+    for name, instances in health.workers_by_credential(status).items():
+        days = min((each.certificate_days for each in instances if each.certificate_days is not None), default=None)
+        if days is not None and days < health.CERTIFICATE_WARNING_DAYS:
+            cause = f"Worker certificate {health.describe_expiry(days)}: {{}}."
+            yield Finding(cause, name, label=name, is_symptom=status.certificates.get("authority", inf) <= days)
+
+
+@catalog.define(
+    "worker_failing",
+    "critical",
+    subject="host",
+    cause="In the last 15 minutes, a worker failed three or more runs of one task in a row, which others completed.",
+    next_step="Drain it with `fencepost drain WORKER`, and compare its host with the others.",
+    notify_after_s=SOON_S,
+)
+def _worker_failing(status: StatusForm) -> Iterator[Finding]:
+    working = {worker.name: worker for worker in _in_contact(status) if not worker.drained}
+    for each in status.failing_workers:
+        if (worker := working.get(each.worker)) is not None:
+            yield Finding(
+                f"{worker.name} fails {each.namespace}/{each.work}, which other workers complete:"
+                f" {plural(each.failed, 'run')} in a row.",
+                worker.host or worker.name,
+                next_step=f"See `fencepost show {each.run_id}`, and give it no more work with `fencepost drain {worker.name}`.",
+                count=each.failed,
+            )
 
 
 @catalog.define(
@@ -113,7 +186,11 @@ def _pool_blocked(status: StatusForm) -> Iterator[Finding]:
             f"Pool {full.name} is full (limit {full.limit}), and runs with an unknown outcome hold"
             f" {plural(full.unresolved, 'slot')}{impact}."
         )
-        yield Finding(cause, full.name, count=full.unresolved, is_symptom=True)
+        next_step = (
+            "Resolve them with `fencepost unknown`. To raise the limit, apply a file with"
+            f' [[pool]] name = "{full.name}" and a higher limit.'
+        )
+        yield Finding(cause, full.name, next_step=next_step, count=full.unresolved, is_symptom=True)
 
 
 @catalog.define(

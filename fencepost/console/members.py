@@ -88,10 +88,10 @@ def _voter_row(voter: VoterForm, status: StatusForm, lag: int) -> VoterRow:
     return VoterRow(
         name=voter.name,
         label="Owner" if voter.name == status.owner else "Follower",
-        log="up to date" if lag < LAG_ENTRIES else f"{lag:,} entries behind",
+        log="up to date" if lag < LAG_ENTRIES and not voter.behind else f"{lag:,} entries behind",
         clock=clock,
         remarks=tuple(filter(None, (_SUFFRAGE.get(voter.suffrage or ""), disk))),
-        voting=health.can_vote(connected=True, suffrage=voter.suffrage, disk_full=voter.disk_full),
+        voting=health.can_vote(connected=True, suffrage=voter.suffrage, disk_full=voter.disk_full, behind=voter.behind),
     )
 
 

@@ -306,7 +306,8 @@ def _check_quorum(facts: NodeFacts) -> Check:
         fix = "a new cluster needs all voters; otherwise check their connectivity by running doctor on each host"
         return "quorum", "wrong", f"{count}, but no leader: {fix}"
     voting = sum(
-        can_vote(connected=peer.connected, suffrage=peer.suffrage, disk_full=peer.full) for peer in leader.voters
+        can_vote(connected=peer.connected, suffrage=peer.suffrage, disk_full=peer.full, behind=peer.behind)
+        for peer in leader.voters
     )
     return "quorum", "good", f"{count}, leader: {leader.name}. {describe_tolerance(Quorum(quorum.total, voting))}"
 
@@ -424,11 +425,14 @@ def _check_conditions(facts: ClientFacts) -> Iterator[Check]:
 
 
 def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:
-    """Yield a note if any voter reports namespaces whose failures no notification rule covers."""
-    statuses = filter(None, (probe.decode(StatusForm) for probe in voters.values()))
+    """Yield notes if no notification rule covers the failures of some namespace, or the conditions."""
+    statuses = [*filter(None, (probe.decode(StatusForm) for probe in voters.values()))]
     if names := sorted({name for status in statuses for name in status.uncovered_namespaces}):
         fix = 'add a [[notify]] rule with namespace = "*" (docs/how-to/notifications.md)'
         yield "notify", "note", f"no notification rule covers failures in {', '.join(names)}; {fix}"
+    if any(status.notifies_conditions is False for status in statuses):
+        fix = 'add a [[notify]] rule with namespace = "*" and on = ["condition"] (docs/how-to/notifications.md)'
+        yield "notify", "note", f"no notification rule receives the cluster's conditions, such as a clock halt; {fix}"
 
 
 def _check_management(voters: Mapping[str, Probe], *, voter_runs: bool) -> Check:

@@ -27,6 +27,7 @@ class PeerView(Struct, frozen=True):
     connected: bool = False
     suffrage: str = ""
     full: bool = False
+    behind: bool = False
     tzdata: str = ""
 
 

@@ -6,6 +6,15 @@ from msgspec import Meta, Struct
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Name
+from fencepost.models.conditions import (
+    ConditionForm,
+    FailingTaskForm,
+    FailingWorkerForm,
+    PastTimeoutForm,
+    QuotaForm,
+    SurveyForm,
+    UnresolvedHostForm,
+)
 
 ALLOW_POOL_HINT = (
     "run `fencepost worker pools NAME POOL,...` or, for a file-based credential, extend `pools` of its [[principal]] on"
@@ -53,6 +62,9 @@ class VoterForm(Struct, frozen=True):
         version: the highest cluster version that it supports; null while disconnected.
         tzdata: version of its time zone data; null if it is disconnected or does not report one.
         clock_ahead_s: its clock offset from the responding voter; null for that voter and without recent contact.
+        behind: its log lacks committed entries and is not catching up, so it does not count toward the quorum.
+        free_bytes: in its data directory; null if it is disconnected or does not report it.
+        data_bytes: the size of its tables, and so of a snapshot; null likewise.
     """
 
     name: str
@@ -65,6 +77,9 @@ class VoterForm(Struct, frozen=True):
     version: int | None
     clock_ahead_s: float | None
     tzdata: str | None
+    behind: bool = False
+    free_bytes: int | None = None
+    data_bytes: int | None = None
 
 
 class PlacesForm(Struct, frozen=True):
@@ -92,6 +107,9 @@ class WorkerForm(Struct, frozen=True):
         listed_pools: pools to which its own configuration restricts it; null if there is no such restriction.
         places: its slots, by kind and then by pool.
         host: the name or instance ID of its host; null if it reports none.
+        free_bytes: in its data directory; null if it does not report it.
+        free_inodes: likewise.
+        certificate_days: until the certificate that its next start will use expires; null likewise.
     """
 
     name: str
@@ -104,13 +122,21 @@ class WorkerForm(Struct, frozen=True):
     denied_pools: list[str] = []
     listed_pools: list[str] | None = None
     host: str | None = None
+    free_bytes: int | None = None
+    free_inodes: int | None = None
+    certificate_days: int | None = None
 
 
 class TroubledForm(Struct, frozen=True):
-    """A schedule (`NAMESPACE/NAME`) and its problem since the last success: failed, unknown, missed or overdue."""
+    """A schedule (`NAMESPACE/NAME`) and its problem since the last success: failed, unknown, missed or overdue.
+
+    Attributes:
+        task: the Python task that it calls, if any.
+    """
 
     name: str
     by: str
+    task: str | None = None
 
 
 class HeldUpForm(Struct, frozen=True):
@@ -190,6 +216,8 @@ class WorkersForm(Struct, frozen=True):
         clock: `ok`, `clock_stepped` or `clock_behind`.
         overloaded: namespaces with more work than the cluster can start, and since when; long lists are truncated.
         stranded: work that cannot start, or has waited long; long lists are truncated.
+        missing: those of `unheard` that were out of contact for a long time before.
+        survey: null until this owner has completed one.
         rollback_reports: workers that get no work because they report a rollback; long lists are truncated.
     """
 
@@ -201,6 +229,8 @@ class WorkersForm(Struct, frozen=True):
     overloaded: dict[str, str] = {}
     stranded: list[StrandedForm] | None = None
     rollback_reports: list[RollbackForm] = []
+    missing: list[str] = []
+    survey: SurveyForm | None = None
 
 
 class FreezeForm(Struct, frozen=True):
@@ -232,6 +262,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         uncalled: see `WorkersForm`; null unless this voter is the owner.
         overloaded: see `WorkersForm`; null unless this voter is the owner.
         stranded: see `WorkersForm`; null unless this voter is the owner.
+        missing: see `WorkersForm`; null unless this voter is the owner.
+        survey: see `WorkersForm`; null unless this voter is the owner.
         redirected: workers that keep polling this voter although another one is the owner.
         runs: number of occurrences per state; for a namespace-restricted caller, its own, up to 10,000 each.
         waiting_pools: pools in which a run of the caller's namespaces waits for a worker or for capacity.
@@ -248,10 +280,15 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         unresolved: attempts in the caller's namespaces that await attestation; `fencepost unknown` lists them.
         troubled: unhealthy enabled schedules, sorted by name; long lists are truncated.
         held_up: failing endpoints, and disabled ones with waiting deliveries; long lists are truncated.
-        uncovered_namespaces: namespaces with no notification rule for `failed` or `unknown`; long lists are truncated.
+        uncovered_namespaces: namespaces with no notification rule for failures; long lists are truncated.
         untold: notification rules with unconfirmed deliveries, each with a suggested fix.
         trouble: why this voter is not ready; null if it is ready.
         certificates: days until this voter's certificate and the CA certificate (`authority`) expire.
+        unresolved_hosts: the attempts of `unresolved` by host, except those in `past_timeout`.
+        quotas: those that are at least half used, of namespaces that have credentials of their own.
+        notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
+            namespace-restricted caller, or if the cluster version lacks that event.
+        conditions: everything that needs an operator, as far as the other fields show it.
     """
 
     caller: CallerForm
@@ -272,6 +309,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     uncalled: list[UncalledForm] | None
     overloaded: dict[str, str] | None = None
     stranded: list[StrandedForm] | None = None
+    missing: list[str] | None = None
+    survey: SurveyForm | None = None
     redirected: list[str] = []
     runs: dict[str, int]
     waiting_pools: list[str]
@@ -291,6 +330,13 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     untold: list[str]
     trouble: str | None
     certificates: dict[str, int]
+    unresolved_hosts: list[UnresolvedHostForm] = []
+    past_timeout: list[PastTimeoutForm] = []
+    failing_tasks: list[FailingTaskForm] = []
+    failing_workers: list[FailingWorkerForm] = []
+    quotas: list[QuotaForm] = []
+    notifies_conditions: bool | None = None
+    conditions: list[ConditionForm] = []
 
 
 class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):

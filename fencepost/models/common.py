@@ -19,7 +19,7 @@ DEFAULT_RETENTION_S: Final = 30 * 86_400
 ClusterEventType: TypeAlias = Literal["no_worker", "voter_away"]
 """Cluster-wide events that a notification rule can subscribe to."""
 EventType: TypeAlias = (
-    Literal["failed", "recovered", "unknown", "missed", "overdue", "endpoint_off", "succeeded", "stranded"]
+    Literal["failed", "recovered", "unknown", "missed", "overdue", "endpoint_off", "succeeded", "stranded", "condition"]
     | ClusterEventType
 )
 """Event types that a notification rule can subscribe to."""

@@ -27,3 +27,83 @@ class ConditionForm(Struct, frozen=True, kw_only=True):
     cause: str
     next_step: str
     is_symptom: bool
+
+
+class FailingTaskForm(Struct, frozen=True):
+    """A task with an unusual number of one-off jobs that failed in the last 24 hours and are still Failed.
+
+    Attributes:
+        task: its name; `endpoint:NAME` for webhook jobs.
+        failed: counted up to 10,000.
+        run_id: the latest of them.
+        error: that run's last line of output; null if there is none or the caller may not read it.
+    """
+
+    namespace: str
+    task: str
+    failed: int
+    run_id: str
+    error: str | None
+
+
+class FailingWorkerForm(Struct, frozen=True):
+    """A worker that has only failed some work lately, while other workers completed it.
+
+    Attributes:
+        work: the task, or else the endpoint or schedule.
+        failed: the runs among a sample of recent failures.
+        run_id: the latest of them.
+    """
+
+    worker: str
+    namespace: str
+    work: str
+    failed: int
+    run_id: str
+
+
+class UnresolvedHostForm(Struct, frozen=True):
+    """The attempts on one host that await attestation; if `host` is null, those of one worker."""
+
+    host: str | None
+    workers: list[str]
+    attempts: int
+
+
+class PastTimeoutForm(Struct, frozen=True):
+    """The attempts of a task that are still running although their timeout has passed; `run_id` is the oldest."""
+
+    namespace: str
+    task: str
+    attempts: int
+    run_id: str
+
+
+class QuotaForm(Struct, frozen=True):
+    """A namespace's usage of `jobs`, `job_bytes`, `definitions` or `definition_bytes`."""
+
+    namespace: str
+    unit: str
+    used: int
+    limit: int
+
+
+class CalendarEndForm(Struct, frozen=True):
+    """The last date of a calendar, and how many enabled schedules that exclude it continue after that date."""
+
+    last_date: str
+    namespace: str
+    name: str
+    schedules: int
+
+
+class SurveyForm(Struct, frozen=True):
+    """Results of the owner's last pass over schedules and waiting runs.
+
+    Attributes:
+        ready_since: by pool, since when its oldest waiting run has needed nothing but a slot.
+        calendars: those that end first; long lists are truncated.
+    """
+
+    ready_since: dict[str, str]
+    calendars: list[CalendarEndForm]

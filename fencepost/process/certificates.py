@@ -1,9 +1,12 @@
 """Sets up TLS for voters and workers. The cryptography modules are imported only if TLS is configured."""
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import TYPE_CHECKING
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from fencepost.cluster.errors import Unfit
@@ -13,9 +16,12 @@ from fencepost.config.tls import WorkerTls, read_pem
 from fencepost.config.voter_addresses import open_url_order
 from fencepost.worker.admission.client import RequestFailed
 from fencepost.worker.admission.http_client import HttpAdmission
+from fencepost.worker.protocol.resources import Resources
 
 if TYPE_CHECKING:
     from fencepost.tls.voter import VoterTls
+
+MAX_INODES: Final = 1 << 40
 
 
 async def load_voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> "VoterTls | None":
@@ -48,8 +54,19 @@ def open_admission(config: WorkerConfig, instance: str, clock: Clock) -> Abstrac
         instance: the instance name among workers that share a credential; "" for a single worker.
     """
     if config.tls is None:
-        return HttpAdmission(open_url_order(config), config.token, instance, config.current_token)
+        resources = partial(measure_resources, config.data_dir, None)
+        return HttpAdmission(open_url_order(config), config.token, instance, config.current_token, resources=resources)
     return _open_tls_admission(config, config.tls, instance, clock)
+
+
+def measure_resources(folder: Path, certificate_ends_ms: int | None) -> Resources:
+    """Measure a worker's data directory. Some file systems have no limit on inodes, and report a total of zero."""
+    try:
+        disk = os.statvfs(folder)
+    except OSError:
+        return Resources(certificate_ends_ms=certificate_ends_ms)
+    inodes = min(disk.f_favail, MAX_INODES) if disk.f_files > 0 and disk.f_favail >= 0 else None
+    return Resources(disk.f_bavail * disk.f_frsize >> 20, inodes, certificate_ends_ms)
 
 
 @asynccontextmanager
@@ -69,12 +86,20 @@ async def _open_tls_admission(
         except RequestFailed as error:
             raise NotIssued(str(error)) from error
 
+    def resources() -> Resources:
+        return measure_resources(config.data_dir, None if renewal is None else renewal.restart_ends_ms)
+
+    renewal = None
     try:
         contexts = TlsContexts(tls.ca)
         admission = HttpAdmission(
-            open_url_order(config), config.token, instance, config.current_token, tls=contexts.client
+            open_url_order(config),
+            config.token,
+            instance,
+            config.current_token,
+            tls=contexts.client,
+            resources=resources,
         )
-        renewal = None
         if tls.certificate is not None:
             content = read_pem(tls.certificate, secret=True)
             renewal = install_worker_certificate(tls.certificate, content, contexts, issue, clock.wall_ms)

@@ -34,7 +34,7 @@ from fencepost.process.file_credentials import FileCredentials
 from fencepost.process.host_limits import reserve_listener_connections
 from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_forever
 from fencepost.process.standard_streams import Streams, open_standard_streams
-from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
+from fencepost.process.system import SystemClock, dropped_log_lines, log_to_stderr, raise_gc_threshold
 from fencepost.process.voter_invitations import VoterInvitations
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.runner.admission.certificates import certificate_route
@@ -46,6 +46,7 @@ from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 from fencepost.runner.credentials import CredentialSync
 from fencepost.runner.ids import uuid7
+from fencepost.runner.management.api.condition_monitor import monitor_conditions
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.retired import unless_retired
 from fencepost.runner.management.api.routes import (
@@ -117,10 +118,7 @@ def run(config: NodeConfig, config_file: Path, open_input: OpenInput, *, trust_c
 async def _serve(
     config: NodeConfig, config_file: Path, open_input: _BoundInput | None, *, trust_clock: bool = False
 ) -> None:
-    """Open the voter's data, then run Raft, the scheduler, the listeners and stdin commands until a stop signal.
-
-    Ports are bound first, so an address in use leaves the data folder untouched.
-    """
+    """Run the voter until a stop signal. Ports are bound first, so an address in use leaves its data untouched."""
     async with AsyncExitStack() as stack:
         sockets = {
             name: stack.enter_context(bind_socket(name, address.host, address.port))
@@ -153,6 +151,7 @@ async def _serve(
             timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
             bearers=credentials.callers,
             log_url=config.log_url,
+            dropped_log_lines=dropped_log_lines,
             join_config=_join_terms(config, addresses.admission_urls, tls),
             certificates=dict if tls is None else tls.expiry_times_ms,
         )
@@ -171,7 +170,9 @@ async def _serve(
         listeners = _build_listeners(config, sockets, served, refusals, tls)
         handler = StdinHandler(management, credentials.callers, refusals.note)
         stdin = None if open_input is None else open_input(config.name, handler, clock.wall_ms)
-        await _run_components(config, node, peers, runner, shared, refusals, invitations, listeners, stdin, tls)
+        await _run_components(
+            config, node, peers, runner, management, shared, refusals, invitations, listeners, stdin, tls
+        )
 
 
 def _build_runner(config: NodeConfig, node: Node, machine: Checkpoint, clock: Clock, *, trust_clock: bool) -> Runner:
@@ -323,6 +324,7 @@ async def _run_components(
     node: Node,
     peers: PeerLinks,
     runner: Runner,
+    management: Management,
     shared: CredentialSync,
     refusals: RefusalAuditor,
     invitations: VoterInvitations,
@@ -342,6 +344,7 @@ async def _run_components(
             "the voter": node.run(),
             "the peer links": peers.run(),
             "the runner": runner.run(),
+            "the condition monitor": monitor_conditions(management),
             "the audit log of denied requests": refusals.run(),
             "the credential cache": shared.run(),
             "the invitations": invitations.run(),

@@ -37,28 +37,42 @@ class Renewal:
         issue: Callable[[bytes], Awaitable[bytes]],
         *,
         now_ms: Callable[[], int],
-        save: Callable[[bytes], None] = lambda _: None,
+        save: Callable[[bytes], bool] = lambda _: False,
     ) -> None:
         """Start without a certificate; call `install` or `renew` to install one.
 
         Args:
             issue: signs a request, or raises `NotIssued`.
             now_ms: this host's wall clock.
-            save: saves each new certificate and key for the next start.
+            save: saves each new certificate and key for the next start, and returns whether it could.
         """
         self._contexts, self._issue, self._now_ms, self._save = contexts, issue, now_ms, save
         self._certificate: Certificate | None = None
         self._last_failure = ""
+        self._at_restart: Certificate | None = None
+        self._is_file_kept = True
 
     @property
     def certificate(self) -> Certificate | None:
         """The certificate used for new connections."""
         return self._certificate
 
+    @property
+    def restart_ends_ms(self) -> int | None:
+        """When the certificate that the next start will use expires.
+
+        A process that starts with a certificate that missed two renewals probably gets it from an image every time.
+        """
+        return None if self._at_restart is None else self._at_restart.ends_ms
+
     def install(self, certificate: bytes, key: bytes) -> None:
         """Install a certificate and key. On `CertificateError`, the previous ones remain."""
         parsed = parse_certificates(certificate)[0]
         self._contexts.load_certificate(certificate, key)
+        if self._certificate is None:
+            left_ms = parsed.ends_ms - self._now_ms()
+            self._at_restart = parsed
+            self._is_file_kept = left_ms > (parsed.ends_ms - parsed.begins_ms) // RENEWAL_DIVISOR
         self._certificate = parsed
 
     async def renew(self) -> None:
@@ -66,7 +80,8 @@ class Renewal:
         key, request = new_key_and_csr()
         certificate = await self._issue(request)
         self.install(certificate, key)
-        self._save(certificate + key)
+        if self._save(certificate + key) and self._is_file_kept:
+            self._at_restart = self._certificate
 
     async def run(self) -> NoReturn:
         """Renew whenever it is due, until cancelled; a failure is logged once until its reason changes."""

@@ -35,8 +35,8 @@ def install_worker_certificate(
     return renewal
 
 
-def save_certificate(path: Path, content: bytes) -> None:
-    """Atomically replace the certificate file. On failure, log it; the certificate then lasts until exit."""
+def save_certificate(path: Path, content: bytes) -> bool:
+    """Atomically replace the certificate file. On failure, log it and return False; the certificate then lasts until exit."""
     try:
         file, draft = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)  # mode 0600
         try:
@@ -51,3 +51,5 @@ def save_certificate(path: Path, content: bytes) -> None:
     except OSError as error:
         todo = "a restart will use the old certificate: make the directory writable, or renew the file manually"
         _log.warning("certificate not written", file=str(path), why=error.strerror, todo=todo)
+        return False
+    return True

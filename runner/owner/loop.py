@@ -261,7 +261,6 @@ class Loop:
             check_deadlines=check_deadlines,
             can_transfer=can_transfer(status),
             has_disk_space=self._check_disk_space(status),
-            unreachable=tuple(each.name for each in status.voters if not each.connected),
         )
         return plan_turn(entries, view, owned, context, self._timing)
 

@@ -24,7 +24,6 @@ from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
 from fencepost.runner.owner.epoch_history import EpochHistory, RollbackReport
-from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
 from fencepost.runner.owner.pacing import Turnover
@@ -118,7 +117,6 @@ class OwnedEpoch:
     delivery_cursor: EndpointKey | None = None
     notification_cursors: tuple[ScanCursor, EndpointKey | None] = (ScanCursor(), None)
     overtakers: Overtakers = field(default_factory=dict)
-    health: HealthWatch = field(default_factory=HealthWatch)
     stranded: StrandedWatch = field(default_factory=StrandedWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
     turnover: Turnover = field(default_factory=Turnover)

@@ -6,13 +6,11 @@ from typing import Final
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, LoseOp
 from fencepost.runner.checkpoint.ops.schedule_ops import (
-    ClusterTrouble,
     EndPause,
     Materialise,
     Overdue,
     PinZone,
     Prune,
-    WorkStranded,
 )
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 
@@ -29,10 +27,6 @@ def quarantine_key(op: Op) -> QuarantineKey:
             return (kind, op.schedule_id)
         case ClaimOp() | FenceOp() | LoseOp():
             return (kind, op.run_id, str(op.attempt))
-        case ClusterTrouble():
-            return (kind, op.kind, op.of)
-        case WorkStranded():
-            return (kind, op.namespace, op.group)
         case CloseOp():
             return (kind, op.run_id)
         case _:

@@ -25,8 +25,6 @@ SLICE_INTERVAL_S: Final = 0.2
 MIN_REST_S: Final = 5.0
 """Between surveys. After a longer survey, the owner rests as long as it took."""
 LONG_WAIT_MS: Final = LATENESS_MS
-RELAPSE_S: Final = 60.0
-"""Failures to start are over only after this long, because a survey can fall between two runs."""
 MAX_SUBJECTS: Final = 20
 """Groups per namespace. Further work is counted by cause alone, under the subject `OTHERS`."""
 OTHERS: Final = "*"
@@ -77,6 +75,8 @@ class Survey:
         earlier_turns: the previous survey's `turns`.
         turns: since when each queued run has had its schedule's overlap slot. The checkpoint does not store this.
         position: where to continue; None once complete.
+        ready_since_ms: by namespace and pool, when the oldest run became ready.
+        calendars: the number of schedules by the last date, namespace and name of a calendar that they will outlast.
     """
 
     earlier_turns: Mapping[str, int]
@@ -84,6 +84,8 @@ class Survey:
     groups: dict[GroupKey, StrandedGroup] = field(default_factory=dict)
     position: Position | None = START
     slices: int = 0
+    ready_since_ms: dict[tuple[str, str], int] = field(default_factory=dict)
+    calendars: Counter[tuple[str, str, str]] = field(default_factory=Counter)
     _subjects: Counter[str] = field(default_factory=Counter)
 
     def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int) -> None:
@@ -94,6 +96,11 @@ class Survey:
         frozen = queries.head(db).frozen
         for work in found:
             ready_ms = None if frozen else self._ready_ms(work, now_ms)
+            if ready_ms is not None:
+                scope = work.namespace, work.pool
+                self.ready_since_ms[scope] = min(ready_ms, self.ready_since_ms.get(scope, ready_ms))
+            for name, last_date in work.calendar_ends:
+                self.calendars[last_date, work.namespace, name] += 1
             if (problem := _worker_problem(work, fleet) or _run_problem(work, ready_ms, now_ms)) is not None:
                 self._group(work, problem).add(work, problem, ready_ms)
 
@@ -122,12 +129,10 @@ class StrandedWatch:
     Attributes:
         latest: the last complete survey.
         next_s: served time of the next slice.
-        lasting: the amount of work in each group that is worth a notification, with when it was last seen.
     """
 
     latest: Survey | None = None
     next_s: float = 0.0
-    lasting: dict[GroupKey, tuple[int, float]] = field(default_factory=dict)
     _current: Survey | None = None
 
     def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, served_s: float) -> None:
@@ -138,11 +143,6 @@ class StrandedWatch:
         if survey.position is None:
             self.latest, self._current = survey, None
             self.next_s = served_s + max(MIN_REST_S, survey.slices * SLICE_INTERVAL_S)
-            self.lasting = {
-                key: seen
-                for key, seen in self.lasting.items()
-                if key.cause == "not_started" and served_s - seen[1] < RELAPSE_S
-            } | {key: (group.counts.total(), served_s) for key, group in survey.groups.items() if key.cause != "slots"}
 
     def wait_s(self, served_s: float) -> float | None:
         """Return the time until the next slice of a survey in progress."""

@@ -26,14 +26,13 @@ from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.notification_text import render
 from fencepost.runner.owner.edits import changed_rows, edited_schedules
-from fencepost.runner.owner.health_watch import find_problems
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
 from fencepost.runner.owner.overload import MANY_SKIPS, MIN_SHARE_OPS
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, OwnedEpoch
 from fencepost.runner.owner.pacing import with_unusable_slots
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.quarantine import claim_key, plan_key, prune_key, quarantine_key
-from fencepost.runner.owner.turn_view import MAX_LISTED, MAX_OWNER_OPS, ClusterView, TurnQuery, TurnView
+from fencepost.runner.owner.turn_view import MAX_LISTED, MAX_OWNER_OPS, TurnQuery, TurnView
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.due_schedules import (
     MAX_ENUMERATED_PER_TURN,
@@ -92,7 +91,6 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         scan_cursors=owned.scan_cursors,
         delivery_cursor=owned.delivery_cursor,
         notification_cursors=owned.notification_cursors,
-        check_health=served_s >= owned.health.next_check_s,
         cluster_version=owned.cluster_version,
         retention_after=owned.retention_after,
         ended_ms=now_ms - round(timing.linger_s * 1000),
@@ -224,7 +222,6 @@ class TurnContext:
         can_transfer: another voter could become the owner.
         check_deadlines: check the deadlines of open attempts.
         has_disk_space: there is disk space for planning and claiming.
-        unreachable: disconnected voters.
     """
 
     now_ms: int
@@ -234,7 +231,6 @@ class TurnContext:
     can_transfer: bool
     check_deadlines: bool = True
     has_disk_space: bool = True
-    unreachable: tuple[str, ...] = ()
 
 
 def plan_turn(
@@ -242,7 +238,7 @@ def plan_turn(
 ) -> TurnBatch:
     """Choose this turn's operations, without I/O.
 
-    This also updates the health watch and the jobs' turns in `owned`. Edits that must wait are returned in `put_back`.
+    This also updates the jobs' turns in `owned`. Edits that must wait are returned in `put_back`.
     It sets `should_transfer`, rather than declaring workers lost, if most are silent and another voter can take over.
 
     Args:
@@ -372,13 +368,11 @@ def _deadline_ops(
 def _owner_ops(
     batch: TurnBatch, view: TurnView, owned: OwnedEpoch, caught_up: set[str], context: TurnContext, timing: Timing
 ) -> Iterator[Op]:
-    """Yield health, job, planning, claim and prune ops; record fire times, claims and leftover work in `batch`.
+    """Yield job, planning, claim and prune ops; record fire times, claims and leftover work in `batch`.
 
     Low disk space and shutdown stop planning and claims. A freeze or clock step stops planning.
     """
     served_s = owned.served.served_s
-    if view.health is not None:
-        yield from _health_ops(view.health, owned, context, timing)
     planned: list[Materialise] = []
     may_start = context.has_disk_space and not owned.winding_down
     plans = may_start and not context.halted and not view.head.frozen
@@ -461,20 +455,3 @@ def _claim_ready(
         taken = {each.op.run_id for each in batch.claimed}
         batch.unclaimed = {one.namespace for one in offered if one.run_id not in taken}
     return [each.op for each in batch.claimed]
-
-
-def _health_ops(view: ClusterView, owned: OwnedEpoch, context: TurnContext, timing: Timing) -> Iterator[Op]:
-    """Detect cluster problems, update `owned.health`, and return the ops that record changes in health."""
-    served_s = owned.served.served_s
-    problems = find_problems(
-        context.unreachable,
-        view.waiting,
-        tuple(owned.workers),
-        view.drained,
-        served_s=served_s,
-        contact_s=timing.contact_s,
-    )
-    stranded = (
-        None if owned.stranded.latest is None else {key: count for key, (count, _) in owned.stranded.lasting.items()}
-    )
-    return owned.health.update(problems, view.recorded_problems, served_s, stranded)

@@ -26,7 +26,6 @@ from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
 from fencepost.runner.checkpoint.tables.schema import Lane
-from fencepost.runner.owner.health_watch import HealthProblem
 from fencepost.runner.owner.pacing import FreeSlots
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.stranded import StrandedWatch
@@ -72,7 +71,6 @@ class TurnQuery:
         scan_cursors: cursors of the scans for claimable runs.
         delivery_cursor: the same for deliveries.
         notification_cursors: the same two for notifications.
-        check_health: whether a cluster health check is due.
         retention_after: the retention scan's cursor; None to skip it.
         ended_ms: runs that finished later are not pruned.
         attested_runs: runs that queued operations attest or rerun.
@@ -96,7 +94,6 @@ class TurnQuery:
     poll_s: float
     scan_cursors: Mapping[Kind, ScanCursor]
     delivery_cursor: EndpointKey | None = None
-    check_health: bool = False
     retention_after: str | None = None
     ended_ms: int = 0
     attested_runs: frozenset[str] = frozenset()
@@ -113,21 +110,6 @@ class TurnQuery:
     clocks_ms: int | None = None
     survey: StrandedWatch | None = None
     paced: Mapping[str, Sequence[str]] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True)
-class ClusterView:
-    """The checkpoint data for a cluster health check.
-
-    Attributes:
-        waiting: pools with waiting runs.
-        drained: when each drained worker was drained.
-        recorded_problems: problems already recorded.
-    """
-
-    waiting: frozenset[str]
-    drained: dict[str, int]
-    recorded_problems: frozenset[HealthProblem]
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,7 +156,6 @@ class TurnView:
     capacities: tuple[WorkerCapacity, ...]
     closing: tuple[str, ...]
     overdue: tuple[str, ...]
-    health: ClusterView | None
     expired: ScanResult | None
     notification_cursors: NotificationCursors = (ScanCursor(), None)
     resuming: tuple[str, ...] = ()
@@ -223,11 +204,6 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         capacities=capacities if notifications else with_slots,
         closing=tuple(queries.expired_pending_run_ids(db, query.now_ms, MAX_CLOSING)),
         overdue=tuple(queries.overdue_schedule_ids(db, query.now_ms, MAX_CLOSING)),
-        health=(
-            ClusterView(queries.waiting_pools(db), queries.drained_workers(db), queries.cluster_problems(db))
-            if query.check_health
-            else None
-        ),
         resuming=tuple(coverage.expired_pauses(db, query.now_ms, MAX_CLOSING)),
         drafts=drafts(db, [each.run_id for each in claimable if each.lane == Lane.NOTIFICATION]),
         jobs=_find_jobs(db, query, memory, slots, head),

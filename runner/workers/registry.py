@@ -14,6 +14,7 @@ from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
+from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Occupancy, Places, SlotGroup, Taken
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
@@ -60,6 +61,7 @@ class WorkerContact:
     denied_pools: frozenset[str] = frozenset()
     listed_pools: frozenset[str] | None = None
     host: str | None = None
+    resources: Resources | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,6 +123,7 @@ class Contact:
     users: frozenset[str] | None = None
     code_version: str = ""
     host: str | None = None
+    resources: Resources | None = None
 
     def occupancy(self) -> Occupancy | None:
         """Return slot use by kind and pool; None if the worker has only an overall limit."""
@@ -228,9 +231,7 @@ class WorkerRegistry:
         mono_s: float,
         contact_s: float,
     ) -> Contact | None:
-        """Record a poll and return the new contact, or None if out of order.
-
-        A worker counts as alive for `contact_s` of served time after a poll. A lost instance may be evicted for room.
+        """Record a poll and return the new contact, or None if out of order. A lost instance may be evicted for room.
 
         Raises:
             IncarnationRefused: another process holds the name, and this is not a later start of its ledger.
@@ -275,6 +276,7 @@ class WorkerRegistry:
             users=None if poll.users is None else frozenset(poll.users),
             code_version=poll.code_version or poll.incarnation,
             host=poll.host,
+            resources=poll.resources,
         )
         return contact
 

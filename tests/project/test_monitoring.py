@@ -60,7 +60,7 @@ async def test_documented_metrics_match_the_code() -> None:
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule["alert"])
 def test_an_alert_says_what_happened_and_what_to_do(rule: dict[str, Any]) -> None:
     says = rule["annotations"]
-    assert rule["labels"]["severity"] in {"critical", "warning"}
+    assert "severity, " in rule["expr"] or rule["labels"]["severity"] in {"critical", "warning"}
     assert len(re.sub(r"\{\{.*?\}\}", "", says["summary"])) < 100
     commands = re.findall(r"`fencepost ([^`]*)`", says["description"])
     for command in commands:

@@ -31,7 +31,7 @@ from fencepost.runner.checkpoint.tables.schema import STATEMENTS
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import management_routes, relay_handler
 from fencepost.runner.management.api.service import Management
-from fencepost.runner.owner.stranded import StrandedWatch
+from fencepost.runner.owner.stranded import StrandedWatch, Survey
 from fencepost.runner.schedule_spec import Cron, Every, ScheduleSpec
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.registry import WorkerContact
@@ -261,6 +261,9 @@ class FakeOwner:
 
     def stranded(self, db):
         return StrandedWatch().groups(db, self.fleet(queries.drained_workers(db)), queries.head(db).now_ms)
+
+    def last_survey(self):
+        return Survey({})
 
     def upcoming(self, until_ms: int, most: int, _namespaces) -> list[str]:
         """Return the IDs of the first schedules in `soonest` that are due by `until_ms`."""

@@ -27,6 +27,7 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
+from fencepost.worker.protocol.resources import Resources
 
 MAX_REPLY_BYTES: Final = 64 << 20  # 1,000 claims with targets of at most 64 KiB
 _CONNECT_S: Final = 2.0
@@ -58,6 +59,7 @@ class HttpAdmission:
         reload_token: Callable[[], bytes] | None = None,
         *,
         tls: ssl.SSLContext | None = None,
+        resources: Callable[[], Resources | None] = lambda: None,
     ) -> None:
         """Configure the base URLs, which may have a path prefix, and the bearer token.
 
@@ -65,9 +67,10 @@ class HttpAdmission:
             copy: identifies this instance among workers that share a token (`protocol.COPY_HEADER`).
             reload_token: reloads the token; called after a 401 response.
             tls: the context for HTTPS; None for the system default.
+            resources: measures what each poll reports.
         """
         self._instance_id, self._reload_token = copy, reload_token or (lambda: token)
-        self._tls = tls
+        self._tls, self._resources = tls, resources
         self._route = urls if isinstance(urls, UrlOrder) else UrlOrder(url.rstrip("/") for url in urls)
         self._token = token
         self._session: aiohttp.ClientSession | None = None
@@ -94,6 +97,7 @@ class HttpAdmission:
 
     async def poll(self, message: Poll) -> PollReply:
         """Long-poll the owner for claims and instructions; raise RequestFailed on failure."""
+        message = msgspec.structs.replace(message, resources=self._resources())
         return await self._send("/v1/poll", msgspec.json.encode(message), read_poll_reply, message.wait_s + _REPLY_S)
 
     async def permits(self, message: Permits) -> Sequence[Answer]:

@@ -11,6 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.worker.protocol.history import HistoryMark, Witnessed
 from fencepost.worker.protocol.kinds import kind_of as kind_of
+from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, KindName, Places, Taken
 from fencepost.worker.protocol.targets import LARGEST as LARGEST
 from fencepost.worker.protocol.targets import MAX_SECRETS as MAX_SECRETS
@@ -183,6 +184,7 @@ class Poll(Struct, frozen=True):
     code_version: Id = ""
     host: HostName | None = None
     witnessed: Witnessed | None = None
+    resources: Resources | None = None
 
 
 class Stop(Struct, frozen=True):

@@ -51,6 +51,7 @@ from fencepost.runner.checkpoint.ops.management_ops import REFUSED, AcceptClock,
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     ClusterTrouble,
+    ConditionChanged,
     EndPause,
     Materialise,
     Overdue,
@@ -281,6 +282,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     Overdue: notifications.mark_overdue,
     PinZone: pin_zone.pin_zone,
     ClusterTrouble: notifications.on_cluster_problem,
+    ConditionChanged: notifications.on_condition_changed,
     WorkStranded: notifications.on_work_stranded,
     CloseOp: cancel.expire_run,
     ForgetOperations: idempotency.prune_results,

@@ -20,11 +20,12 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, 
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Overdue, WorkStranded
+from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, ConditionChanged, Overdue, WorkStranded
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables import payloads, queries
+from fencepost.runner.checkpoint.tables.alerts import LOG, AlertKey, stored_key
 from fencepost.runner.checkpoint.tables.notifications import (
     TEST_SUFFIX,
     Draft,
@@ -35,7 +36,7 @@ from fencepost.runner.checkpoint.tables.notifications import (
     is_alert,
 )
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.schedule_spec import STRANDED, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import CONDITION, STRANDED, OnNews, ScheduleSpec
 from fencepost.worker.protocol import INTERRUPTED, CommandTarget, Target, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
@@ -59,6 +60,8 @@ _KINDS: Final[dict[RunState, tuple[EventType, str | None]]] = {
 _WRITE: Final = (
     "INSERT OR REPLACE INTO notices (schedule_id, run_id, count, news, quiet_until_ms) VALUES (?, ?, ?, ?, ?)"
 )
+
+_WAITING: Final = "SELECT run_id FROM runs WHERE schedule_id = ? AND state = 'Pending' AND not_before_ms > ? ORDER BY run_id LIMIT 100"
 
 _encoder = msgspec.msgpack.Encoder()
 
@@ -163,6 +166,36 @@ def on_work_stranded(commit: Commit, op: WorkStranded) -> OpResult:
     commit.emit(event)
     _notify_rules(commit, op.namespace, event)
     return OpResult("done")
+
+
+def on_condition_changed(commit: Commit, op: ConditionChanged) -> OpResult:
+    """Record the start or the end of a condition for one rule and notify it, once even across failovers."""
+    rule = commit.cache.schedule(op.rule_id)
+    if rule is not None and not (rule.spec.is_rule and rule.enabled and rule.deleted_ms is None):
+        rule = None
+    if rule is None and op.rule_id != LOG and not op.is_over:
+        return OpResult("refused", "no_such_schedule")
+    key = stored_key(op.rule_id, AlertKey(op.name, op.namespace, op.subject))
+    if is_change := _record_problem(commit, key, is_over=op.is_over):
+        of = f"{op.name}/{op.subject}" if op.subject else op.name
+        event = NotificationEvent(CONDITION, op.namespace, of, commit.now_ms, count=op.count, reason=op.name)
+        event = replace(event, is_over=op.is_over, severity=op.severity, text=op.text)
+        if op.rule_id == LOG:
+            commit.emit(event)
+        elif rule is not None:
+            _add_to_batch(commit, rule, event)
+    if rule is not None and op.is_immediate:
+        _end_waits(commit, rule)
+    return OpResult("done", detail={} if is_change else {"unchanged": True})
+
+
+def _end_waits(commit: Commit, rule: Schedule) -> None:
+    """Make a rule's notifications due that wait for the end of its quiet interval or of a backoff."""
+    for (run_id,) in commit.tables.execute(_WAITING, (rule.schedule_id, commit.now_ms)).fetchall():
+        run = commit.cache.run(run_id)
+        assert run is not None
+        commit.cache.put_run(replace(run, not_before_ms=commit.now_ms, revision=commit.revision))
+        commit.mark_changed(f"run:{run_id}")
 
 
 def _record_problem(commit: Commit, subject: tuple[str, str], *, is_over: bool) -> bool:
@@ -317,7 +350,9 @@ def _subscribes(rule: ScheduleSpec, event: NotificationEvent) -> bool:
     """
     trigger = rule.trigger
     assert isinstance(trigger, OnNews)
-    kinds = {*trigger.kinds, "recovered"} if trigger.service == "pagerduty" else {*trigger.kinds}
+    kinds = {*trigger.kinds} - {CONDITION}  # which has an operation of its own
+    if kinds and trigger.service == "pagerduty":
+        kinds.add("recovered")
     watches_failures = FAILED in kinds and trigger.schedules == "*"
     if event.kind == STRANDED:
         is_implied = watches_failures and trigger.body != "events" and (not event.is_over or "recovered" in kinds)

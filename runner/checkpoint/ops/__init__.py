@@ -40,6 +40,7 @@ Op = (
     | schedule_ops.PinZone
     | schedule_ops.ClusterTrouble
     | schedule_ops.WorkStranded
+    | schedule_ops.ConditionChanged
     | attempt_ops.ClaimOp
     | attempt_ops.AdmitOp
     | attempt_ops.FenceOp

@@ -121,3 +121,5 @@ class Feature(Enum):
     """Evidence of lost history freezes the cluster until a restore."""
     CLOCK_REWIND = 4
     """Cluster time can be moved back. Its jumps are recorded, as is the time from which a job's delay counts."""
+    CONDITIONS = 4
+    """The event `condition`, for everything that needs an operator."""

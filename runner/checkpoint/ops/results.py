@@ -34,6 +34,8 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
         http_status: of the endpoint's last response.
         output: the tail of a failed job's output.
         is_over: a cluster problem has ended.
+        severity: of a condition.
+        text: a condition's cause and next step.
         host: where the work of an Unknown run was running, if that is recorded.
     """
 
@@ -50,6 +52,8 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
     http_status: int | None = None
     output: str = ""
     is_over: bool = False
+    severity: str = ""
+    text: str = ""
     host: str | None = None
 
     @property

@@ -232,6 +232,26 @@ class WorkStranded(Struct, frozen=True, tag="work_stranded"):
     is_over: bool
 
 
+class ConditionChanged(Struct, frozen=True, tag="condition"):
+    """Notify one rule, or the owner's log, that a condition has begun or is over.
+
+    Attributes:
+        rule_id: the rule's schedule ID; "" for the log.
+        text: the cause and the next step, worded by the owner.
+        is_immediate: cluster time may stand still, so the rule's notifications must not wait for it.
+    """
+
+    rule_id: str
+    name: str
+    namespace: str
+    subject: str
+    is_over: bool
+    severity: str = ""
+    count: int = 1
+    text: str = ""
+    is_immediate: bool = False
+
+
 ScheduleChange = Apply | SetEnabled | Delete | DeleteEndpoint | EnableEndpoint | Trigger | Backfill
 
 ROUTES: Final = (

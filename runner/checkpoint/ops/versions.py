@@ -23,6 +23,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
+    ConditionChanged,
     EndPause,
     Materialise,
     PinZone,
@@ -31,7 +32,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Trigger,
     WorkStranded,
 )
-from fencepost.runner.schedule_spec import STRANDED, Manual, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import CONDITION, STRANDED, Manual, OnNews, ScheduleSpec
 from fencepost.worker.protocol import ConfirmStopped, Finish, Interruption, Quiet
 from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 
@@ -58,6 +59,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Operation, "targets"): Feature.SCOPED_CREDENTIALS,
     (Apply, "force"): Feature.ONE_SHOT_RUNS_ONCE,
     WorkStranded: Feature.STRANDED_WORK,
+    ConditionChanged: Feature.CONDITIONS,
     SkipSlice: Feature.COVERAGE,
     (Backfill, "include_skipped"): Feature.COVERAGE,
     (Backfill, "force"): Feature.COVERAGE,
@@ -84,7 +86,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     AttestHostOp: Feature.HOSTS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
-EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK}
+EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}
 """The same for the event types that a rule can subscribe to."""
 
 

@@ -36,11 +36,12 @@ SUBJECT_TYPES: Final = {
     "no_worker": "pool",
     "voter_away": "voter",
     "stranded": "group",
+    "condition": "condition",
 }
 """The subject of each kind of event, if not a schedule."""
 _COVERING: Final = (
     f"SELECT IIF({IS_GLOBAL_RULE}, '*', namespace) FROM schedules, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
-    f" WHERE {IS_RULE} AND enabled AND deleted_ms IS NULL AND value IN ('failed', 'unknown')"
+    f" WHERE {IS_RULE} AND enabled AND deleted_ms IS NULL AND value IN ('failed', 'unknown', 'condition')"
 )
 _IN_USE: Final = (
     "SELECT namespace FROM stored WHERE jobs > 0 OR EXISTS (SELECT 1 FROM schedules"
@@ -101,7 +102,7 @@ def global_rules(db: sqlite3.Connection) -> list[ScheduleSpec]:
 
 
 def uncovered_namespaces(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[str]:
-    """Return the namespaces that have schedules or jobs but no enabled rule for `failed` or `unknown`."""
+    """Return the namespaces that have schedules or jobs but no enabled rule for `failed`, `unknown` or `condition`."""
     covered = {name for (name,) in db.execute(_COVERING)}
     if "*" in covered:
         return []

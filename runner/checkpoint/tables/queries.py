@@ -149,11 +149,6 @@ def dependants(db: sqlite3.Connection, namespace: str) -> dict[str, dict[str, st
     return found
 
 
-def cluster_problems(db: sqlite3.Connection) -> frozenset[tuple[str, str]]:
-    """Return the recorded cluster problems as pairs of kind and pool or voter."""
-    return frozenset(db.execute("SELECT kind, of FROM troubles").fetchall())
-
-
 def waiting_pools(db: sqlite3.Connection) -> frozenset[str]:
     """Return the pools that have a Pending run."""
     waiting = "SELECT name FROM pools WHERE EXISTS (SELECT 1 FROM runs WHERE state = 'Pending' AND pool = pools.name)"

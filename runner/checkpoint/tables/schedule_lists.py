@@ -85,12 +85,15 @@ def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str
     return counts
 
 
-def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[tuple[str, str, str]]:
-    """Return the namespace, name and problem of enabled, unhealthy schedules."""
+def unhealthy(
+    db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int
+) -> list[tuple[str, str, str, str | None]]:
+    """Return the namespace, name, problem and task of enabled, unhealthy schedules."""
     namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
     where = f"WHERE troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{namespace_filter} ORDER BY namespace, name LIMIT ?"
     return db.execute(
-        f"SELECT namespace, name, troubled_by FROM schedules {where}", (*sorted(namespaces or ()), limit)
+        f"SELECT namespace, name, troubled_by, json_extract(spec, '$.target.task') FROM schedules {where}",
+        (*sorted(namespaces or ()), limit),
     ).fetchall()
 
 

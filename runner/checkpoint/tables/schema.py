@@ -62,7 +62,7 @@ CREATE TABLE notices (
     schedule_id TEXT PRIMARY KEY, run_id TEXT, count INTEGER NOT NULL, news BLOB NOT NULL, quiet_until_ms INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID"""
 
-# Current cluster problems, stored so that a new owner does not notify them again.
+# Open alerts, stored so that a new owner does not notify them again. See `alerts.py`.
 _TROUBLES: Final = """
 CREATE TABLE troubles (kind TEXT NOT NULL, of TEXT NOT NULL, since_ms INTEGER NOT NULL, PRIMARY KEY (kind, of)) STRICT, WITHOUT ROWID"""
 
@@ -227,6 +227,11 @@ LANE: Final = f"IIF(occurrence GLOB '{NOTIFICATION_PREFIX}*', 2, schedule GLOB '
 IN_LANE: Final = "state = 'Pending' AND beside = 1"
 """SQL: the run waits, and needs no overlap slot."""
 
+FAILED_JOB: Final = f"state = 'Failed' AND schedule GLOB '{JOB_PREFIX}*'"
+JOB_TASK: Final = "(namespace || '/' || IFNULL('endpoint:' || endpoint, needs))"
+"""SQL: NAMESPACE/TASK of a one-off job's run, or NAMESPACE/endpoint:NAME."""
+FAILED_ATTEMPT: Final = "state = 'Failed'"
+
 NOT_HELD: Final = "runs.schedule_id NOT IN (SELECT schedule_id FROM schedules WHERE held_ms IS NOT NULL)"
 """SQL: no `disable --hold` keeps the run from starting."""
 
@@ -313,6 +318,7 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_to_send ON runs (pool, namespace, endpoint, not_before_ms) WHERE {TO_SEND}",
     f"CREATE INDEX runs_tried ON runs (pool, namespace, endpoint, revision) WHERE {TO_SEND}",
     "CREATE INDEX runs_closing ON runs (closing_ms) WHERE state = 'Pending' AND closing_ms IS NOT NULL",
+    f"CREATE INDEX runs_failed ON runs ({JOB_TASK}, ended_ms) WHERE {FAILED_JOB}",
     "CREATE INDEX runs_of_target ON runs (digest)",
     "CREATE INDEX schedules_of_target ON schedules (digest)",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
@@ -336,6 +342,7 @@ _INDEXES: Final = (
     "CREATE INDEX skips_of_namespace ON skips (namespace, last_ms, schedule_id)",
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
     f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
+    f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
     "CREATE INDEX attempts_open ON attempts (worker, incarnation) WHERE ended_ms IS NULL",
     f"CREATE INDEX attempts_attestable ON attempts (worker, incarnation, run_id, n) WHERE {ATTESTABLE}",
     f"CREATE INDEX attempts_of_host ON attempts (host, run_id) WHERE {ENDED_BADLY} AND host IS NOT NULL",

@@ -8,14 +8,13 @@ from functools import partial
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Gauge, generate_latest
-from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.conditions import find_conditions
 from fencepost.models.cluster import StatusForm, StrandedForm
-from fencepost.models.conditions import ConditionForm
+from fencepost.models.conditions import ConditionForm, SurveyForm
 from fencepost.models.queries import DEFAULT_SCHEDULE_LIMIT
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import schedule_health
@@ -71,6 +70,31 @@ def certificate_series(expiry_ms: Mapping[str, int]) -> bytes:
     for holder, at_ms in expiry_ms.items():
         gauge.labels(holder).set(at_ms / 1000)
     return generate_latest(registry)
+
+
+def load_series(pending: Mapping[str, int], survey: SurveyForm | None, wall_ms: int, dropped_log_lines: int) -> bytes:
+    """Render each pool's Pending runs and, with the owner's `survey`, its oldest wait; and the dropped log lines."""
+    families: list[Metric] = [
+        _labelled_gauge("fencepost_pool_pending_runs", "Pending runs.", "pool", pending),
+        CounterMetricFamily(
+            "fencepost_log_lines_dropped", "Log lines that could not be written.", value=dropped_log_lines
+        ),
+    ]
+    if survey is not None:
+        since_s = {pool: datetime.fromisoformat(at).timestamp() for pool, at in survey.ready_since.items()}
+        wall_s = wall_ms / 1000
+        waits = {pool: max(0.0, wall_s - since_s.get(pool, wall_s)) if runs else 0.0 for pool, runs in pending.items()}
+        help_text = "How long the oldest run has needed nothing but a slot."
+        families.append(_labelled_gauge("fencepost_pool_oldest_wait_seconds", help_text, "pool", waits))
+    return generate_latest(_Families(families))
+
+
+class _Families(Collector):
+    def __init__(self, families: Iterable[Metric]) -> None:
+        self._families = families
+
+    def collect(self) -> Iterable[Metric]:
+        return self._families
 
 
 async def schedule_series(
@@ -193,13 +217,13 @@ class _StatusCollector(Collector):
         yield _labelled_gauge(
             "fencepost_certificate_days", "Days until a certificate expires.", "holder", form.certificates
         )
-        yield _condition_gauge(each.form() for each in find_conditions(form))
+        yield _condition_gauge(form.conditions)
+        yield from _resource_gauges(form)
         if form.workers is not None:
             yield _gauge("fencepost_workers", "Workers that polled this owner.", len(form.workers))
             last_contact: dict[str, float] = {}
-            for each in form.workers:  # instance names change with each deployment, so they share a series
-                credential, is_instance, _ = each.name.partition("/")
-                label = f"{credential}/*" if is_instance else credential
+            for each in form.workers:
+                label = _worker_label(each.name)
                 last_contact[label] = max(last_contact.get(label, 0.0), self._wall_s - each.last_contact_s)
             name = "fencepost_worker_last_contact_timestamp_seconds"
             yield _labelled_gauge(name, "When a worker last polled this owner.", "worker", last_contact)
@@ -217,6 +241,26 @@ class _StatusCollector(Collector):
             yield _gauge(
                 "fencepost_clock_behind", "1 while the clocks are behind the checkpoint's time.", float(behind)
             )
+
+
+def _resource_gauges(form: StatusForm) -> Iterator[GaugeMetricFamily]:
+    """Yield each voter's free space and table size, and the least free space among each credential's workers."""
+    free = {each.name: each.free_bytes for each in form.voters if each.free_bytes is not None}
+    yield _labelled_gauge("fencepost_voter_free_bytes", "Free space in a voter's data directory.", "voter", free)
+    sizes = {each.name: each.data_bytes for each in form.voters if each.data_bytes is not None}
+    yield _labelled_gauge("fencepost_voter_data_bytes", "Size of a voter's checkpoint.db.", "voter", sizes)
+    least: dict[str, int] = {}
+    for each in form.workers or ():
+        if each.free_bytes is not None:
+            label = _worker_label(each.name)
+            least[label] = min(each.free_bytes, least.get(label, each.free_bytes))
+    yield _labelled_gauge("fencepost_worker_free_bytes", "Free space in a worker's data directory.", "worker", least)
+
+
+def _worker_label(name: str) -> str:
+    """Instance names change with each deployment, so they share a series."""
+    credential, is_instance, _ = name.partition("/")
+    return f"{credential}/*" if is_instance else credential
 
 
 def _condition_gauge(conditions: Iterable[ConditionForm]) -> GaugeMetricFamily:

@@ -13,10 +13,11 @@ from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.owner.epoch_history import RollbackReport
-from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
+from fencepost.runner.owner.stranded import GroupKey, StrandedGroup, Survey
 from fencepost.runner.ports import Node
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import OutputPiece, StreamName
+from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
 
 T = TypeVar("T")
@@ -104,6 +105,11 @@ class Contact(Protocol):
         """Its occupied slots."""
         ...
 
+    @property
+    def resources(self) -> Resources | None:
+        """Its remaining resources, if reported."""
+        ...
+
 
 class Owner(Protocol):
     """The owner's loop."""
@@ -129,6 +135,10 @@ class Owner(Protocol):
             NotApplied: definitely not done.
             OutcomeUnknown: it may be applied now, later, or never.
         """
+        ...
+
+    async def submit_all(self, batch: Sequence[Op]) -> tuple[OpResult, ...]:
+        """Enqueue several ops and return their results in order; raises like `submit`."""
         ...
 
     async def read_output(
@@ -163,6 +173,10 @@ class Owner(Protocol):
 
     def stranded(self, db: sqlite3.Connection) -> Mapping[GroupKey, StrandedGroup]:
         """Return the work that cannot start, in order."""
+        ...
+
+    def last_survey(self) -> Survey | None:
+        """Return the last complete survey of the waiting work."""
         ...
 
     def upcoming(self, until_ms: int, limit: int, namespaces: Collection[str] | None) -> Sequence[str]:

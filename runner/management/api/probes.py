@@ -3,8 +3,8 @@
 import sqlite3
 from collections.abc import Callable
 from functools import partial
-from typing import Final
 
+from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
 from fencepost.models.queries import MetricsQuery, NoQuery
@@ -13,53 +13,62 @@ from fencepost.runner.management.api.metrics import (
     CONTENT_TYPE,
     certificate_series,
     cluster_series,
+    load_series,
     schedule_series,
 )
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
+from fencepost.runner.management.api.run_totals import pending_by_pool
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
-from fencepost.runner.management.api.status import clock_offsets_s, status_form
+from fencepost.runner.management.api.status import DAY_MS, MAX_LISTED, clock_offsets_s, status_form, with_conditions
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
-
-DAY_MS: Final = 86_400_000
 
 
 async def get_status(management: Management, request: Request) -> Reply:
     """Respond with this voter's own view of the cluster, without asking the owner; 400 for any query parameter."""
     decode_query(request, NoQuery)
-    return json_reply(await management.reader(request.principal).read(_status_query(management, request)))
+    return json_reply(await management.reader(request.principal).read(status_query(management, request.principal)))
 
 
 async def get_metrics(management: Management, request: Request) -> Reply:
     """Respond with cluster, certificate and per-schedule Prometheus metrics; `?schedules=N` limits the last."""
     limit = decode_query(request, MetricsQuery).schedules
-    status = _status_query(management, request)
+    status = status_query(management, request.principal)
     tables = management.reader(request.principal)
     form, drained = await tables.read(lambda db: (status(db), queries.drained_workers(db)))
     wall_ms, valid_workers = management.clock.wall_ms(), management.bearers.names_with_role("worker")
     body = cluster_series(form, drained, valid_workers, wall_ms) + certificate_series(management.certificates())
+    pending = await tables.read(partial(pending_by_pool, namespaces=request.principal.namespaces))
+    body += load_series(pending, form.survey, wall_ms, management.dropped_log_lines())
     body += await schedule_series(tables, management.memory.run_counts(), request.principal, limit, wall_ms)
     return Reply(body=body, content_type=CONTENT_TYPE)
 
 
-def _status_query(management: Management, request: Request) -> Callable[[sqlite3.Connection], StatusForm]:
+def status_query(
+    management: Management, principal: Principal, limit: int = MAX_LISTED
+) -> Callable[[sqlite3.Connection], StatusForm]:
     """Capture this voter's status and return a query that completes the status form from the database."""
-    now_ms = management.clock.wall_ms()
+    clock, now_ms = management.clock, management.clock.wall_ms()
     build_form = partial(
         status_form,
         status=management.node.status(),
         owner=management.owner,
         timing=management.timing,
         certificates={name: (expiry_ms - now_ms) // DAY_MS for name, expiry_ms in management.certificates().items()},
-        principal=request.principal,
+        principal=principal,
         valid_workers=management.bearers.names_with_role("worker"),
+        limit=limit,
     )
-    # Compare clocks when the query runs, because it may have been queued.
-    return lambda db: build_form(
-        db,
-        clock_offsets=clock_offsets_s(management.node.clocks(), management.clock.wall_ms(), management.clock.mono_s()),
-    )
+
+    def query(db: sqlite3.Connection) -> StatusForm:
+        # Compare clocks when the query runs, because it may have been queued.
+        wall_ms, mono_s = clock.wall_ms(), clock.mono_s()
+        form = build_form(db, clock_offsets=clock_offsets_s(management.node.clocks(), wall_ms, mono_s))
+        failures = management.failures.get(db, wall_ms, mono_s)
+        return with_conditions(db, form, principal, failures, management.bearers.scoped_namespaces("operator"))
+
+    return query
 
 
 async def get_healthz(_: Request) -> Reply:

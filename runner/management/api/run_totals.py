@@ -45,3 +45,11 @@ def run_totals(db: sqlite3.Connection, namespaces: Collection[str] | None) -> Ru
     by_state[RunState.SKIPPED.value] = min(skipped, MAX_COUNTED)
     pools = [name for (name,) in db.execute(_WAITING_POOLS, scope)]
     return RunTotals(by_state, pools, db.execute(_UNRESOLVED, scope).fetchone()[0])
+
+
+def pending_by_pool(db: sqlite3.Connection, namespaces: Collection[str] | None) -> dict[str, int]:
+    """Count the Pending runs of every pool; for a restricted caller, only its own, in the pools that have any."""
+    visible = "" if namespaces is None else f" AND {_VISIBLE}"
+    count = f"SELECT COUNT(*) FROM runs INDEXED BY runs_waiting WHERE state = 'Pending' AND pool = pools.name{visible}"  # noqa: S608 -- constants only
+    query, scope = f"SELECT name, ({count}) FROM pools ORDER BY name", json.dumps(sorted(namespaces or ()))  # noqa: S608 -- the same
+    return {name: runs for name, runs in db.execute(query, {"namespaces": scope}) if runs or namespaces is None}

@@ -29,6 +29,7 @@ from fencepost.runner.management.api.idempotency_key import (
     reject_future_key,
     reject_lost_key,
 )
+from fencepost.runner.management.api.measurements import FailureCache
 from fencepost.runner.management.api.parameters import resolve_relative_times
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.ports import JoinConfig, Member, Owner, Relay
@@ -89,6 +90,8 @@ class Management:
     read_budget: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
     log_url: str | None = None
+    failures: FailureCache = field(default_factory=FailureCache)
+    dropped_log_lines: Callable[[], int] = int
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:
         """Handle a management request as the owner, or relay it. A read falls back to this voter's stale tables.

@@ -5,9 +5,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
+from msgspec.structs import replace
+
 from fencepost import deprecated
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock, Status
+from fencepost.conditions import find_conditions
+from fencepost.conditions.health import with_workers
 from fencepost.models.cluster import (
     BlockedPoolForm,
     CallerForm,
@@ -25,10 +29,13 @@ from fencepost.models.cluster import (
 )
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
-from fencepost.runner.checkpoint.apply.freeze import Freeze, Rollback, current_freeze
-from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
+from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.tables import alerts, attestable, queries, schedule_lists
+from fencepost.runner.checkpoint.tables.failures import Failures
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api import measurements
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
@@ -36,18 +43,20 @@ from fencepost.runner.management.api.run_totals import run_totals
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
+from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
 
 MAX_LISTED: Final = 100
+DAY_MS: Final = 86_400_000
 MAX_CLOCK_AGE_S: Final = 10.0
 
 
 def workers_form(
-    db: sqlite3.Connection, owner: Owner, principal: Principal, valid_workers: Collection[str]
+    db: sqlite3.Connection, owner: Owner, principal: Principal, valid_workers: Collection[str], limit: int = MAX_LISTED
 ) -> WorkersForm:
     """Return the owner's view of its workers, stranded work, overloaded namespaces and clock state.
 
-    It also lists refused workers and undrained ones that have not polled. The other lists stop at `MAX_LISTED`.
+    It also lists refused workers and undrained ones that have not polled. The other lists stop at `limit`.
 
     Args:
         valid_workers: the names of valid worker credentials; other workers are omitted.
@@ -58,16 +67,28 @@ def workers_form(
         {*valid_workers} - {_credential(each.name) for each in workers} - queries.drained_workers(db).keys()
     )
     groups = {key: group for key, group in owner.stranded(db).items() if may_access(principal, key.namespace)}
-    unserved_tasks = list(islice(_uncalled_forms(groups), MAX_LISTED))
+    unserved_tasks = list(islice(_uncalled_forms(groups), limit))
     waits_last = sorted(groups, key=lambda key: key.cause == "slots")
-    stranded = [_stranded_form(key, groups[key]) for key in waits_last[:MAX_LISTED]]
+    stranded = [_stranded_form(key, groups[key]) for key in waits_last[:limit]]
     visible = (each for each in owner.overloaded().items() if may_access(principal, each[0]))
-    overloaded = {name: format_timestamp(since_ms // 1000 * 1000) for name, since_ms in islice(visible, MAX_LISTED)}
+    overloaded = {name: format_timestamp(since_ms // 1000 * 1000) for name, since_ms in islice(visible, limit)}
     reports = [
         RollbackForm(name, report.evidence.kind, format_timestamp(report.detected_ms))
         for name, report in sorted(owner.rollback_reports().items())[:MAX_LISTED]
     ]
-    return WorkersForm(workers, unseen, refused, unserved_tasks, owner.clock_state(), overloaded, stranded, reports)
+    lost, survey = alerts.logged_subjects(db, "worker_out_of_contact"), owner.last_survey()
+    return WorkersForm(
+        workers=workers,
+        unheard=unseen,
+        refused=refused,
+        uncalled=unserved_tasks,
+        clock=owner.clock_state(),
+        overloaded=overloaded,
+        stranded=stranded,
+        rollback_reports=reports,
+        missing=[name for name in unseen if name in lost],
+        survey=None if survey is None else measurements.survey_form(survey, principal, limit),
+    )
 
 
 def _credential(worker: str) -> str:
@@ -109,6 +130,7 @@ def _blocked_pools(db: sqlite3.Connection) -> Iterator[BlockedPoolForm]:
 def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
     """Return a status form for each worker known to the owner, including its drain time and slot usage."""
     drained = {worker: format_timestamp(since_ms) for worker, since_ms in queries.drained_workers(db).items()}
+    now_ms = queries.head(db).now_ms
     return [
         WorkerForm(
             name=each.name,
@@ -121,8 +143,14 @@ def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
             pools=None if each.pools is None else sorted(each.pools),
             places=[] if each.places is None else _slot_usage(each.places, each.taken),
             host=each.host,
+            free_bytes=None if left.free_mib is None else left.free_mib << 20,
+            free_inodes=left.free_inodes,
+            certificate_days=None
+            if left.certificate_ends_ms is None
+            else (left.certificate_ends_ms - now_ms) // DAY_MS,
         )
         for each in owner.workers()
+        for left in (each.resources or Resources(),)
     ]
 
 
@@ -150,8 +178,10 @@ def _freeze_form(freeze: Freeze, principal: Principal) -> FreezeForm:
     return FreezeForm(format_timestamp(freeze.since_ms), freeze.by, freeze.because if may_read else None)
 
 
-def _rollback_form(rollback: Rollback | None) -> RollbackForm | None:
-    return rollback and RollbackForm(rollback.worker, rollback.evidence, format_timestamp(rollback.detected_ms))
+def _rollback_form(freeze: Freeze | None) -> RollbackForm | None:
+    if freeze is None or (rollback := freeze.rollback) is None:
+        return None
+    return RollbackForm(rollback.worker, rollback.evidence, format_timestamp(rollback.detected_ms))
 
 
 def _voter_forms(status: Status, clock_offsets: Mapping[str, float]) -> list[VoterForm]:
@@ -168,6 +198,9 @@ def _voter_forms(status: Status, clock_offsets: Mapping[str, float]) -> list[Vot
             version=each.version or None,
             clock_ahead_s=clock_offsets.get(each.name),
             tzdata=each.tzdata or None,
+            behind=each.behind,
+            free_bytes=None if each.disk_bytes is None else each.disk_bytes[0],
+            data_bytes=None if each.disk_bytes is None else each.disk_bytes[1],
         )
         for each in status.voters
     ]
@@ -183,18 +216,18 @@ def status_form(
     certificates: Mapping[str, int],
     principal: Principal,
     valid_workers: Collection[str],
+    limit: int = MAX_LISTED,
 ) -> StatusForm:
-    """Return this voter's status. Owner-only fields are null on other voters.
+    """Return this voter's status, without the fields of `with_conditions`. Owner-only fields are null on other voters.
 
     Args:
         clock_offsets: by how much the clocks of other voters are ahead of this one's, seconds.
         valid_workers: as in `workers_form`.
     """
     head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
-    owner_view = workers_form(db, owner, principal, valid_workers) if owner.is_owner else None
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
     totals = run_totals(db, namespaces)
-    return StatusForm(
+    form = StatusForm(
         caller=CallerForm(principal.name, principal.role, namespaces),
         cluster_id=head.cluster_id,
         generation=head.generation,
@@ -207,34 +240,49 @@ def status_form(
         term=status.term,
         applied_index=status.applied_index,
         voters=_voter_forms(status, clock_offsets),
-        workers=None if owner_view is None else owner_view.workers,
-        unheard=None if owner_view is None else owner_view.unheard,
-        refused=None if owner_view is None else owner_view.refused,
-        uncalled=None if owner_view is None else owner_view.uncalled,
-        overloaded=None if owner_view is None else owner_view.overloaded,
-        stranded=None if owner_view is None else owner_view.stranded,
+        workers=None,
+        unheard=None,
+        refused=None,
+        uncalled=None,
         redirected=list(owner.redirected_workers()),
         runs=totals.by_state,
         waiting_pools=totals.waiting_pools,
         blocked_pools=[each for each in _blocked_pools(db) if namespaces is None or each.name in totals.waiting_pools],
         tzdata=zones.version(),
-        clock=None if owner_view is None else owner_view.clock,
+        clock=None,
         now=format_timestamp(head.now_ms),
         frozen=None if freeze is None else _freeze_form(freeze, principal),
-        rollback=_rollback_form(freeze and freeze.rollback),
-        rollback_reports=None if owner_view is None else owner_view.rollback_reports,
+        rollback=_rollback_form(freeze),
         backup=None if backup_ms is None else format_timestamp(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
         unresolved=totals.unresolved,
-        troubled=_troubled_forms(db, principal),
-        held_up=list(islice(_blocked_endpoints(db, principal), MAX_LISTED)),
+        troubled=_troubled_forms(db, principal, limit),
+        held_up=list(islice(_blocked_endpoints(db, principal), limit)),
         uncovered_namespaces=uncovered_namespaces(db, principal.namespaces, MAX_LISTED),
         untold=undelivered_notifications(db, principal),
         trouble=status.trouble,
         certificates=dict(certificates),
     )
+    return with_workers(form, workers_form(db, owner, principal, valid_workers, limit) if owner.is_owner else None)
 
 
-def _troubled_forms(db: sqlite3.Connection, principal: Principal) -> list[TroubledForm]:
-    unhealthy = schedule_lists.unhealthy(db, principal.namespaces, MAX_LISTED)
-    return [TroubledForm(f"{namespace}/{name}", by) for namespace, name, by in unhealthy]
+def with_conditions(
+    db: sqlite3.Connection, form: StatusForm, principal: Principal, failures: Failures, limited: Collection[str]
+) -> StatusForm:
+    """Add the measurements that only conditions need, and the conditions. Quotas apply to the `limited` namespaces."""
+    can_subscribe = principal.namespaces is None and Feature.CONDITIONS.is_in(form.cluster_version)
+    form = replace(
+        form,
+        unresolved_hosts=measurements.unresolved_forms(db, principal),
+        past_timeout=list(measurements.past_timeout_forms(db, principal)),
+        failing_tasks=list(measurements.failing_task_forms(db, failures, principal)),
+        failing_workers=list(measurements.failing_worker_forms(failures, principal)),
+        quotas=list(measurements.quota_forms(db, limited, principal)),
+        notifies_conditions=alerts.has_global_subscriber(db) if can_subscribe else None,
+    )
+    return replace(form, conditions=[each.form() for each in find_conditions(form)])
+
+
+def _troubled_forms(db: sqlite3.Connection, principal: Principal, limit: int) -> list[TroubledForm]:
+    unhealthy = schedule_lists.unhealthy(db, principal.namespaces, limit)
+    return [TroubledForm(f"{namespace}/{name}", by, task) for namespace, name, by, task in unhealthy]

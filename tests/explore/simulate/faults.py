@@ -7,8 +7,9 @@ from contextlib import closing
 from random import Random
 from typing import TYPE_CHECKING
 
-from fencepost.cluster.storage.disk_space import unlimited_space
+from fencepost.cluster.storage.disk_space import RESERVE_BYTES, unlimited_space
 from tests.explore.raft_faults.recording import CHECKPOINT
+from tests.explore.simulate.plan import FAULTY_S
 from tests.explore.simulate.when import StateTrigger
 
 if TYPE_CHECKING:
@@ -242,6 +243,15 @@ class Faults:
         if name is not None:
             free[name] = 0
             self._later(duration_s, free.__setitem__, name, unlimited_space())
+
+    def squeeze_disk(self, name: str, duration_s: float) -> None:
+        """Leave a voter enough space to write, but not for a snapshot, for `duration_s`."""
+        self._world.free[name] = RESERVE_BYTES + 1
+        self._later(duration_s, self._world.free.__setitem__, name, unlimited_space())
+
+    def last_until(self, end_s: float) -> None:
+        """Extend the fault phase to `end_s` after its start."""
+        self._world.pause_s = max(self._world.pause_s, end_s - FAULTY_S)
 
     def fail_disk(self, who: str, operations: int, down_s: float) -> None:
         """Make a host's disk fail after that many operations, and restart its process once it exits."""

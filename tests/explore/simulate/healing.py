@@ -8,6 +8,7 @@ from fencepost.cluster.storage.disk_space import unlimited_space
 from fencepost.worker.admission.reports import pending_reports
 from fencepost.worker.ledger.row import LedgerRow
 from tests.explore.simulate.actions import ActionRunner
+from tests.explore.simulate.conditions import LEFT_BY_WORK
 from tests.explore.simulate.operators import FRESH
 from tests.explore.simulate.overlaps import limit_of
 from tests.explore.simulate.rows import Key, Row
@@ -53,6 +54,7 @@ class Healing:
             # A late event's notification may be rate-limited for 30 s.
             await self._settle("rest at the end")
             await self._acting.spawn_client(world.checker.views.compare(self._acting.operators.read))
+            await self._acting.spawn_client(world.conditions.expect_health(LEFT_BY_WORK))
             await self._settle("rest after questions")
             world.checker.check_final_state()
 

@@ -6,6 +6,9 @@ from dataclasses import dataclass, fields, replace
 from random import Random
 from typing import Any
 
+from tests.explore.simulate.incidents import BEGINS_S, INCIDENTS, incident_actions
+
+INCIDENT_EVERY = 19  # seeds
 FAULTY_S = 9.0  # how long faults and operators act
 VOTERS = (3, 3, 3, 5)  # by seed
 P_OVERRIDE = 0.3  # per attestation or rerun
@@ -88,6 +91,8 @@ class Plan:
 
 def draw(seed: int) -> Plan:
     """Draw the plan of a seed."""
+    if seed % INCIDENT_EVERY == INCIDENT_EVERY - 1:
+        return incident_plan(seed, list(INCIDENTS)[seed // INCIDENT_EVERY % len(INCIDENTS)])
     random = Random(f"{seed} plan")
     plan = Plan(
         seed=seed,
@@ -104,6 +109,12 @@ def draw(seed: int) -> Plan:
     if places.random() < P_DEDICATED_SLOTS:
         plan = replace(plan, webhooks=places.choice((0, 1, 2)), small=places.choice((0, 1)))
     return with_cache_size(replace(plan, actions=tuple(_actions(random, plan))))
+
+
+def incident_plan(seed: int, incident: str) -> Plan:
+    """Return a plan with well-behaved jobs and one lasting fault."""
+    steps = incident_actions(incident, BEGINS_S + round(Random(f"{seed} incident").random(), 3))
+    return Plan(seed, slots=8, actions=tuple(Action(*each) for each in steps))
 
 
 def with_cache_size(plan: Plan) -> Plan:

@@ -9,6 +9,7 @@ from unittest.mock import patch
 from fencepost.cluster import ports
 from fencepost.runner import settings
 from fencepost.runner.checkpoint.states import attempt_guards, endpoint
+from fencepost.runner.owner import stranded
 from fencepost.worker import timing
 
 GRANT_EXPIRY_S: Final = 5.0
@@ -31,9 +32,9 @@ class Timings:
 
 @contextmanager
 def permits_expire_early() -> Iterator[None]:
-    """Patch the checkpoint's permit lifetime to match the workers', and shorten the circuit breaker's probe interval."""
+    """Patch the checkpoint's permit lifetime to match the workers', and shorten the probe interval and a long wait."""
     permit = patch.object(attempt_guards, "_GRANT_EXPIRY_MS", round(GRANT_EXPIRY_S * 1_000))
-    with permit, patch.object(endpoint, "PROBE_EVERY_MS", 1_000):
+    with permit, patch.object(endpoint, "PROBE_EVERY_MS", 1_000), patch.object(stranded, "LONG_WAIT_MS", 5_000):
         yield
 
 

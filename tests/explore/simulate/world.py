@@ -17,6 +17,7 @@ from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.recording import History
 from tests.explore.simulate.backups import Backups
 from tests.explore.simulate.checker import Checker
+from tests.explore.simulate.conditions import ConditionChecker
 from tests.explore.simulate.coverage import Coverage
 from tests.explore.simulate.engine import Behaviour, Machine, Work, draw_behaviour
 from tests.explore.simulate.generations import Generations
@@ -75,6 +76,7 @@ class World:
         self.state_triggers: list[StateTrigger] = []
         self._make_hosts()
         self._make_disks()
+        self.conditions = ConditionChecker(self)
 
     def _make_hosts(self) -> None:
         hosts = [*self.voters, *self.workers, *(f"{name}b" for name in self.workers), "desk"]

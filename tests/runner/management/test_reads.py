@@ -318,6 +318,10 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
             "takes_nothing": False,
             "denied_pools": [],
             "listed_pools": None,
+            "host": None,
+            "free_bytes": None,
+            "free_inodes": None,
+            "certificate_days": None,
             "pools": None,
             "places": [
                 {"kind": "remote", "pool": None, "taken": 7, "most": 2_000},

@@ -17,8 +17,9 @@ from fencepost.worker.protocol import CommandTarget, Endpoint, TaskTarget, Webho
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
 from tests.support.management import OPERATOR
+from tests.support.monitored import monitored
 from tests.support.rows import NOON_MS, spec
-from tests.support.runner import FakeWorker, operation, running, tick, trigger_run, voter
+from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
 DAY_MS = 86_400_000
 MAIL = TaskForm("mail", (Parameter("to", ("string",)), Parameter("tone", ("string",), ("warm",), required=False)))
@@ -56,7 +57,7 @@ def scenario(test):
 
     async def run(**params):
         one = voter()
-        async with running(one):
+        async with monitored(one):
             worker = FakeWorker(one, tasks=[MAIL], users=["www"], pools=frozenset({"default"}))
             await serve(worker, 11)  # the owner waits this long for all workers to poll
             await test(one, worker, **params)
@@ -219,7 +220,7 @@ def test_a_new_owner_neither_repeats_nor_resolves_a_notification():
     async def check():
         first = voter()
         second = voter(first.log, name="node2")
-        async with running(first, second):
+        async with monitored(first, second):
             worker = FakeWorker(first)
             await first.apply(rule(("stranded",), body="events"), endpoints=(CHAT,))
             await submit(first, [TaskTarget("post")] * 2)

@@ -14,7 +14,7 @@ from tests.support.checkpoint import CheckpointDriver, spec
 A_CALL = 10  # steps of SQLite's machine
 
 
-def steps_of_a_look(waiting: int, *, looks: bool) -> int:
+def steps_of_a_look(waiting: int) -> int:
     """Count what one turn reads while so many runs wait for a worker."""
     driver = CheckpointDriver()
     driver.acquire()
@@ -34,7 +34,6 @@ def steps_of_a_look(waiting: int, *, looks: bool) -> int:
         served_s=0.0,
         poll_s=5.0,
         scan_cursors={},
-        check_health=looks,
     )
     calls = 0
 
@@ -48,10 +47,9 @@ def steps_of_a_look(waiting: int, *, looks: bool) -> int:
     return A_CALL * calls
 
 
-@pytest.mark.parametrize("looks", [False, True])
 @pytest.mark.slow
-def test_a_turn_reads_the_same_with_thousands_of_waiting_runs(looks: bool) -> None:
-    assert steps_of_a_look(500, looks=looks) <= steps_of_a_look(20, looks=looks) + 10 * A_CALL
+def test_a_turn_reads_the_same_with_thousands_of_waiting_runs() -> None:
+    assert steps_of_a_look(500) <= steps_of_a_look(20) + 10 * A_CALL
 
 
 def test_a_slice_of_the_survey_reads_the_same_however_much_work_there_is():

@@ -1,0 +1,73 @@
+"""Reads the open alerts: lasting problems whose start was notified and whose end was not."""
+
+import sqlite3
+from collections.abc import Collection, Mapping
+from typing import Final, NamedTuple
+
+from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE
+from fencepost.runner.schedule_spec import CONDITION
+
+LOG: Final = ""
+"""Stands for the owner's log where a rule's ID is expected."""
+_SUBSCRIBERS: Final = (
+    f"SELECT schedule_id, IIF({IS_GLOBAL_RULE}, NULL, namespace), enabled"  # noqa: S608 -- constants only
+    " FROM schedules, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
+    f" WHERE {IS_RULE} AND deleted_ms IS NULL AND value = '{CONDITION}' ORDER BY schedule_id"
+)
+
+
+class AlertKey(NamedTuple):
+    """Identifies a condition. `namespace` and `subject` may be empty."""
+
+    name: str
+    namespace: str
+    subject: str
+
+
+class OpenAlerts(NamedTuple):
+    """The open alerts, and the rules for conditions.
+
+    Attributes:
+        events: the kind and subject of each problem that has an event type of its own.
+        conditions: by rule ID.
+        subscribers: the namespace that each enabled rule watches; None for all.
+        disabled: rules whose alerts stay open until they are enabled again.
+        is_supported: the cluster version has the event type for conditions.
+    """
+
+    events: Collection[tuple[str, str]]
+    conditions: Mapping[str, set[AlertKey]]
+    subscribers: Mapping[str, str | None]
+    disabled: Collection[str]
+    is_supported: bool
+
+
+def stored_key(rule: str, key: AlertKey) -> tuple[str, str]:
+    """Return the `kind` and `of` of a condition's row in `troubles`."""
+    return f"{CONDITION}:{rule}", "/".join(key)
+
+
+def open_alerts(db: sqlite3.Connection, *, is_supported: bool) -> OpenAlerts:
+    events, conditions = set(), dict[str, set[AlertKey]]()
+    for kind, of in db.execute("SELECT kind, of FROM troubles ORDER BY kind, of"):
+        if kind.startswith(f"{CONDITION}:"):
+            conditions.setdefault(kind.partition(":")[2], set()).add(AlertKey(*of.split("/", 2)))
+        else:
+            events.add((kind, of))
+    rules = db.execute(_SUBSCRIBERS).fetchall()
+    subscribers = {rule: namespace for rule, namespace, enabled in rules if enabled}
+    return OpenAlerts(
+        events, conditions, subscribers, {rule for rule, _, enabled in rules if not enabled}, is_supported
+    )
+
+
+def logged_subjects(db: sqlite3.Connection, name: str) -> set[str]:
+    """Return the subjects for which a condition of the cluster is open."""
+    kind, prefix = stored_key(LOG, AlertKey(name, "", ""))
+    rows = db.execute("SELECT of FROM troubles WHERE kind = ? AND of GLOB ?", (kind, f"{prefix}*"))
+    return {of.removeprefix(prefix) for (of,) in rows}
+
+
+def has_global_subscriber(db: sqlite3.Connection) -> bool:
+    """Return whether an enabled rule receives the conditions of the cluster and of every namespace."""
+    return any(namespace is None and enabled for _, namespace, enabled in db.execute(_SUBSCRIBERS))

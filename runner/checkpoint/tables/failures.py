@@ -1,0 +1,169 @@
+"""Finds tasks whose jobs fail in large numbers, and workers that fail what others complete.
+
+Only failures are indexed. Successes are sampled, so the cost does not depend on how many runs are retained.
+"""
+
+# ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
+
+import sqlite3
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from fencepost.runner.checkpoint.tables.schema import FAILED_ATTEMPT, FAILED_JOB, JOB_TASK
+
+TASK_WINDOW_MS: Final = 86_400_000
+MIN_FAILED_JOBS: Final = 10
+MANY_FAILED_JOBS: Final = 1_000
+"""This many count as a mass failure however many jobs succeeded."""
+MAX_SUCCESSES_PER_FAILURE: Final = 9
+MAX_COUNTED: Final = 10_000
+WORKER_WINDOW_MS: Final = 900_000
+MIN_FAILED_RUNS: Final = 3
+"""Of one task on one worker, without a success in between."""
+MIN_WITNESSED: Final = 3
+"""Successes of that task on other workers."""
+_FAILURE_SAMPLE: Final = 50
+_ATTEMPT_SAMPLE: Final = 500
+_SUCCESS_SAMPLE: Final = 1_000
+_MAX_NAMESPACES: Final = 10
+
+_FAILED: Final = f"FROM runs INDEXED BY runs_failed WHERE {FAILED_JOB} AND {JOB_TASK}"
+_NEXT_TASK: Final = f"SELECT {JOB_TASK} {_FAILED} > ? ORDER BY 1 LIMIT 1"
+_RECENT: Final = f"{_FAILED} = ? AND ended_ms >= ? ORDER BY ended_ms DESC"
+_SUCCEEDED: Final = "runs INDEXED BY runs_of_namespace WHERE namespace = ? AND state = 'Succeeded'"
+_SUCCEEDED_BETWEEN: Final = (
+    f"SELECT run_id, {JOB_TASK} FROM {_SUCCEEDED} AND run_id BETWEEN ? AND ? ORDER BY run_id LIMIT {_SUCCESS_SAMPLE}"
+)
+_WORK: Final = "IIF(attempts.kind = 'task', runs.needs, IFNULL(runs.endpoint, runs.schedule))"
+_FAILED_ATTEMPTS: Final = f"""
+    SELECT runs.namespace, {_WORK}, worker, runs.run_id, attempts.ended_ms
+    FROM (SELECT run_id, kind, worker, ended_ms FROM attempts INDEXED BY attempts_failed
+        WHERE {FAILED_ATTEMPT} AND ended_ms >= ? ORDER BY ended_ms DESC LIMIT {_ATTEMPT_SAMPLE}) AS attempts
+    CROSS JOIN runs ON runs.run_id = attempts.run_id ORDER BY attempts.ended_ms DESC"""
+_SUCCEEDED_ATTEMPTS: Final = f"""
+    SELECT {_WORK}, worker, attempts.ended_ms
+    FROM (SELECT run_id, needs, endpoint, schedule FROM {_SUCCEEDED} ORDER BY run_id DESC LIMIT {_SUCCESS_SAMPLE}) AS runs
+    CROSS JOIN attempts ON attempts.run_id = runs.run_id WHERE attempts.state = 'Succeeded' AND attempts.ended_ms >= ?"""
+
+
+class FailingTask(NamedTuple):
+    """The Failed one-off jobs of a task, or of a webhook endpoint, within `TASK_WINDOW_MS`.
+
+    Attributes:
+        task: the task's name, or `endpoint:NAME`.
+        failed: at most `MAX_COUNTED`.
+        run_id: of the latest.
+    """
+
+    namespace: str
+    task: str
+    failed: int
+    run_id: str
+
+
+class FailingWorker(NamedTuple):
+    """A worker that failed its latest runs of a task, schedule or endpoint (`work`), which succeeded elsewhere."""
+
+    worker: str
+    namespace: str
+    work: str
+    failed: int
+    run_id: str
+
+
+class _Result(NamedTuple):
+    worker: str
+    ended_ms: int
+    run_id: str = ""
+
+
+@dataclass(slots=True)
+class Failures:
+    """The result of one search.
+
+    Attributes:
+        rows_read: its approximate cost.
+    """
+
+    tasks: list[FailingTask] = field(default_factory=list)
+    workers: list[FailingWorker] = field(default_factory=list)
+    rows_read: int = 0
+
+
+def find_failures(db: sqlite3.Connection, now_ms: int) -> Failures:
+    """Search the recent failures of all namespaces."""
+    found = Failures()
+    found.tasks += _failing_tasks(db, now_ms - TASK_WINDOW_MS, found)
+    found.workers += _failing_workers(db, now_ms - WORKER_WINDOW_MS, found)
+    return found
+
+
+def _failing_tasks(db: sqlite3.Connection, since_ms: int, cost: Failures) -> Iterator[FailingTask]:
+    """Yield the tasks with many failures, or with a high failure rate around their latest or their median failure.
+
+    The median keeps an outage visible after the task has gone back to an occasional failure.
+    """
+    key = ""
+    while (row := db.execute(_NEXT_TASK, (key,)).fetchone()) is not None:
+        (key,) = row
+        (count,) = db.execute(
+            f"SELECT COUNT(*) FROM (SELECT 1 {_RECENT} LIMIT {MAX_COUNTED})", (key, since_ms)
+        ).fetchone()
+        cost.rows_read += 10 + count // 10
+        if count < MIN_FAILED_JOBS:
+            continue
+        namespace, _, task = key.partition("/")
+        query, offsets = f"SELECT run_id {_RECENT} LIMIT ? OFFSET ?", {0, max(0, count - _FAILURE_SAMPLE) // 2}
+        samples = [
+            [each for (each,) in db.execute(query, (key, since_ms, _FAILURE_SAMPLE, n))] for n in sorted(offsets)
+        ]
+        if count >= MANY_FAILED_JOBS or any(_is_rate_high(db, key, sorted(each), cost) for each in samples):
+            yield FailingTask(namespace, task, count, samples[0][0])
+
+
+def _is_rate_high(db: sqlite3.Connection, key: str, failed: Sequence[str], cost: Failures) -> bool:
+    """Compare failed runs, sorted by ID and so by due time, with the task's successes that were due between them."""
+    rows = db.execute(_SUCCEEDED_BETWEEN, (key.partition("/")[0], failed[0], failed[-1])).fetchall()
+    cost.rows_read += len(rows)
+    covered = bisect_right(failed, rows[-1][0]) if len(rows) == _SUCCESS_SAMPLE else len(failed)
+    return [task for _, task in rows].count(key) <= covered * MAX_SUCCESSES_PER_FAILURE
+
+
+def _failing_workers(db: sqlite3.Connection, since_ms: int, cost: Failures) -> Iterator[FailingWorker]:
+    failed: dict[str, dict[str, list[_Result]]] = {}
+    for namespace, work, worker, run_id, ended_ms in db.execute(_FAILED_ATTEMPTS, (since_ms,)):
+        failed.setdefault(namespace, {}).setdefault(work, []).append(_Result(worker, ended_ms, run_id))
+        cost.rows_read += 2
+    suspects = [name for name, works in failed.items() if any(len(each) >= MIN_FAILED_RUNS for each in works.values())]
+    for namespace in suspects[:_MAX_NAMESPACES]:
+        succeeded: dict[str, list[_Result]] = {}
+        for work, worker, ended_ms in db.execute(_SUCCEEDED_ATTEMPTS, (namespace, since_ms)):
+            succeeded.setdefault(work, []).append(_Result(worker, ended_ms))
+            cost.rows_read += 2
+        for work, failures in failed[namespace].items():
+            for worker, runs in _blamed_workers(failures, succeeded.get(work, ())):
+                yield FailingWorker(worker, namespace, work, len(runs), runs[0])
+
+
+def _blamed_workers(failures: Sequence[_Result], successes: Sequence[_Result]) -> Iterator[tuple[str, list[str]]]:
+    """Yield each worker with the runs that it failed since its last success, if reliable workers succeeded meanwhile.
+
+    A worker is reliable if it rarely failed the same work, which excludes an outage that affected all of them.
+    `failures` are sorted newest first.
+    """
+    failed, succeeded = Counter(each.worker for each in failures), Counter(each.worker for each in successes)
+    witnessed = sorted(
+        each.ended_ms for each in successes if failed[each.worker] * MAX_SUCCESSES_PER_FAILURE <= succeeded[each.worker]
+    )
+    last_success_ms = {each.worker: each.ended_ms for each in sorted(successes, key=lambda each: each.ended_ms)}
+    streaks: dict[str, dict[str, int]] = {}
+    for each in failures:
+        if each.ended_ms > last_success_ms.get(each.worker, -1):
+            streaks.setdefault(each.worker, {})[each.run_id] = each.ended_ms
+    for worker, runs in sorted(streaks.items()):
+        since = len(witnessed) - bisect_right(witnessed, min(runs.values()) - 1)
+        if len(runs) >= max(MIN_FAILED_RUNS, succeeded[worker] // _FAILURE_SAMPLE) and since >= MIN_WITNESSED:
+            yield worker, list(runs)

@@ -1,0 +1,117 @@
+"""Reads the parts of the status that concern failures, Unknown runs, quotas and the owner's survey."""
+
+import sqlite3
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+from typing import Final
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.models.conditions import (
+    CalendarEndForm,
+    FailingTaskForm,
+    FailingWorkerForm,
+    PastTimeoutForm,
+    QuotaForm,
+    SurveyForm,
+    UnresolvedHostForm,
+)
+from fencepost.runner.checkpoint.apply.jobs import MAX_JOB_BYTES, MAX_JOBS
+from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
+from fencepost.runner.checkpoint.states.evidence import ALIVE
+from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
+from fencepost.runner.checkpoint.tables.schema import ATTESTABLE
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.permissions import may_access, may_read_output
+from fencepost.runner.owner.stranded import Survey
+
+REUSE_S_PER_ROW: Final = 0.000_3
+"""About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
+MIN_REUSED_ROWS: Final = 2_000
+MAX_ERROR_CHARS: Final = 200
+
+_IS_PAST_TIMEOUT: Final = f"(kind = 'task' AND attempts.reason IS 'cannot_tell' AND last_word IS '{ALIVE}')"
+_UNRESOLVED: Final = (
+    "SELECT namespace, host, worker, COUNT(*) FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- constants only
+    f" WHERE {ATTESTABLE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3"
+)
+_PAST_TIMEOUT: Final = (
+    "SELECT namespace, (SELECT needs FROM runs WHERE runs.run_id = attempts.run_id), COUNT(*), MIN(run_id)"  # noqa: S608 -- the same
+    f" FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND {_IS_PAST_TIMEOUT} GROUP BY 1, 2"
+)
+
+
+@dataclass(slots=True, eq=False)
+class FailureCache:
+    """Reuses an expensive search for failures, for a time in proportion to its cost."""
+
+    _found: Failures = field(default_factory=Failures)
+    _until_mono_s: float = float("-inf")
+
+    def get(self, db: sqlite3.Connection, wall_ms: int, mono_s: float) -> Failures:
+        if mono_s >= self._until_mono_s or self._found.rows_read < MIN_REUSED_ROWS:
+            self._found = find_failures(db, max(wall_ms, queries.head(db).now_ms))
+            self._until_mono_s = mono_s + self._found.rows_read * REUSE_S_PER_ROW
+        return self._found
+
+
+def failing_task_forms(db: sqlite3.Connection, found: Failures, principal: Principal) -> Iterator[FailingTaskForm]:
+    for each in found.tasks:
+        if may_access(principal, each.namespace):
+            yield FailingTaskForm(**each._asdict(), error=_last_error(db, each.run_id, principal))
+
+
+def failing_worker_forms(found: Failures, principal: Principal) -> Iterator[FailingWorkerForm]:
+    return (FailingWorkerForm(**each._asdict()) for each in found.workers if may_access(principal, each.namespace))
+
+
+def _last_error(db: sqlite3.Connection, run_id: str, principal: Principal) -> str | None:
+    """Return the last line of a run's output, if the principal may read it."""
+    attempts = queries.attempts(db, run_id) if may_read_output(principal) else []
+    lines = attempts[-1].tail.strip().splitlines() if attempts else []
+    return lines[-1][:MAX_ERROR_CHARS] if lines else None
+
+
+def unresolved_forms(db: sqlite3.Connection, principal: Principal) -> list[UnresolvedHostForm]:
+    """Group the attempts that await attestation by host or, if that is unknown, by worker."""
+    groups: dict[tuple[str, bool], tuple[set[str], list[int]]] = {}
+    for namespace, host, worker, count in db.execute(_UNRESOLVED):
+        if may_access(principal, namespace):
+            workers, counts = groups.setdefault((host or worker, host is not None), (set(), []))
+            workers.add(worker)
+            counts.append(count)
+    return [
+        UnresolvedHostForm(name if is_host else None, sorted(workers), sum(counts))
+        for (name, is_host), (workers, counts) in sorted(groups.items())
+    ]
+
+
+def past_timeout_forms(db: sqlite3.Connection, principal: Principal) -> Iterator[PastTimeoutForm]:
+    return (PastTimeoutForm(*row) for row in db.execute(_PAST_TIMEOUT).fetchall() if may_access(principal, row[0]))
+
+
+def quota_forms(db: sqlite3.Connection, limited: Collection[str], principal: Principal) -> Iterator[QuotaForm]:
+    """Yield the quotas of the `limited` namespaces that are at least half used."""
+    for namespace in sorted(name for name in limited if may_access(principal, name)):
+        usage = (*jobs.usage(db, namespace), *queries.quota_usage(db, namespace))
+        limits = {
+            "jobs": MAX_JOBS,
+            "job_bytes": MAX_JOB_BYTES,
+            "definitions": MAX_DEFINITIONS,
+            "definition_bytes": MAX_DEFINITION_BYTES,
+        }
+        for used, (unit, limit) in zip(usage, limits.items(), strict=True):
+            if 2 * used >= limit:
+                yield QuotaForm(namespace, unit, used, limit)
+
+
+def survey_form(survey: Survey, principal: Principal, limit: int) -> SurveyForm:
+    """Describe the owner's last complete survey, with the `limit` calendars that end first."""
+    ready_ms: dict[str, int] = {}
+    for (namespace, pool), since_ms in survey.ready_since_ms.items():
+        if may_access(principal, namespace):
+            ready_ms[pool] = min(since_ms, ready_ms.get(pool, since_ms))
+    calendars = [
+        CalendarEndForm(*key, count) for key, count in sorted(survey.calendars.items()) if may_access(principal, key[1])
+    ]
+    return SurveyForm({pool: format_timestamp(at_ms) for pool, at_ms in sorted(ready_ms.items())}, calendars[:limit])

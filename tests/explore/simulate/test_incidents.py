@@ -1,0 +1,41 @@
+"""Invariant 25 holds in lasting incidents, and fails without the behavior that upholds it."""
+
+import pytest
+
+from fencepost import conditions
+from fencepost.cluster.raft.lag import Lag
+from fencepost.conditions import voters
+from tests.explore.simulate.plan import incident_plan
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+
+pytestmark = pytest.mark.slow
+
+
+def run(incident):
+    with logs_silenced():
+        return run_plan(incident_plan(0, incident))
+
+
+@pytest.mark.parametrize(
+    ("incident", "expected"), [("voter cannot catch up", "tolerance"), ("worker down", "pool_stalled")]
+)
+def test_an_incident_is_reported(incident, expected):
+    result = run(incident)
+    assert result.violations == []
+    assert expected in result.world.conditions.seen
+
+
+def test_the_invariant_fails_if_a_voter_that_is_behind_counts(monkeypatch):
+    monkeypatch.setattr(Lag, "sample", lambda *_: None)
+    assert run("voter cannot catch up").violations[0].startswith("invariant 25: status tolerates 1")
+
+
+def test_the_invariant_fails_without_the_condition_of_a_clock_halt(monkeypatch):
+    monkeypatch.delitem(conditions.TYPES, "clock_stepped")
+    assert run("clocks leap").violations[0].startswith("invariant 25: no condition explains")
+
+
+def test_the_invariant_fails_on_a_false_alarm(monkeypatch):
+    monkeypatch.setattr(voters, "LOW_DISK_BYTES", 1 << 40)
+    assert run("freeze").violations == ["invariant 25: a healthy cluster reports snapshot_space"]
