@@ -1,17 +1,18 @@
 """A voter is reverted to a copy of its data directory, as by a VM snapshot, while its worker carries on."""
 
+import re
+import shlex
 import shutil
 
 import pytest
 
-from tests.support.processes import Cluster, events, running_cluster, wait_for
+from tests.support.processes import ROOT, Cluster, events, running_cluster, wait_for
 from tests.support.releases import release_build
 from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = pytest.mark.processes
 
 STOPPED = "rollback detected: the voters have lost history, and this worker starts no work"
-STATEMENT = ("--attester", "Olga", "--statement", "All old voters are permanently stopped", "--evidence", "stopped")
 
 
 def restart_voter(cluster, between=lambda: None):
@@ -24,6 +25,18 @@ def restart_voter(cluster, between=lambda: None):
 def trigger(cluster, name):
     assert cluster.cli("trigger", f"test/{name}").returncode == 0
     return cluster.runs("--schedule", f"test/{name}")[0]["run_id"]
+
+
+def follow_the_runbook(cluster):
+    """Run the section's `fencepost` commands on this cluster's folders."""
+    section = (ROOT / "docs" / "recovery.md").read_text().partition("Recover from a reverted voter")[2]
+    for line in re.findall(r"(?m)^fencepost (.*)", section):
+        backup = next(cluster.folder.glob("*.backup"), "")
+        paths = {"/etc/fencepost": cluster.dir, "/var/backups/fencepost": cluster.folder, "$BACKUP": backup}
+        done = cluster.cli(
+            *shlex.split(re.sub("|".join(map(re.escape, paths)), lambda each, paths=paths: str(paths[each[0]]), line))
+        )
+        assert done.returncode == 0, done.stderr
 
 
 def wait_for_state(cluster, run_id, state):
@@ -61,11 +74,7 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
 
         cluster.processes["node1"].terminate()
         cluster.processes.pop("node1").wait()
-        done = cluster.cli("backup", "--from", str(data), "--into", str(tmp_path))
-        assert done.returncode == 0, done.stderr
-        (backup,) = tmp_path.glob("*.backup")
-        done = cluster.cli("restore", str(backup), str(cluster.dir), *STATEMENT)
-        assert done.returncode == 0, done.stderr
+        follow_the_runbook(cluster)
         cluster.start_voters()
         cluster.wait_for_owner()
         wait_for_state(cluster, trigger(cluster, "other"), "Succeeded")
@@ -77,7 +86,7 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
 
 @pytest.mark.extended
 def test_one_reverted_voter_of_three_halts_the_majority_that_it_forms(tmp_path):
-    with running_cluster(tmp_path, workers=0) as cluster:
+    with running_cluster(tmp_path, workers=0, made=Cluster(tmp_path)) as cluster:
         cluster.apply(command_schedule("charge", RECORD_LAUNCH, every="365d"))
         run_id = trigger(cluster, "charge")
         data, snapshot = cluster.dir / "data" / "node2", tmp_path / "snapshot"

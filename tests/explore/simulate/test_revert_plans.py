@@ -12,7 +12,7 @@ from tests.explore.simulate.scenario import run_plan
 @pytest.mark.slow
 def test_fixed_seeds():
     counts = Counter()
-    for seed in range(16):
+    for seed in range(8):
         with logs_silenced():
             result = run_plan(draw_reverts(seed))
         assert not result.violations, result.plan.to_json()

@@ -12,7 +12,7 @@ CHECK_AFTER_S = 45
 def draw_reverts(seed):
     random = Random(f"{seed} reverts")
     restricted = [random.random() < 0.7 for _ in range(random.choice((1, 2, 2)))]
-    steps = [("cluster", random.choice(VOTERS), restricted)]
+    steps = [("cluster", VOTERS[seed % len(VOTERS)], restricted)]
     for _ in range(2):
         steps += _routine(random, restricted, ("backup", "restore"))
         steps += [("submit", random.choice((0, 8, 20))) for _ in range(random.randrange(1, 4))]
