@@ -153,6 +153,9 @@ def test_each_reaction_to_each_stop_request(tmp_path):
     with cluster_of(tmp_path, [ROOT]) as cluster:
         runs = run_cases(cluster, list(EXPECTED))
         assert {case: state_of(run) for case, run in runs.items()} == EXPECTED
+        assert sorted((tmp_path / "buffered").read_text().split()) == sorted(
+            case.name for case in EXPECTED if case.kind != "command"
+        )
         assert all(run["started"] for run in runs.values() if run["state"] == "Cancelled")
         assert "left running: thread" in runs["leaves-thread", "finishes", "none"]["attempts"][0]["evidence"]
         assert_rerun_needs_override_only_after_success(cluster, runs)

@@ -19,7 +19,11 @@ def log_cancellation(run):
     print(run.id, "cancelled:", run.cancelled)  # noqa: T201
 
 
+BUFFERED = Path("buffered").open("a")  # noqa: SIM115 - left to the process's exit
+
+
 def note_start(name):
+    BUFFERED.write(f"{name}\n")
     with Path(f"{name}.started").open("a") as file:
         print(os.getpid(), file=file)
 

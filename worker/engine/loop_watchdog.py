@@ -1,9 +1,9 @@
 """Detects an asyncio task that blocks the event loop, while the loop is still blocked."""
 
 import asyncio
-import atexit
 import sys
 import threading
+import time
 from collections.abc import Callable, Sized
 from contextlib import suppress
 from typing import Final
@@ -12,7 +12,7 @@ BLOCKED_S: Final = 1.0
 
 
 class LoopWatchdog:
-    """A thread that pings the loop while tasks run. It exits when the loop is closed or the interpreter exits."""
+    """A thread that pings the loop while tasks run. It exits when the loop is closed."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, calls: Sized, report: Callable[[asyncio.Task[object], str], None]
@@ -22,30 +22,21 @@ class LoopWatchdog:
         self._loop_thread = threading.get_ident()
         self._calls = calls
         self._report = report
-        self._thread: threading.Thread | None = None
-        self._exiting = threading.Event()
+        self._started = False
 
     def start(self) -> None:
         """Start the thread unless it is running. A failure is ignored, and the next call tries again."""
-        if self._thread is None:
+        if not self._started:
             with suppress(RuntimeError):  # out of threads; the next call tries again
-                thread = threading.Thread(target=self._watch, name="fencepost-watchdog", daemon=True)
-                thread.start()
-                self._thread = thread
-                atexit.register(self._stop)
-
-    def _stop(self) -> None:
-        """End the thread. Its frame would keep the application's open files from being flushed and closed at exit."""
-        if self._thread is not None and self._thread.is_alive():  # not in a forked child
-            self._exiting.set()
-            self._thread.join()
+                threading.Thread(target=self._watch, name="fencepost-watchdog", daemon=True).start()
+                self._started = True
 
     def _watch(self) -> None:
         """Ping the loop, and report a task that is running at two consecutive checks while a ping is unanswered."""
         answered = threading.Event()
         answered.set()
         suspect = reported = None
-        while not (self._loop.is_closed() or self._exiting.is_set()):
+        while not self._loop.is_closed():
             current = asyncio.current_task(self._loop)
             if answered.is_set():
                 reported = None
@@ -59,6 +50,4 @@ class LoopWatchdog:
                     self._report(current, f"{frame.f_code.co_filename}:{frame.f_lineno}")
                 reported, frame = current, None
             suspect = current
-            self._exiting.wait(BLOCKED_S)
-        if not self._exiting.is_set():
-            atexit.unregister(self._stop)
+            time.sleep(BLOCKED_S)

@@ -1,12 +1,8 @@
 """Stores an isolated task's result and ends its process, so that interpreter shutdown cannot decide the outcome."""
 
 import atexit
-import gc
-import io
 import json
 import os
-import stat
-import sys
 import threading
 import time
 from collections.abc import Callable
@@ -16,6 +12,7 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from fencepost.worker.engine.open_files import flush_open_files
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.task import Run, detached, stop_request
 
@@ -35,7 +32,6 @@ _LEFTOVER_GRACE_S: Final = 5.0
 """Less than the keeper's grace period, so that a process that was asked to stop can still exit normally."""
 _POLL_S: Final = 0.01
 _AFTER_JOINING: Final = -1
-_WRITERS: Final = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 
 class TaskExit:
@@ -121,7 +117,7 @@ class TaskExit:
             if self._stop_facts is not None:
                 self._store()
         atexit._run_exitfuncs()  # noqa: SLF001 - no public function runs them, and they flush logs and error reports
-        _flush_open_files()
+        flush_open_files()
         os._exit(self._exit_status())
 
     def _store(self) -> None:
@@ -175,15 +171,3 @@ def _cancel_leftover_tasks(loop: "asyncio.AbstractEventLoop") -> None:
     for each in leftovers:
         each.cancel()
     _wait_while(lambda: not all(each.done() for each in leftovers), loop, _LEFTOVER_GRACE_S)
-
-
-def _flush_open_files() -> None:
-    """Flush the standard streams and regular files, which a normal exit would close. Other streams could block."""
-    files = [each for each in gc.get_objects() if issubclass(type(each), _WRITERS)]
-    for each in files:
-        with suppress(Exception):
-            if each.writable() and stat.S_ISREG(os.fstat(each.fileno()).st_mode):
-                each.flush()
-    for stream in (sys.stdout, sys.stderr):
-        with suppress(AttributeError, OSError, ValueError):
-            stream.flush()

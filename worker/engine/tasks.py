@@ -18,6 +18,7 @@ from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.loop_watchdog import LoopWatchdog
+from fencepost.worker.engine.open_files import flush_at_exit
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.record import Limits
@@ -69,6 +70,7 @@ class TaskEngine:
         self._watchdog = LoopWatchdog(loop, self.calls, self._report_blocked)
         if tasks:
             instrumentation.install()
+            flush_at_exit()
 
     def receipt_in_advance(self, _claim: Claim) -> Receipt:
         """Return the receipt of any call: this process (see `base.ReceiptIssuer`)."""
