@@ -14,7 +14,8 @@ class Execution:
         completed: the work took full effect.
         saw_stop: the task noticed a stop request.
         end: "returned" (for a request, a 2xx response), "failed" (its own error), "stopped" (CancelledError),
-            "abandoned" (CancelledError, but a job that it had handed off completed), "unanswered" or "killed"; None while it runs.
+            "abandoned" (CancelledError, but a job that it had handed off completed), "unanswered", "killed" or
+            "ended by its worker"; None while it runs.
         cancelled_s: when the first cancellation after its start was accepted.
         shutdown_s: when its worker's drain period ends.
         worker_died_s: when its worker's process exited or was killed.

@@ -22,6 +22,7 @@ OUTCOMES = {
     "stopped": ("Cancelled", "Failed"),
     "returned aware": ("Cancelled", "Quiesced"),
     "abandoned": ("Cancelled", "Quiesced"),
+    "ended by its worker": ("Cancelled", "Quiesced"),
 }
 """The documented outcomes, restated so that they do not depend on the product's table."""
 
@@ -336,7 +337,7 @@ class Oracle:
     def check_all_confirmed(self):
         """Check that late results were accepted, unless their worker died before it could store them."""
         for each in self.unconfirmed:
-            is_lost = each.end == "killed" or each.worker_died_s < each.ended_s + RESTART_S
+            is_lost = each.end != "ended by its worker" and each.worker_died_s < each.ended_s + RESTART_S
             self.require(each.body or is_lost, f"the result of job {each.token} was never recorded")
 
     def check_final_state(self, job_id, shown):

@@ -194,11 +194,11 @@ class Application:
             if its_life is life:
                 execution.shutdown_s = at_s
 
-    def kill(self, life):
+    def kill(self, life, task_end="killed"):
         """Stop the work of a worker process that has died."""
         for execution, its_life in list(self._running.items()):
             if its_life is life:
-                self._end(execution, "killed")
+                self._end(execution, "killed" if execution.body else task_end)
         for execution, thread in self._started.pop(life, ()):
             execution.worker_died_s = self._now_s()
             if thread is not None:

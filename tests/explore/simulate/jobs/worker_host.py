@@ -19,6 +19,7 @@ from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.ledger.recovery import interrupt_tasks, stuck_tasks
 from fencepost.worker.protocol import NotOwner
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing
@@ -29,6 +30,7 @@ from tests.explore.simulate.loop import Incarnation
 # Idle timers dominate the cost of a plan, so they are rare.
 TIMING = Timing(poll_wait_s=600, backoff_most_s=0.5, drain_s=3, flush_s=12, prune_every_s=3_600)
 RESTART_S = 2
+STANDALONE = 0.5  # share of processes that can end their own threads; the others are embedded
 
 
 @contextmanager
@@ -110,13 +112,13 @@ class WorkerHost:
             self._scenario.application.interrupt_at(self.lives[-1], self._scenario.cluster.now_s() + TIMING.drain_s)
             self._loop.after(0, self.lives[-1], self._worker.drain)
 
-    def kill(self):
+    def kill(self, task_end="killed"):
         """Send SIGKILL."""
         life = self.lives[-1]
         if life.alive:
             life.alive = False
             self._admission.disconnect()
-            self._scenario.application.kill(life)
+            self._scenario.application.kill(life, task_end)
             self.ledger.close()
             self._loop.after(RESTART_S, self._scenario.life, self._start)
 
@@ -152,5 +154,10 @@ class WorkerHost:
         except Exception as fault:  # noqa: BLE001 - any error kills the process
             if life.alive:  # otherwise this is the cleanup after the simulation
                 self._scenario.report(f"{self._name} failed: {fault!r}")
+        if life.alive and Random(f"{self._scenario.plan.seed} {self._name} {len(self.lives)}").random() < STANDALONE:
+            stuck = stuck_tasks((*self.ledger.unanswered(), *self.ledger.lost()), worker.incarnation)
+            await self.ledger.steps(interrupt_tasks(stuck, self._scenario.cluster.clock.wall_ms()))
+            if life.alive:
+                self.kill("ended by its worker")
         if life.alive:
             self.kill()
