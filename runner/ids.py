@@ -24,6 +24,8 @@ MIN_TIMESTAMP_MS: Final = -62_135_596_800_000
 
 JOB_PREFIX: Final = "job:"
 """The prefix of the schedule names of one-off jobs. It is invalid in any other name."""
+SCHEDULE_PREFIX: Final = "schedule:"
+"""Selects a schedule where a one-off job has the same name. It is never stored."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _HASH_BITS: Final = 74
@@ -63,6 +65,11 @@ def job_name(caller_id: str) -> str:
 def job_id(name: str) -> str:
     """Return the caller's ID from a job's schedule name."""
     return unquote(name.removeprefix(JOB_PREFIX))
+
+
+def job_ids_meant_by(name: str) -> tuple[str, ...]:
+    """Return the job IDs that a user may mean by a name: its stored spelling first, then the ID itself."""
+    return (job_id(name), name) if is_job(name) else (name,)
 
 
 def is_job(name: str) -> bool:

@@ -114,7 +114,7 @@ OPERATIONS: Final = {
         "show_run",
         "Get a run with its attempts and events",
         in_path=("id",),
-        description="Returns 409 if an abbreviated ID is ambiguous.",
+        description="Returns 409 if an abbreviated ID or a name is ambiguous.",
         refusals=(404, 409),
     ),
     ("GET", "/v1/runs/{id}/output"): Operation(

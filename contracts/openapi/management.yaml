@@ -752,7 +752,7 @@ paths:
     get:
       operationId: show_run
       summary: Get a run with its attempts and events
-      description: Returns 409 if an abbreviated ID is ambiguous.
+      description: Returns 409 if an abbreviated ID or a name is ambiguous.
       security:
       - bearer:
         - operator

@@ -9,7 +9,7 @@ from fencepost.errors import InputError
 from fencepost.models.common import ScheduleName
 from fencepost.models.jobs import JobName
 from fencepost.runner.calendar.timestamps import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
-from fencepost.runner.ids import NAME, format_timestamp, is_job, job_id, job_name
+from fencepost.runner.ids import NAME, SCHEDULE_PREFIX, format_timestamp, is_job, job_id, job_ids_meant_by, job_name
 
 
 def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:
@@ -17,6 +17,7 @@ def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:
     namespace, _, name = text.partition("/")
     if kind == "schedule" and NAME.fullmatch(namespace) and is_job(name):
         raise InputError(not_a_schedule_message(JobName(namespace, job_id(name))))
+    name = name.removeprefix(SCHEDULE_PREFIX)
     if NAME.fullmatch(namespace) is None or NAME.fullmatch(name) is None:
         raise InputError(f"invalid {kind} name {quoted(text)}: expected NAMESPACE/NAME, each {NAME_FORM}")
     return ScheduleName(namespace, name)
@@ -48,12 +49,14 @@ def parse_job_name(text: str) -> JobName:
 
 
 def schedule_or_job_name(text: str) -> str:
-    """Return a valid `NAMESPACE/NAME`, or `NAMESPACE/job:ID` with its ID percent-encoded.
+    """Return a name for a query parameter: a valid schedule name as it is, and any other as a job's stored name.
 
-    Raises InputError otherwise.
+    Raises InputError if it is neither.
     """
-    namespace, _, name = text.partition("/")
-    return f"{namespace}/{job_name(job_id(name))}" if NAME.fullmatch(namespace) and is_job(name) else full_name(text)
+    job = parse_job_name(text)
+    if NAME.fullmatch(job.id.removeprefix(SCHEDULE_PREFIX)):
+        return text
+    return f"{job.namespace}/{job_name(job_ids_meant_by(job.id)[0])}"
 
 
 def add_time_range(command: Parser) -> None:

@@ -1,14 +1,20 @@
-"""Resolves abbreviated run references: an ID's last digits, or `NS/NAME` for a schedule's latest run."""
+"""Resolves abbreviated run references: an ID's last digits, or `NS/NAME` for a one-off job or a schedule's latest run."""
 
 import re
+from contextlib import suppress
 from typing import Final
 
+from fencepost.cli.arguments import parse_job_name
 from fencepost.cli.shell import Shell
 from fencepost.client import api
 from fencepost.client.records import schedule_of
+from fencepost.client.results import Result
 from fencepost.errors import Failure, InputError
+from fencepost.models.jobs import JobForm
+from fencepost.runner.ids import is_job, job_ids_meant_by
 
-RUN_HELP: Final = "run ID, its last 8 digits, or NS/NAME for a schedule's latest run"
+RUN_HELP: Final = "run ID, its last 8 digits, or NS/NAME for a one-off job or a schedule's latest run"
+_KEY_NEEDS_ID: Final = "--key requires the full run ID, as printed by the first try"
 _SHORT: Final = re.compile(r"[0-9A-Fa-f-]{8,35}|.*/.*")
 
 
@@ -23,8 +29,8 @@ def resolve_run_id(reference: str, shell: Shell) -> str:
 def resolve_run_for_change(reference: str, key: str | None, shell: Shell) -> str:
     """Return the full ID of the run to change. A short reference is looked up, and the match printed on stderr.
 
-    A schedule's latest run can change at any time, so `NS/NAME` needs confirmation at a terminal. A retry with `key`
-    must target the same run as before, so it needs the full ID.
+    A schedule's latest run can change at any time, so its name needs confirmation at a terminal. A retry with `key`
+    must target the same run as before, so it needs the full ID or a job's name.
 
     Raises:
         InputError: the full ID is required.
@@ -32,14 +38,26 @@ def resolve_run_for_change(reference: str, key: str | None, shell: Shell) -> str
     """
     if _SHORT.fullmatch(reference) is None:
         return reference
-    if key is not None:
-        raise InputError("--key requires the full run ID, as printed by the first try")
+    if key is not None and "/" not in reference:
+        raise InputError(_KEY_NEEDS_ID)
     run = shell.read(api.run(reference))
     description = f"run {run.run_id} of {schedule_of(run)}, {run.state}"
-    if "/" in reference:
+    if "/" in reference and not is_job(run.schedule):
+        if key is not None:
+            raise InputError(_KEY_NEEDS_ID)
         if shell.confirm is None:
             raise InputError(f"the latest is {description}; use its ID, because a newer run may start")
         if not shell.confirm(f"The latest is {description}.\nUse this run? [y/N]"):
             raise Failure("nothing was changed")
     shell.warn(description)
     return run.run_id
+
+
+def read_job(reference: str, shell: Shell) -> Result[JobForm]:
+    """Fetch the one-off job that a name refers to. Raises InputError if it is malformed, and Failure if there is none."""
+    name = parse_job_name(reference)
+    *others, last = (api.job(namespace=name.namespace, id=each) for each in job_ids_meant_by(name.id))
+    for call in others:
+        with suppress(Failure):
+            return shell.client.read(call)
+    return shell.client.read(last)

@@ -7,11 +7,12 @@ from typing import Final
 from fencepost.cli import run_text
 from fencepost.cli.arguments import schedule_or_job_name
 from fencepost.cli.parser import Commands, text_argument
-from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
+from fencepost.cli.run_lookup import RUN_HELP, read_job, resolve_run_for_change
 from fencepost.cli.shell import PAGE, Shell, add_change, add_output_options
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
+from fencepost.models.jobs import CANCEL_JOB, JOB_HAS_NO_RUN, JobName
 from fencepost.models.runs import CANCEL_RUN, CancelBody, RunForm
 
 _MOVED_ON: Final = frozenset({"terminal", "not_pending", "no_such_run"})
@@ -40,7 +41,13 @@ def _cancel(arguments: Namespace, shell: Shell) -> Exit:
     if arguments.run is not None:
         if arguments.dry_run:
             raise InputError("--dry-run needs --schedule; to inspect one run, use `fencepost show RUN`")
-        run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
+        try:
+            run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
+        except Failure as error:
+            if error.code != JOB_HAS_NO_RUN:
+                raise
+            job = read_job(arguments.run, shell).value
+            return shell.change(arguments, CANCEL_JOB.call(JobName(job.namespace, job.id)))
         return shell.change(arguments, CANCEL_RUN.call(CancelBody(run_id, arguments.pending)))
     if arguments.key is not None:
         raise InputError("--key applies to one run; repeat the command without it")

@@ -1,21 +1,19 @@
 """`fencepost jobs` and `fencepost job`: list, show, postpone and cancel one-off jobs."""
 
-import json
 from argparse import Namespace
-from collections.abc import Sequence
 
 from msgspec.structs import asdict
 
-from fencepost.cli import output
 from fencepost.cli.arguments import parse_job_name
 from fencepost.cli.declared import Option, add_mutation, add_subject
+from fencepost.cli.job_text import job_fields, job_table
 from fencepost.cli.parser import Commands, add_command, text_argument
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.calls import Subject
 from fencepost.models.common import RUN_STATES
-from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, SCHEDULED, JobForm
+from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, SCHEDULED
 
 
 def register(commands: Commands) -> None:
@@ -35,35 +33,9 @@ def register(commands: Commands) -> None:
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
     call = api.jobs(namespace=arguments.namespace, prefix=arguments.prefix, state=arguments.state, limit=1_000)
-    return shell.show_all(arguments, call, _job_table)
+    return shell.show_all(arguments, call, job_table)
 
 
 def _show_job(arguments: Namespace, shell: Shell) -> Exit:
     name = parse_job_name(arguments.job)
-    return shell.show(arguments, shell.client.read(api.job(**asdict(name))), _job_fields)
-
-
-def _job_table(jobs: Sequence[JobForm]) -> output.Page:
-    rows = [
-        (job.at, output.state(job.state), job.task or job.endpoint, job.run_id, f"{job.namespace}/{job.id}", _why(job))
-        for job in jobs
-    ]
-    headings = ("DUE", "STATE", "TARGET", "RUN", "JOB", "WHY")
-    return [output.Table(headings, rows, ("RUN", "TARGET"), "No matching jobs.")]
-
-
-def _why(job: JobForm) -> str | None:
-    """Return a job's reason. Cancelled work that reported success has none stored if an older worker ran it."""
-    return "possibly_complete" if job.reported_result == "succeeded" else job.reason
-
-
-def _job_fields(job: JobForm) -> output.Page:
-    """Format a job's fields that apply to it, and the command that shows its run."""
-    values = asdict(job) | {"call": None}
-    if job.call is not None:
-        values |= {"args": json.dumps(job.call.args, ensure_ascii=False), "timeout_ms": job.call.timeout_ms}
-    rows = [(name, value) for name, value in values.items() if value is not None and value is not False]
-    if job.started is False:
-        rows.append(("started", job.started))
-    fields = output.Table((), rows)
-    return [fields] if job.run_id is None else [fields, f"For attempts and events, see `fencepost show {job.run_id}`."]
+    return shell.show(arguments, shell.client.read(api.job(**asdict(name))), job_fields)

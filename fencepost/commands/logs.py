@@ -9,14 +9,13 @@ from textwrap import shorten
 from types import MappingProxyType
 from typing import Final
 
-from fencepost.cli.arguments import schedule_or_job_name
 from fencepost.cli.job_output import escape_controls, has_caught_up
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import resolve_run_id
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.client.formatting import cell
-from fencepost.client.records import IN_PROGRESS, permitted_attempts
+from fencepost.client.records import IN_PROGRESS, permitted_attempts, schedule_of
 from fencepost.errors import Exit, Failure, Forbidden, InputError, NoResponse, Unauthenticated
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
@@ -340,14 +339,17 @@ def _describe_loss(streams: Sequence[_Stream]) -> str:
     return "; ".join(dict.fromkeys(each.loss for each in streams if each.loss and each.loss != ignored))
 
 
-def _latest_started_run(shell: Shell, schedule: str) -> str:
+def _latest_started_run(shell: Shell, name: str) -> str:
     """Return the ID of a schedule's or job's latest run with a permit; raises Failure if no recent run has one."""
-    for run in shell.read(api.runs(schedule=schedule_or_job_name(schedule), limit=SEARCHED_RUNS)):
+    latest = shell.read(api.run(name))
+    if permitted_attempts(latest):
+        return latest.run_id
+    if is_job(latest.schedule):
+        raise Failure(f"the job has not started; see `fencepost show {latest.run_id}`")
+    for run in shell.read(api.runs(schedule=schedule_of(latest), limit=SEARCHED_RUNS)):
         if run.run_id is not None and permitted_attempts(run):
             return run.run_id
-    if is_job(schedule.partition("/")[2]):
-        raise Failure("the job has not started; see `fencepost jobs`")
-    raise Failure(f"none of its recent runs started; see `fencepost why {schedule}`")
+    raise Failure(f"none of its recent runs started; see `fencepost why {schedule_of(latest)}`")
 
 
 def _print_buffered_output(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) -> Exit:

@@ -1,47 +1,58 @@
 """`fencepost show`."""
 
 from argparse import Namespace
-from contextlib import suppress
 from functools import partial
 
 from fencepost.cli import run_text
+from fencepost.cli.job_text import job_fields
 from fencepost.cli.parser import Commands, text_argument
+from fencepost.cli.run_lookup import read_job
 from fencepost.cli.shell import Shell, add_read
 from fencepost.cli.stdio import use_utf8_stdout
 from fencepost.client import api
 from fencepost.client.results import UnexpectedResponse
-from fencepost.errors import Exit, Failure, Forbidden
-from fencepost.runner.ids import NAME
+from fencepost.errors import Exit, Failure, Forbidden, NoResponse
+from fencepost.models.jobs import AMBIGUOUS_NAME, JOB_HAS_NO_RUN
+from fencepost.models.runs import ShowForm
+from fencepost.runner.ids import NAME, SCHEDULE_PREFIX, is_job
 from fencepost.schedules.file_text import file_text
 
 
 def register(commands: Commands) -> None:
     description = (
-        "Show a run, or the definition of a schedule or endpoint. Definitions are printed in the format that "
-        "`apply` reads."
+        "Show a run, a one-off job, or the definition of a schedule or endpoint. Definitions are printed in the format "
+        "that `apply` reads."
     )
     show = add_read(commands, "show", description, _show)
     show.add_argument(
         "run",
         metavar="RUN|NS/NAME",
         type=text_argument,
-        help="run ID or its last 8 digits, or a schedule or endpoint name",
+        help="run ID or its last 8 digits, or the name of a one-off job, schedule or endpoint",
     )
 
 
 def _show(arguments: Namespace, shell: Shell) -> Exit:
-    """Print a run's details, or the definition if the argument is NS/NAME."""
+    """Print a run's details, a job without a run, or the definition if the name is that of a schedule or endpoint."""
     namespace, _, name = arguments.run.partition("/")
-    if NAME.fullmatch(namespace) and NAME.fullmatch(name):
-        return _show_definition(arguments, shell)
-    result = shell.client.read(api.run(arguments.run))
-    return shell.show(arguments, result, partial(run_text.run, recovery_config=shell.recovery_config()))
+    bare = name.removeprefix(SCHEDULE_PREFIX)
+    may_be_defined, run = bool(NAME.fullmatch(namespace) and NAME.fullmatch(bare)), None
+    try:
+        run = shell.client.read(api.run(arguments.run))
+    except Failure as error:
+        if error.code == JOB_HAS_NO_RUN:
+            return shell.show(arguments, read_job(arguments.run, shell), job_fields)
+        if not may_be_defined or error.code == AMBIGUOUS_NAME or isinstance(error, NoResponse):
+            raise
+    if run is None or (may_be_defined and not is_job(run.value.schedule)):
+        return _show_definition(arguments, shell, f"{namespace}/{bare}", None if run is None else run.value)
+    return shell.show(arguments, run, partial(run_text.run, recovery_config=shell.recovery_config()))
 
 
-def _show_definition(arguments: Namespace, shell: Shell) -> Exit:
+def _show_definition(arguments: Namespace, shell: Shell, name: str, latest: ShowForm | None) -> Exit:
     """Print a definition as TOML and its latest run on stderr, or only the definition with --json."""
     try:
-        result = shell.client.read(api.definition(arguments.run))
+        result = shell.client.read(api.definition(name))
     except Forbidden as error:
         hint = "`fencepost schedules`, `next`, `why` and `runs` show a schedule without its target"
         raise Failure(f"{error}; {hint}") from error
@@ -50,8 +61,6 @@ def _show_definition(arguments: Namespace, shell: Shell) -> Exit:
         shell.show(arguments, result, lambda _: file_text(result.json))
     except TypeError as error:
         raise UnexpectedResponse(error) from error
-    if not arguments.json:
-        with suppress(Failure):  # it has no runs, or it is an endpoint
-            latest = shell.client.read(api.run(arguments.run)).value
-            shell.warn(f"latest run: {latest.state}; see `fencepost show {latest.run_id}`")
+    if latest is not None and not arguments.json:
+        shell.warn(f"latest run: {latest.state}; see `fencepost show {latest.run_id}`")
     return Exit.DONE

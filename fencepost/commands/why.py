@@ -1,24 +1,26 @@
 """`fencepost why`."""
 
 from argparse import Namespace
+from contextlib import suppress
 from functools import partial
 
 from msgspec.structs import asdict
 
 from fencepost.cli import schedule_text
-from fencepost.cli.arguments import not_a_schedule_message, parse_job_name, query_time, schedule_name
+from fencepost.cli.arguments import query_time, schedule_name
+from fencepost.cli.job_text import job_fields
 from fencepost.cli.parser import Commands
+from fencepost.cli.run_lookup import read_job
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, InputError
-from fencepost.models.jobs import JobName
 from fencepost.runner.ids import format_timestamp
 
 
 def register(commands: Commands) -> None:
     description = "Explain why each occurrence did or did not run. Reports it as run, blocked, skipped, missed, disabled or pruned."
     why = add_read(commands, "why", description, _explain_outcomes)
-    why.add_argument("schedule", metavar="NS/NAME", help="schedule name")
+    why.add_argument("schedule", metavar="NS/NAME", help="name of a schedule or one-off job")
     description = (
         "start of the range: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
     )
@@ -34,22 +36,9 @@ def _explain_outcomes(arguments: Namespace, shell: Shell) -> Exit:
     try:
         call = api.why(**asdict(schedule_name(arguments.schedule)), first=first, last=last)
         result = shell.client.read(call)
-    except InputError as error:
-        if job := _find_job(arguments.schedule, shell):
-            raise InputError(not_a_schedule_message(job)) from error
-        raise
-    except Failure as error:
-        if error.code == "no_such_schedule" and (job := _find_job(arguments.schedule, shell)):
-            raise Failure(not_a_schedule_message(job), code=error.code) from error
+    except (InputError, Failure) as error:
+        if isinstance(error, InputError) or error.code == "no_such_schedule":
+            with suppress(InputError, Failure, UnicodeEncodeError):
+                return shell.show(arguments, read_job(arguments.schedule, shell), job_fields)
         raise
     return shell.show(arguments, result, partial(schedule_text.why, schedule=arguments.schedule))
-
-
-def _find_job(text: str, shell: Shell) -> JobName | None:
-    """Return `NAMESPACE/ID` as a job's name if that job is known to exist."""
-    try:
-        job = parse_job_name(text)
-        shell.client.read(api.job(**asdict(job)))
-    except (InputError, Failure, UnicodeEncodeError):
-        return None
-    return job

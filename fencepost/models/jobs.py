@@ -128,6 +128,11 @@ class JobChanged(Struct, frozen=True, kw_only=True):
     maybe_delivered: bool = False
 
 
+AMBIGUOUS_NAME: Final = "ambiguous_name"
+"""The error code for a name that both a schedule and a job have."""
+JOB_HAS_NO_RUN: Final = "job_has_no_run"
+"""The error code for the run of a job that is not due yet, or was cancelled before that."""
+
 SUBMIT_JOB: Final = Mutation("/v1/jobs", JobBody, JobChanged)
 RESCHEDULE_JOB: Final = Mutation("/v1/jobs/reschedule", RescheduleBody, JobChanged, Subject.JOB)
 CANCEL_JOB: Final = Mutation("/v1/jobs/cancel", JobName, JobChanged, Subject.JOB)

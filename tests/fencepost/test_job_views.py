@@ -29,15 +29,17 @@ def test_cli_finds_jobs_by_the_callers_id():
     assert "call" not in fields
 
 
-def test_why_of_a_job_points_to_job_show():
+def test_why_of_a_job_shows_its_state():
     driver = incident.build_incident()
     for job_id in ("Order/42 b", "later"):
         submit(driver, job_id, namespace="ops")
     owner, _ = incident.voters(driver.db)
-    assert incident.cli_output(owner, ["why", "ops/later"]).endswith("see `fencepost job show ops/later`")
-    for name in ("ops/Order/42 b", "ops/job:Order%2F42%20b"):
-        with pytest.raises(InputError, match="not a schedule; see `fencepost job show 'ops/Order/42 b'`"):
-            incident.cli_output(owner, ["why", name])
+    for name, job in (
+        ("ops/later", "ops/later"),
+        ("ops/Order/42 b",) * 2,
+        ("ops/job:Order%2F42%20b", "ops/Order/42 b"),
+    ):
+        assert incident.cli_output(owner, ["why", name]) == incident.cli_output(owner, ["job", "show", job])
     assert "`fencepost schedules` lists them" in incident.cli_output(owner, ["why", "ops/neither"])
     for name in ("ops/Neither", "ops/\udcff", "ops"):
         with pytest.raises(InputError, match="invalid schedule name"):

@@ -1,4 +1,4 @@
-"""Resolves a run from its id, a suffix of its id, or a schedule name, which selects the latest run."""
+"""Resolves a run from its id, a suffix of its id, or the name of a schedule or one-off job."""
 
 import re
 import sqlite3
@@ -8,12 +8,13 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
-from fencepost.runner.checkpoint.records import Run, RunState
+from fencepost.models.jobs import AMBIGUOUS_NAME, JOB_HAS_NO_RUN
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import format_timestamp, is_job, job_id, job_name
-from fencepost.runner.management.api.permissions import may_access, visible_schedule
+from fencepost.runner.ids import SCHEDULE_PREFIX, format_timestamp, is_job, job_id, job_ids_meant_by, job_name
+from fencepost.runner.management.api.permissions import may_access
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
 
 ID_SUFFIX: Final = re.compile(r"[0-9a-f-]{8,35}")
@@ -29,15 +30,13 @@ DiagnosingQuery = Callable[[sqlite3.Connection, str, DiagnoseTarget, int], objec
 def resolve_run(reference: str, principal: Principal, answer: DiagnosingQuery) -> Read:
     """Return a read that resolves a run reference and passes the id to `answer`.
 
-    A reference is a run ID, a unique ID suffix, or NAMESPACE/NAME for the latest run that was not skipped. The
-    name of a one-off job selects its only run, even if skipped.
+    A reference is a run ID, a unique ID suffix, or a name as in `resolve_name`. A schedule stands for its latest run
+    that was not skipped, and a one-off job for its only run.
 
     Raises:
         Problem: when evaluated: 404 for no visible match, 409 for several.
     """
-    namespace, _, name = reference.partition("/")
-    # Unlike other names, job IDs are case-sensitive.
-    canonical = f"{namespace.lower()}/{job_name(job_id(name))}" if is_job(name) else reference.lower()
+    canonical = reference if "/" in reference else reference.lower()
     return Read(
         partial(_resolve, reference=canonical, principal=principal, answer=answer),
         needs_diagnosis=True,
@@ -59,22 +58,67 @@ def _resolve(
         """Call `answer` for the resolved run ID, supplying `diagnose`."""
         return answer(db, run_id, diagnose, commit.version)
 
-    namespace, slash, name = reference.partition("/")
-    if slash:
-        schedule = visible_schedule(db, principal, (namespace, name))
-        latest = queries.latest_run_id(db, schedule.schedule_id)
-        if latest is None and (job := jobs.by_name(db, namespace, name)) is not None:
-            skipped = queries.run(db, job.run_id(queries.head(db).cluster_id))
-            latest = None if skipped is None else skipped.run_id
-        if latest is None:
-            detail = f"No run of {reference} is retained; `fencepost why {reference}` explains its occurrences."
-            if is_job(name):
-                detail = f"{reference} has no run; `fencepost jobs` shows its state."
-            raise Problem(404, "Not Found", detail, "not_done")
-        return answer_for(db, latest)
+    if "/" in reference:
+        return answer_for(db, _run_id_of(db, resolve_name(db, principal, reference)))
     if queries.run(db, reference) is not None or ID_SUFFIX.fullmatch(reference) is None:
         return answer_for(db, reference)
     return _SuffixSearch(db, reference, principal, answer_for).scan_next_batch(db)
+
+
+def resolve_name(
+    db: sqlite3.Connection, principal: Principal, reference: str, *, or_schedule: bool = False
+) -> Schedule:
+    """Return the row of the schedule or one-off job that NAMESPACE/NAME refers to.
+
+    A job's ID must match exactly, and goes before a schedule that is deleted or matches only in lower case. The
+    prefixes `job:` and `schedule:` before NAME select one kind.
+
+    Args:
+        or_schedule: choose the schedule if the name is ambiguous.
+
+    Raises:
+        Problem: 404 for no visible match, 409 if a schedule and a job both have exactly this name.
+    """
+    namespace, _, name = reference.partition("/")
+    namespace, bare = namespace.lower(), name.removeprefix(SCHEDULE_PREFIX)
+    if not may_access(principal, namespace):
+        raise _no_such_name(reference)
+    schedule = None if is_job(bare.lower()) else queries.schedule_named(db, namespace, bare.lower())
+    rows = (queries.schedule_named(db, namespace, job_name(each)) for each in job_ids_meant_by(name))
+    job = next(filter(None, rows), None)
+    if schedule is not None and job is not None and schedule.deleted_ms is None and schedule.spec.name == bare:
+        if bare == name and not or_schedule:
+            choices = f"{namespace}/{SCHEDULE_PREFIX}{name} or {namespace}/{job.spec.name}"
+            detail = f"{namespace}/{name} is both a schedule and a one-off job; write {choices}."
+            raise Problem(409, "Conflict", detail, "not_done", code=AMBIGUOUS_NAME)
+        return schedule
+    if (found := job or schedule) is None:
+        raise _no_such_name(reference)
+    return found
+
+
+def _no_such_name(reference: str) -> Problem:
+    summary = f"There is no schedule or one-off job {reference!r}"
+    detail = f"{summary}; `fencepost schedules` and `fencepost jobs` list them."
+    fields = {"summary": f"{summary}.", "command": "fencepost schedules"}
+    return Problem(404, "Not Found", detail, "not_done", code="no_such_schedule", fields=fields)
+
+
+def _run_id_of(db: sqlite3.Connection, row: Schedule) -> str:
+    """Return the ID of a job's run or a schedule's latest one; raise a 404 if there is none."""
+    namespace, name = row.spec.namespace, row.spec.name
+    if (job := jobs.by_name(db, namespace, name)) is not None:
+        if (run := queries.run(db, job.run_id(queries.head(db).cluster_id))) is not None:
+            return run.run_id
+        why = f"it is due at {format_timestamp(job.due_ms)}" if job.is_scheduled else "it was cancelled before its time"
+        detail = f"The job {f'{namespace}/{job_id(name)}'!r} has no run: {why}."
+        raise Problem(404, "Not Found", detail, "not_done", code=JOB_HAS_NO_RUN)
+    if (latest := queries.latest_run_id(db, row.schedule_id)) is None:
+        detail = (
+            f"No run of {namespace}/{name} is retained; `fencepost why {namespace}/{name}` explains its occurrences."
+        )
+        raise Problem(404, "Not Found", detail, "not_done")
+    return latest
 
 
 class _SuffixSearch:

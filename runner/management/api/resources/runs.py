@@ -58,7 +58,6 @@ from fencepost.runner.management.api.permissions import (
     redact_output,
     require_visible_runs,
     visible_run,
-    visible_schedule,
 )
 from fencepost.runner.management.api.request_kinds import (
     CHEAP_ROWS_PER_STEP,
@@ -70,7 +69,7 @@ from fencepost.runner.management.api.request_kinds import (
     Read,
 )
 from fencepost.runner.management.api.router import Router
-from fencepost.runner.management.api.run_reference import resolve_run
+from fencepost.runner.management.api.run_reference import resolve_name, resolve_run
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
@@ -132,6 +131,10 @@ def post_rerun(request: Request) -> ParsedRequest:
     )
 
 
+def _filter_id(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> str:
+    return resolve_name(db, principal, "/".join(full_name), or_schedule=True).schedule_id
+
+
 def list_runs(
     db: sqlite3.Connection,
     principal: Principal,
@@ -153,9 +156,9 @@ def list_runs(
     Raises:
         Problem: 404: no schedule has one of these names.
     """
-    schedule_id = None if full_name is None else visible_schedule(db, principal, full_name).schedule_id
+    schedule_id = None if full_name is None else _filter_id(db, principal, full_name)
     excluded = [each for each in without if "/".join(each) != ALL_JOBS]
-    left_out = {visible_schedule(db, principal, each).schedule_id for each in excluded}
+    left_out = {_filter_id(db, principal, each) for each in excluded}
     is_bounded_by_now = span_ms[1] is None and (state is None or state in TERMINAL)
     rows = queries.runs(
         db,

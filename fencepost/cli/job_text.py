@@ -1,0 +1,35 @@
+"""Output for one-off jobs."""
+
+import json
+from collections.abc import Sequence
+
+from msgspec.structs import asdict
+
+from fencepost.cli import output
+from fencepost.models.jobs import JobForm
+
+
+def job_table(jobs: Sequence[JobForm]) -> output.Page:
+    rows = [
+        (job.at, output.state(job.state), job.task or job.endpoint, job.run_id, f"{job.namespace}/{job.id}", _why(job))
+        for job in jobs
+    ]
+    headings = ("DUE", "STATE", "TARGET", "RUN", "JOB", "WHY")
+    return [output.Table(headings, rows, ("RUN", "TARGET"), "No matching jobs.")]
+
+
+def _why(job: JobForm) -> str | None:
+    """Return a job's reason. Cancelled work that reported success has none stored if an older worker ran it."""
+    return "possibly_complete" if job.reported_result == "succeeded" else job.reason
+
+
+def job_fields(job: JobForm) -> output.Page:
+    """Format a job's fields that apply to it, and the command that shows its run."""
+    values = asdict(job) | {"call": None}
+    if job.call is not None:
+        values |= {"args": json.dumps(job.call.args, ensure_ascii=False), "timeout_ms": job.call.timeout_ms}
+    rows = [(name, value) for name, value in values.items() if value is not None and value is not False]
+    if job.started is False:
+        rows.append(("started", job.started))
+    fields = output.Table((), rows)
+    return [fields] if job.run_id is None else [fields, f"For attempts and events, see `fencepost show {job.run_id}`."]
