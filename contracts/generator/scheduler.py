@@ -72,7 +72,6 @@ EVENT: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     ),
     "scheduled_until": ("Last missed occurrence.", {"type": "string"}),
     "count": ("Number of missed occurrences, if more than one.", {"type": "integer"}),
-    "host": ("Host or Kubernetes node on which the work of an Unknown run was running.", {"type": "string"}),
     "reason": ("Reason code, in snake_case.", {"type": "string"}),
     "exit_code": ("The command's exit code.", {"type": "integer"}),
     "http_status": ("Status of the endpoint's last response.", {"type": "integer"}),

@@ -248,9 +248,6 @@ webhooks:
                       count:
                         type: integer
                         description: Number of missed occurrences, if more than one.
-                      host:
-                        type: string
-                        description: Host or Kubernetes node on which the work of an Unknown run was running.
                       reason:
                         type: string
                         description: Reason code, in snake_case.

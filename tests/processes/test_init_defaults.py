@@ -1,11 +1,11 @@
-"""By default, `fencepost init` creates private files and listens only on loopback."""
+"""By default, `fencepost init` creates private files, listens only on loopback and limits no pool."""
 
 import stat
 from pathlib import Path
 
 import pytest
 
-from tests.support.processes import Cluster
+from tests.support.processes import Cluster, running_cluster
 
 pytestmark = pytest.mark.processes
 
@@ -22,3 +22,14 @@ def test_listeners_default_to_loopback(tmp_path: Path) -> None:
     text = (cluster.dir / "node1.toml").read_text()
     assert "127.0.0.1" in text
     assert "0.0.0.0" not in text
+
+
+def test_the_default_pool_of_a_new_cluster_has_no_limit(tmp_path):
+    with running_cluster(tmp_path, workers=0) as cluster:
+        (tmp_path / "pool.toml").write_text('[[pool]]\nname = "default"\nlimit = 2147483647\n')
+        preview = cluster.cli("apply", "-f", str(tmp_path / "pool.toml"), "--dry-run")
+        assert (preview.returncode, "would change" in preview.stdout) == (0, False), preview
+        (tmp_path / "pool.toml").write_text('[[pool]]\nname = "default"\nlimit = 64\n')
+        assert (
+            "would change pool default" in cluster.cli("apply", "-f", str(tmp_path / "pool.toml"), "--dry-run").stdout
+        )

@@ -116,3 +116,17 @@ def test_an_incarnations_attestation_leaves_out_work_that_runs_elsewhere():
 def test_a_wrong_selection_attests_nothing(options, error, message):
     with pytest.raises(error, match=message):
         Desk().run(f"attest {options} {WORDS}", answer=True)
+
+
+@pytest.mark.parametrize(
+    ("worker", "silent_s", "asks"), [("fleet/0a", 1, True), ("fleet/0a", 99, False), ("fleet", 1, False)]
+)
+def test_revoking_an_older_token_asks_first_if_instances_in_contact_share_it(worker, silent_s, asks):
+    desk = Desk(WorkerContact(worker, "x", silent_s, host="web-2"))
+    sent = pytest.raises(Failure, match="no such shared credential")  # the voter's answer, so the request was sent
+    with pytest.raises(InputError, match=r"1 worker instance uses fleet, on web-2; .* add --yes") if asks else sent:
+        desk.run("credential revoke fleet --older")
+    with pytest.raises(Failure, match="nothing was changed" if asks else "no such shared credential"):
+        desk.run("credential revoke fleet --older", answer=False)
+    with pytest.raises(Failure, match="no such shared credential"):
+        desk.run("credential revoke fleet --older --yes")
