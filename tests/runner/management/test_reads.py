@@ -73,7 +73,7 @@ async def test_runs_have_exactly_the_promised_form() -> None:
                 {
                     "n": 1, "state": "Succeeded", "worker": "w1", "incarnation": "a4", "epoch": 3,
                     "permit": 1 << 40 | 7, "execution_id": "pid 7", "started_at": "2026-01-01T00:00:00.011000Z",
-                    "ended_at": "2026-01-01T00:00:01Z", "exit_code": 0, "http_status": None,
+                    "ended_at": "2026-01-01T00:00:01Z", "exit_code": 0, "http_status": None, "host": None,
                 }
             ],
         },
