@@ -12,6 +12,14 @@ from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = pytest.mark.processes
 
+RULE = """
+[[notify]]
+namespace = "*"
+run_in = "test"
+name = "on-call"
+on = ["condition"]
+command.argv = ["sh", "-c", 'echo "$FENCEPOST_NOTICE" >> notified']
+"""
 STOPPED = "rollback detected: the voters have lost history, and this worker starts no work"
 
 
@@ -53,7 +61,9 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
         shutil.copytree(snapshot, data)
 
     with running_cluster(tmp_path, workers=0, made=cluster):
-        cluster.apply("".join(command_schedule(name, RECORD_LAUNCH, every="365d") for name in ("charge", "other")))
+        cluster.apply(
+            "".join(command_schedule(name, RECORD_LAUNCH, every="365d") for name in ("charge", "other")) + RULE
+        )
         run_id = trigger(cluster, "charge")
         restart_voter(cluster, lambda: shutil.copytree(data, snapshot))
         for _ in range(later_epochs):
@@ -71,6 +81,9 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
         assert "fencepost restore" in refused.stderr
         assert events(cluster, "node1", "rollback detected: the voters have lost history, and no work starts")
         wait_for("the worker's error", lambda: events(cluster, "worker", STOPPED))
+        if later_epochs:  # only in the extended tier, because conditions are checked every few seconds
+            notified = tmp_path / "notified"
+            wait_for("the notification", lambda: notified.exists() and "rolled back" in notified.read_text())
 
         cluster.processes["node1"].terminate()
         cluster.processes.pop("node1").wait()
