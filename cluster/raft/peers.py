@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.cluster.entry import INITIAL_INDEX, TABLES_INDEX
-from fencepost.cluster.messages import Conflict, Frame, Full, Matched, VoterStatus
+from fencepost.cluster.messages import Conflict, Frame, Full, Goodbye, Matched, VoterStatus
 from fencepost.cluster.ports import Link, PeerClock, PeerStatus
 from fencepost.cluster.raft.lag import Lag
 
@@ -69,6 +69,8 @@ class Peers:
 
         The frame confirms the peer for `common_version`; a changed version revokes all other confirmations.
         """
+        if isinstance(frame.message, Goodbye):  # its header has placeholders
+            return
         state = self._states[peer]
         state.clock = PeerClock(peer, frame.wall_ms, seen_mono_s)
         state.applied_index = frame.applied_index

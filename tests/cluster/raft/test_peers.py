@@ -1,4 +1,4 @@
-from fencepost.cluster.messages import Alive, Conflict, Frame, Full, Matched, Message
+from fencepost.cluster.messages import Alive, Conflict, Frame, Full, Goodbye, Matched, Message
 from fencepost.cluster.raft.peers import Peers
 from tests.support.raft import FakeLink
 
@@ -34,3 +34,10 @@ def test_a_peers_full_flag_is_cleared_on_reconnect() -> None:
     assert peers.with_disk_space() == ("node3",)
     peers.link_up(FakeLink("node2", "s2"))
     assert peers.with_disk_space() == ("node2", "node3")
+
+
+def test_a_goodbye_is_no_reading_of_the_peers_clock() -> None:
+    peers = linked()
+    say(peers, "node2", Alive())
+    peers.record_frame("node2", Frame("s1", 0, 0, 1, Goodbye("stopping")), 101.0)
+    assert [each.wall_ms for each in peers.clocks()] == [5]
