@@ -17,6 +17,7 @@ from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
 from fencepost.process.certificates import open_admission
+from fencepost.process.crash_dumps import enable_crash_dumps
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_limits import ensure_limits
 from fencepost.process.host_shutdown import drain_for_signal, notify_systemd, stop_scope
@@ -117,8 +118,7 @@ def run(
         raise Unfit(str(error)) from error
     for warning in root_warnings(config, os.geteuid(), has_tasks=bool(tasks)):
         _log.warning("runs_as_root", why=warning)
-    if not tasks:  # user code may rely on the collector to close connections and files
-        raise_gc_threshold()
+    _tune_interpreter(has_tasks=bool(tasks))
     try:
         asyncio.run(_run_worker(config, ledger, folder, tasks, this_host, clock, randomness, policy))
     except BaseExceptionGroup as error_group:
@@ -127,6 +127,13 @@ def run(
     finally:
         ledger.close()
     return 0
+
+
+def _tune_interpreter(*, has_tasks: bool) -> None:
+    if has_tasks:
+        enable_crash_dumps()
+    else:  # user code may rely on the collector to close connections and files
+        raise_gc_threshold()
 
 
 def _await_ledger_upgrade(config: WorkerConfig, clock: SystemClock) -> bool:

@@ -1,4 +1,4 @@
-"""Voters and workers keep working when their log reader fails or a task changes the working directory."""
+"""Voters and workers keep working when their log reader fails or a task misbehaves."""
 
 import os
 import subprocess
@@ -7,18 +7,35 @@ from contextlib import suppress
 import pytest
 
 from fencepost import Client
-from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, Cluster, wait_for
+from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, Cluster, events, wait_for
 
 pytestmark = pytest.mark.processes
 
 TASKS = """
-import os, tempfile, time
+import ctypes, os, tempfile, time
 from pathlib import Path
 from fencepost import task
+from fencepost.process import crash_dumps
+
+crash_dumps.FROZEN_S = 1.0
 
 @task("fail")
 async def fail(run):
     raise ValueError("x" * 2000)
+
+@task("crash")
+def crash(run):
+    ctypes.string_at(0)
+
+@task("freeze")
+async def freeze(run):
+    ctypes.PyDLL(None).sleep(2)
+
+@task("fork")
+def fork(run):
+    if (pid := os.fork()) == 0:
+        ctypes.pythonapi.Py_Exit(0)
+    os.waitpid(pid, 0)
 
 @task("wander")
 def wander(run, until: str):
@@ -75,3 +92,22 @@ def test_a_task_that_changes_directory_disturbs_no_other_work(cluster, tmp_path)
         cluster.apply(f'[[schedule]]\nnamespace = "test"\nname = "touch"\nevery = "1d"\n{command}\n')
         assert cluster.cli("trigger", "test/touch").returncode == 0
         assert job.wait(HANG_S).state == "Succeeded"
+
+
+def test_a_task_that_freezes_or_crashes_its_worker_is_named(cluster):
+    cluster.start_voters()
+    cluster.start("worker", options=["--tasks", "tasks"])
+    with Client.from_config(cluster.dir / "operator.toml") as client:
+        assert client.submit("fork", namespace="test", id="fork").wait(HANG_S).state == "Succeeded"
+        bystander = client.submit("wander", namespace="test", id="wait", args={"until": str(cluster.folder / "never")})
+        wait_for("the bystander", (cluster.folder / "never.moved").exists)
+        frozen = client.submit("freeze", namespace="test", id="freeze").wait(HANG_S)
+        wait_for("the report of the freeze", lambda: events(cluster, "worker", "worker_frozen"))
+        crashed = client.submit("crash", namespace="test", id="crash")
+        cluster.processes.pop("worker").wait(HANG_S)
+        before, _, dump = cluster.log("worker").read_text().partition("Fatal Python error")
+        current = dump.partition("Current thread")[2].partition("\n\n")[0]
+        assert f"in task freeze, run {frozen.run_id}, attempt 1" in before
+        assert f"in task crash, run {crashed.status().run_id}, attempt 1" in current
+        assert bystander.status().run_id not in current
+    cluster.kill("node1")

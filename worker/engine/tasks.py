@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from threading import get_ident
-from typing import Final
+from types import FunctionType
+from typing import Final, TypeVar
 
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
@@ -45,6 +46,8 @@ STOP_DEADLINE_S: Final = STOP_GRACE_S + 30.0
 _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
+
+T = TypeVar("T")
 
 _log = get_logger("worker.tasks")
 
@@ -235,11 +238,12 @@ class Call:
         if self._is_async:
             instrumentation.install_on_loop(self._loop)
             self._calls.add(self)
-            self._body = self._loop.create_task(self._run_async(), context=context)
+            self._body = self._loop.create_task(self._labelled(Call._run_async)(), context=context)
             if not self._body.done():  # an eager task factory may have run it already
                 self._body.add_done_callback(self._on_cancelled_before_start)
         else:
-            thread = threading.Thread(target=context.run, args=(self._run_blocking,), name=self._run.id, daemon=True)
+            body = self._labelled(Call._run_blocking)
+            thread = threading.Thread(target=context.run, args=(body,), name=self._run.id, daemon=True)
             try:
                 thread.start()
             except RuntimeError as fault:
@@ -294,6 +298,11 @@ class Call:
     def _may_start(self) -> bool:
         """Return whether the call is not interrupted and its permit, which a stall may outlast, is still valid."""
         return self._cause is None and self._clock.mono_s() <= self._expires_at_s
+
+    def _labelled(self, method: "Callable[[Call], T]") -> Callable[[], T]:
+        """Bind a copy of a method whose frame has this call's name. A crash dump shows nothing but frames."""
+        name = f"task {self._run.task}, run {self._run.id}, attempt {self._run.attempt}"
+        return partial(FunctionType(method.__code__.replace(co_name=name), method.__globals__), self)
 
     async def _run_async(self) -> None:
         """Await the task and its hooks if it may still start; publish the outcome once its background work is done."""
