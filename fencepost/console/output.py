@@ -16,6 +16,7 @@ from fencepost.console.context import PageContext
 from fencepost.errors import Failure
 from fencepost.models.calls import Read
 from fencepost.models.runs import OutputForm
+from fencepost.models.wording import failure_line
 
 END: Final = 10**15 - 1
 """Beyond the end of any output."""
@@ -126,8 +127,8 @@ def plain(line: str) -> str:
 
 
 def last_line(tail: str) -> str:
-    """Return the last non-blank line of an attempt's output."""
-    return plain(tail.strip().rpartition("\n")[2])
+    """Return the exception or the last non-blank line of an attempt's output."""
+    return plain(failure_line(tail))
 
 
 def _split_lines(data: bytes, *, may_grow: bool) -> tuple[list[bytes], bytes]:

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 MAX_NAMED: Final = 5
+_TRACEBACK: Final = "Traceback (most recent call last):"
 
 
 def plural(count: int, singular: str, irregular: str = "") -> str:
@@ -23,3 +24,11 @@ def format_duration(seconds: float) -> str:
 def abbreviate(names: Sequence[str]) -> str:
     """Join the first few names and count the rest."""
     return ", ".join(names[:MAX_NAMED]) + (f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else "")
+
+
+def failure_line(tail: str) -> str:
+    """Return the line that best explains a failure: the exception of a Python traceback, or else the last line."""
+    if not tail.startswith(_TRACEBACK):
+        return tail.strip().rpartition("\n")[2]
+    below_header = tail.rpartition(_TRACEBACK)[2].splitlines()
+    return next((line for line in below_header if line and not line[0].isspace()), "")

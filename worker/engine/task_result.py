@@ -3,13 +3,13 @@
 import inspect
 import logging
 import reprlib
-import traceback
 from contextlib import suppress
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from fencepost.worker.engine import task_log
-from fencepost.worker.task import PermanentError, Run, stop_request
+from fencepost.worker.engine.short_traceback import short_traceback
+from fencepost.worker.task import CURRENT_TRACKER, PermanentError, Run, stop_request
 
 if TYPE_CHECKING:
     from fencepost.worker.engine.tracking import Tracker
@@ -42,7 +42,7 @@ class Result(NamedTuple):
 
     Attributes:
         evidence: one line about the return value or exception.
-        tail: the end of the traceback.
+        tail: the traceback, shortened if necessary.
         called: False only if a hook raised before the function was called.
         logged: the failure is already in the application's log.
         permanent: it raised `PermanentError`.
@@ -104,7 +104,8 @@ def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True
     text = summary = describe_exception(fault)
     with suppress(BaseException):
         trace = fault.__traceback__ and fault.__traceback__.tb_next  # skip the caller's frame
-        text = "".join(traceback.format_exception(type(fault), fault, trace)).rstrip()
+        tracker = CURRENT_TRACKER.get()
+        text = short_traceback(fault, trace, "" if tracker is None else tracker.package, _MAX_TAIL_BYTES)
     request = stop_request(run)
     evidence = f"was asked to stop, and raised {summary}" if request.is_set else f"raised {summary}"
     is_failure = not request.is_set or bool(request.fails_for)
