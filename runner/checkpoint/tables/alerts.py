@@ -11,7 +11,7 @@ LOG: Final = ""
 """Stands for the owner's log where a rule's ID is expected."""
 _SUBSCRIBERS: Final = (
     f"SELECT schedule_id, IIF({IS_GLOBAL_RULE}, NULL, namespace), enabled"  # noqa: S608 -- constants only
-    " FROM schedules, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
+    " FROM schedules INDEXED BY schedules_listening, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
     f" WHERE {IS_RULE} AND deleted_ms IS NULL AND value = '{CONDITION}' ORDER BY schedule_id"
 )
 

@@ -28,11 +28,16 @@ MIN_WITNESSED: Final = 3
 _FAILURE_SAMPLE: Final = 50
 _ATTEMPT_SAMPLE: Final = 500
 _SUCCESS_SAMPLE: Final = 1_000
-_MAX_NAMESPACES: Final = 10
+_MAX_NAMESPACES: Final = 5
+_MAX_COUNT_ROWS: Final = 50_000
+"""Per search. After this many, further tasks are counted only up to `MANY_FAILED_JOBS`."""
+_MAX_SAMPLE_ROWS: Final = 8_000
+"""Per search. Further tasks keep their earlier verdict, and go first in the next search."""
 
 _FAILED: Final = f"FROM runs INDEXED BY runs_failed WHERE {FAILED_JOB} AND {JOB_TASK}"
 _NEXT_TASK: Final = f"SELECT {JOB_TASK} {_FAILED} > ? ORDER BY 1 LIMIT 1"
 _RECENT: Final = f"{_FAILED} = ? AND ended_ms >= ? ORDER BY ended_ms DESC"
+_SAMPLE: Final = f"SELECT run_id {_RECENT} LIMIT ? OFFSET ?"
 _SUCCEEDED: Final = "runs INDEXED BY runs_of_namespace WHERE namespace = ? AND state = 'Succeeded'"
 _SUCCEEDED_BETWEEN: Final = (
     f"SELECT run_id, {JOB_TASK} FROM {_SUCCEEDED} AND run_id BETWEEN ? AND ? ORDER BY run_id LIMIT {_SUCCESS_SAMPLE}"
@@ -54,7 +59,7 @@ class FailingTask(NamedTuple):
 
     Attributes:
         task: the task's name, or `endpoint:NAME`.
-        failed: at most `MAX_COUNTED`.
+        failed: at most `MAX_COUNTED`, or `MANY_FAILED_JOBS` if many tasks fail.
         run_id: of the latest.
     """
 
@@ -86,48 +91,67 @@ class Failures:
 
     Attributes:
         rows_read: its approximate cost.
+        verdicts: by NAMESPACE/TASK, whether its failure rate is high; the oldest verdict first.
+        is_complete: every task that needs a verdict has one.
     """
 
     tasks: list[FailingTask] = field(default_factory=list)
     workers: list[FailingWorker] = field(default_factory=list)
     rows_read: int = 0
+    verdicts: dict[str, bool] = field(default_factory=dict)
+    is_complete: bool = True
 
 
-def find_failures(db: sqlite3.Connection, now_ms: int) -> Failures:
-    """Search the recent failures of all namespaces."""
-    found = Failures()
-    found.tasks += _failing_tasks(db, now_ms - TASK_WINDOW_MS, found)
+def find_failures(db: sqlite3.Connection, now_ms: int, previous: Failures | None = None) -> Failures:
+    """Search the recent failures of all namespaces, at a bounded cost."""
+    found, since_ms = Failures(), now_ms - TASK_WINDOW_MS
+    counts = dict(_count_failed_jobs(db, since_ms, found))
+    doubtful = {key: count for key, count in counts.items() if count < MANY_FAILED_JOBS}
+    found.verdicts = {key: each for key, each in (previous.verdicts if previous else {}).items() if key in doubtful}
+    max_rows = found.rows_read + _MAX_SAMPLE_ROWS
+    for key in [*(key for key in doubtful if key not in found.verdicts), *found.verdicts]:
+        if found.rows_read < max_rows:
+            found.verdicts.pop(key, None)
+            found.verdicts[key] = _had_high_rate(db, key, since_ms, doubtful[key], found)
+    found.is_complete = len(found.verdicts) == len(doubtful)
+    for key, count in counts.items():
+        if key not in doubtful or found.verdicts.get(key):
+            namespace, _, task = key.partition("/")
+            found.tasks.append(
+                FailingTask(namespace, task, count, db.execute(_SAMPLE, (key, since_ms, 1, 0)).fetchone()[0])
+            )
     found.workers += _failing_workers(db, now_ms - WORKER_WINDOW_MS, found)
     return found
 
 
-def _failing_tasks(db: sqlite3.Connection, since_ms: int, cost: Failures) -> Iterator[FailingTask]:
-    """Yield the tasks with many failures, or with a high failure rate around their latest or their median failure.
+def _count_failed_jobs(db: sqlite3.Connection, since_ms: int, cost: Failures) -> Iterator[tuple[str, int]]:
+    """Yield each NAMESPACE/TASK that has `MIN_FAILED_JOBS`, with its count."""
+    key, counted = "", 0
+    while (row := db.execute(_NEXT_TASK, (key,)).fetchone()) is not None:
+        key, limit = row[0], MAX_COUNTED if counted < _MAX_COUNT_ROWS else MANY_FAILED_JOBS
+        (count,) = db.execute(f"SELECT COUNT(*) FROM (SELECT 1 {_RECENT} LIMIT ?)", (key, since_ms, limit)).fetchone()
+        counted += count
+        cost.rows_read += 10 + count // 10
+        if count >= MIN_FAILED_JOBS:
+            yield key, count
+
+
+def _had_high_rate(db: sqlite3.Connection, key: str, since_ms: int, count: int, cost: Failures) -> bool:
+    """Return whether a task's failure rate was high around its latest or its median failure.
 
     The median keeps an outage visible after the task has gone back to an occasional failure.
     """
-    key = ""
-    while (row := db.execute(_NEXT_TASK, (key,)).fetchone()) is not None:
-        (key,) = row
-        (count,) = db.execute(
-            f"SELECT COUNT(*) FROM (SELECT 1 {_RECENT} LIMIT {MAX_COUNTED})", (key, since_ms)
-        ).fetchone()
-        cost.rows_read += 10 + count // 10
-        if count < MIN_FAILED_JOBS:
-            continue
-        namespace, _, task = key.partition("/")
-        query, offsets = f"SELECT run_id {_RECENT} LIMIT ? OFFSET ?", {0, max(0, count - _FAILURE_SAMPLE) // 2}
-        samples = [
-            [each for (each,) in db.execute(query, (key, since_ms, _FAILURE_SAMPLE, n))] for n in sorted(offsets)
-        ]
-        if count >= MANY_FAILED_JOBS or any(_is_rate_high(db, key, sorted(each), cost) for each in samples):
-            yield FailingTask(namespace, task, count, samples[0][0])
+    for offset in sorted({0, max(0, count - _FAILURE_SAMPLE) // 2}):
+        failed = sorted(run_id for (run_id,) in db.execute(_SAMPLE, (key, since_ms, _FAILURE_SAMPLE, offset)))
+        if _is_rate_high(db, key, failed, cost):
+            return True
+    return False
 
 
 def _is_rate_high(db: sqlite3.Connection, key: str, failed: Sequence[str], cost: Failures) -> bool:
     """Compare failed runs, sorted by ID and so by due time, with the task's successes that were due between them."""
     rows = db.execute(_SUCCEEDED_BETWEEN, (key.partition("/")[0], failed[0], failed[-1])).fetchall()
-    cost.rows_read += len(rows)
+    cost.rows_read += len(failed) + len(rows)
     covered = bisect_right(failed, rows[-1][0]) if len(rows) == _SUCCESS_SAMPLE else len(failed)
     return [task for _, task in rows].count(key) <= covered * MAX_SUCCESSES_PER_FAILURE
 

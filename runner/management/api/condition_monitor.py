@@ -46,6 +46,8 @@ async def _check(management: Management, watch: HealthWatch, epoch: int) -> list
         undecided = {name for name, found in lists.items() if len(found or ()) >= MAX_LISTED}
         if status.survey is None:
             undecided |= {"stranded", "long_wait", "calendar_ending"}
+        if not management.failures.is_complete:
+            undecided.add("task_failing")
         return watch.update(status, find_conditions(status), recorded, CHECK_EVERY_S, undecided)
 
     return await management.node.read(read)

@@ -48,9 +48,13 @@ class FailureCache:
     _found: Failures = field(default_factory=Failures)
     _until_mono_s: float = float("-inf")
 
+    @property
+    def is_complete(self) -> bool:
+        return self._found.is_complete
+
     def get(self, db: sqlite3.Connection, wall_ms: int, mono_s: float) -> Failures:
         if mono_s >= self._until_mono_s or self._found.rows_read < MIN_REUSED_ROWS:
-            self._found = find_failures(db, max(wall_ms, queries.head(db).now_ms))
+            self._found = find_failures(db, max(wall_ms, queries.head(db).now_ms), self._found)
             self._until_mono_s = mono_s + self._found.rows_read * REUSE_S_PER_ROW
         return self._found
 

@@ -35,6 +35,7 @@ def problems(view):
         (3, [], 1, False),
         (3, [LOW], 1, False),
         (3, [FULL], 0, False),
+        (3, [{"behind": True}], 0, False),
         (3, [REJECTED], 0, False),
         (3, [DOWN, FULL], 0, True),
         (5, [], 2, False),
@@ -123,6 +124,17 @@ def test_healthy_states(fields):
         ({"faults": [{"clock_ahead_s": -90.0}], "timing": {"clock_step_s": 5}}, "clock_skew", "1 m 30 s behind"),
         ({"backup": "2026-01-01T00:00:00Z", "now": "2026-01-04T00:00:00Z"}, "backup_old", "3 days"),
         ({"faults": [{"tzdata": "2025a"}, {"tzdata": "2026a"}]}, "tzdata_mismatch", "node2 2025a, node3 2026a"),
+        ({"faults": [{"behind": True}]}, "voter_behind", "node3. One more failure"),
+        (
+            {
+                "faults": [
+                    {"free_bytes": 200 << 20, "data_bytes": 100 << 20},
+                    {"free_bytes": 150 << 20, "data_bytes": 1},
+                ]
+            },
+            "snapshot_space",
+            "node3 has 150 MiB free, but snapshots and backups need 198 MiB",
+        ),
         ({"untold": ["ops/on-call"]}, "notification", "ops/on-call"),
     ],
 )

@@ -353,3 +353,9 @@ def test_slots_for_a_pool_that_the_worker_cannot_serve_are_reported(scope, expec
             True,
             True,
         )
+
+
+@pytest.mark.parametrize(("subscribed", "warns"), [(False, True), (True, False), (None, False)])
+async def test_a_cluster_without_a_rule_for_conditions_gets_a_note(subscribed, warns):
+    status = decoded(await cluster()[0].ask("GET", "/v1/status")) | {"notifies_conditions": subscribed}
+    assert ('on = ["condition"]' in told(client(Probe(outcome="answered", status=200, body=status)))) is warns

@@ -145,3 +145,26 @@ def test_a_certificate_without_its_key_changes_nothing() -> None:
     complete_handshake(contexts.client, issuer.contexts("node2").for_voters, "node2")
     with pytest.raises(CertificateError, match="no readable PEM certificate"):
         TlsContexts(b"")
+
+
+@pytest.mark.parametrize(
+    ("age_days", "folder", "is_renewed"), [(130, ".", True), (130, "read-only", False), (360, ".", False)]
+)
+async def test_a_worker_reports_the_certificate_of_its_next_start(tmp_path, age_days, folder, is_renewed):
+    """A certificate that is 360 days old at startup comes from an image, so saving its successor does not help."""
+    issuer = ClusterCA()
+    old = issuer.issue_pem("worker1", "worker")
+
+    def later_ms():
+        return now_ms() + age_days * 86_400_000
+
+    tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=[], now_ms=later_ms)
+
+    async def issue(request):
+        return tls.issue_to_worker("worker1", request)
+
+    own = install_worker_certificate(tmp_path / folder / "w.pem", old, TlsContexts(issuer.ca), issue, later_ms)
+    first_ms = own.restart_ends_ms
+    await own.renew()
+    assert own.certificate.ends_ms > first_ms
+    assert own.restart_ends_ms == (own.certificate.ends_ms if is_renewed else first_ms)

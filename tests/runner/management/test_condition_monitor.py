@@ -1,11 +1,13 @@
 """Each condition, from its cause through its one alert to its recovery, on the real owner and state machine."""
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
 from msgspec import UNSET, structs
 
+from fencepost.cluster.errors import NotApplied
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
@@ -17,6 +19,7 @@ from fencepost.runner.management.api.metrics import load_series
 from fencepost.runner.management.api.run_totals import pending_by_pool
 from fencepost.runner.schedule_spec import At, NamedDates, Retry
 from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol.history import Witnessed
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
@@ -55,8 +58,8 @@ async def fail_over(one, *workers):
     return one.standby
 
 
-async def submit(one, count, prefix="j"):
-    fields = {"target": TaskTarget("mail"), "deadline_s": 86_400, "retry": Retry(1), "on_unknown": "hold"}
+async def submit(one, count, prefix="j", task="mail"):
+    fields = {"target": TaskTarget(task), "deadline_s": 86_400, "retry": Retry(1), "on_unknown": "hold"}
     jobs = [spec(f"job:{prefix}{n}", At((0,)), **fields) for n in range(count)]
     results = await one.runner.submit_all([SubmitJob(operation(each.name), each, 0, bounded=False) for each in jobs])
     return [each.detail["run_id"] for each in results]
@@ -315,3 +318,44 @@ async def test_pending_runs_and_the_oldest_wait_are_exported_by_pool(one, worker
     worker.slots = 4
     await serve(worker, 1)
     assert samples() == [0, 0]
+
+
+def test_tasks_beyond_the_budget_of_a_search_are_judged_in_the_next(monkeypatch):
+    async def check(one, worker):
+        worker.tasks = [MAIL, TaskForm("post")]
+        await worker.poll()
+        await submit(one, 10)
+        await submit(one, 10, "p", task="post")
+        await serve(worker, 1, failing(worker))
+        first = failures.find_failures(one.log.db, one.clock.wall_ms())
+        assert ([each.task for each in first.tasks], first.is_complete) == (["mail"], False)
+        second = failures.find_failures(one.log.db, one.clock.wall_ms(), first)
+        assert ([each.task for each in second.tasks], second.is_complete) == (["mail", "post"], True)
+
+    monkeypatch.setattr(failures, "_MAX_SAMPLE_ROWS", 1)
+    scenario(check)()
+
+
+@scenario
+async def test_a_check_reads_no_more_with_thousands_of_retained_runs(one, worker):
+    def steps():
+        calls = []
+        one.log.db.set_progress_handler(lambda: calls.append(1), 100)
+        assert names(one) == []
+        one.log.db.set_progress_handler(None, 0)
+        return len(calls)
+
+    before = steps()
+    await submit(one, 500)
+    await serve(worker, 8)
+    assert one.states().count("Succeeded") == 500
+    assert steps() <= before + 3
+
+
+@scenario
+async def test_a_rollback_is_notified_although_it_halts_the_cluster(one, worker):
+    witness = FakeWorker(one, "w2", "i2", "l2")
+    poll = structs.replace(witness.message(), generation=1, witnessed=Witnessed(epoch=99))
+    with suppress(NotApplied):
+        await one.admission.poll(witness.principal, poll)
+    assert alerts(await serve(worker, 25)) == [("trigger", "rollback")]
