@@ -40,6 +40,7 @@ CLUSTER: Final[RoutePermissions] = MappingProxyType(
         ("GET", "/cluster/raft"): VOTERS,
         ("GET", "/cluster/status"): VOTERS,
         ("GET", "/cluster/data/{table}"): VOTERS,
+        ("GET", "/cluster/invitations"): VOTERS,
         ("POST", "/cluster/refusals"): VOTERS,
         ("*", "/cluster/relay"): VOTERS,  # the original caller is then checked against MANAGEMENT
     }
@@ -66,9 +67,12 @@ VOTER_JOIN: Final[RoutePermissions] = MappingProxyType(
 )
 """On the admission listener of the voter that issued the invitation."""
 VOTER_INVITE: Final[RoutePermissions] = MappingProxyType(
-    {("POST", "/v1/voters/invite"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE)}
+    {
+        ("POST", "/v1/voters/invite"): Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE),
+        ("GET", "/v1/voters/invitations"): _MANAGE_CREDENTIALS,
+    }
 )
-"""On the management listener. It is never relayed, and also needs a credential from the voter's files."""
+"""On the management listener. They are never relayed, and inviting also needs a credential from the voter's files."""
 MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
     {
         ("GET", "/healthz"): _HEALTH_CHECK,

@@ -59,13 +59,13 @@ class RefusalAuditor:
             await asyncio.sleep(SUMMARY_INTERVAL_S)
             self._has_refusals.clear()
             counted = self._refusals.take()
-            if not await self._try_write(Note(tuple(self._audit_line(*each) for each in counted))):
+            if not await self.try_write(Note(tuple(self._audit_line(*each) for each in counted))):
                 for refusal, count in counted:
                     self._refusals.note(refusal, count)
                 self._has_refusals.set()
 
     async def receive_summary(self, raw: bytes) -> None:
-        """Write another voter's summary to the audit log.
+        """Write another voter's summary, or other note, to the audit log.
 
         Raises:
             Problem: the summary is invalid.
@@ -78,7 +78,7 @@ class RefusalAuditor:
             raise Problem(400, "Bad Request", f"Invalid summary of rejected requests: {error}.", "not_done") from None
         await self._owner.submit(note)
 
-    async def _try_write(self, note: Note) -> bool:
+    async def try_write(self, note: Note) -> bool:
         """Submit the audit note as owner or send it to the owner; return whether that was confirmed."""
         owner = self._owner.owner()
         try:
@@ -87,7 +87,7 @@ class RefusalAuditor:
                 return True
             return owner is not None and await self._send_summary(owner, msgspec.msgpack.encode(note))
         except (NotApplied, OutcomeUnknown) as error:
-            _log.info("rejected requests not yet written to the audit log", why=str(error))
+            _log.info("events not yet written to the audit log", why=str(error))
             return False
 
     def _audit_line(self, refusal: Refusal, count: int) -> Line:

@@ -101,6 +101,7 @@ class Request:
         headers: by lower-case name; repeated ones joined by a comma.
         content_type: media type in lower case without its parameters, "" if none was given.
         target: path and query exactly as sent, for a relay.
+        address: the IP address that sent it; None if it was relayed or made in process.
     """
 
     method: str
@@ -112,6 +113,7 @@ class Request:
     content_type: str
     principal: Principal
     target: str = ""
+    address: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -358,6 +360,7 @@ def _to_request(request: web.BaseRequest, params: Mapping[str, str], principal: 
         content_type=request.headers.get("Content-Type", "").partition(";")[0].strip().lower(),
         principal=principal,
         target=request.rel_url.raw_path_qs,
+        address=request.remote,
     )
 
 

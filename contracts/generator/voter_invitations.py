@@ -15,11 +15,11 @@ from contracts.generator.parts import (
     yaml_text,
 )
 from fencepost.models import voter_invitations
-from fencepost.models.voter_invitations import DOWNLOAD_DISK_FILE, INVITE_VOTER, JOIN_VOTER
+from fencepost.models.voter_invitations import DOWNLOAD_DISK_FILE, INVITE_VOTER, JOIN_VOTER, LIST_VOTER_INVITATIONS
 
 ABOUT: Final = (
     "How `fencepost voter invite` and `fencepost join` set up a voter's host. These requests need no quorum and are "
-    "never relayed: only the voter that issued an invitation knows it. Each is safe to repeat."
+    "never relayed: only the voter that issued an invitation can redeem it. Each is safe to repeat."
 )
 MANAGEMENT: Final = {"url": "http://127.0.0.1:7301", "description": "The management listener of one voter."}
 ADMISSION: Final = {"url": "https://127.0.0.1:7201", "description": "The admission listener of the inviting voter."}
@@ -42,16 +42,22 @@ PROBLEMS: Final = {
 def document() -> dict[str, Any]:
     """Return the whole document."""
     kinds = (INVITE_VOTER.body, INVITE_VOTER.model, JOIN_VOTER.body, JOIN_VOTER.model, DOWNLOAD_DISK_FILE.body)
-    _, forms = msgspec.json.schema_components(kinds, ref_template="#/components/schemas/{name}")
+    _, forms = msgspec.json.schema_components(
+        (*kinds, LIST_VOTER_INVITATIONS.model), ref_template="#/components/schemas/{name}"
+    )
     structs = structs_of((voter_invitations,))
     schemas = {name: simplify_nullable(with_descriptions(form, structs[name])) for name, form in sorted(forms.items())}
-    bearer = "To invite: an unrestricted operator credential from the voter's files. To join: the invitation's secret."
+    bearer = (
+        "To invite: an unrestricted operator credential from the voter's files. To join: the invitation's secret. To "
+        "list: an unrestricted operator or recovery credential."
+    )
     return {
         "openapi": "3.1.0",
         "info": {"title": "Fencepost: voter invitations", "version": "1", "description": ABOUT},
         "servers": [ADMISSION],
         "security": [{"bearer": []}],
-        "paths": {path: {"post": operation} for path, operation in _operations().items()},
+        "paths": {path: {"post": operation} for path, operation in _operations().items()}
+        | {LIST_VOTER_INVITATIONS.path: {"get": _listing()}},
         "components": {
             "securitySchemes": {"bearer": {"type": "http", "scheme": "bearer", "description": bearer}},
             "schemas": schemas | {"Problem": PROBLEM},
@@ -73,6 +79,18 @@ def _operations() -> dict[str, dict[str, Any]]:
         INVITE_VOTER.path: invite | {"servers": [MANAGEMENT], "parameters": [KEY]},
         JOIN_VOTER.path: join,
         DOWNLOAD_DISK_FILE.path: download,
+    }
+
+
+def _listing() -> dict[str, Any]:
+    return {
+        "operationId": "list_voter_invitations",
+        "summary": "List the invitations of every reachable voter",
+        "servers": [MANAGEMENT],
+        "responses": {
+            "200": {"description": "Success.", "content": _json(LIST_VOTER_INVITATIONS.model)},
+            **{status: each for status, each in PROBLEMS.items() if status != "409"},
+        },
     }
 
 

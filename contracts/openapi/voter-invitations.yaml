@@ -4,7 +4,7 @@ info:
   title: 'Fencepost: voter invitations'
   version: '1'
   description: 'How `fencepost voter invite` and `fencepost join` set up a voter''s host. These requests need no
-    quorum and are never relayed: only the voter that issued an invitation knows it. Each is safe to repeat.'
+    quorum and are never relayed: only the voter that issued an invitation can redeem it. Each is safe to repeat.'
 servers:
 - url: https://127.0.0.1:7201
   description: The admission listener of the inviting voter.
@@ -182,13 +182,56 @@ paths:
             application/problem+json:
               schema:
                 $ref: '#/components/schemas/Problem'
+  /v1/voters/invitations:
+    get:
+      operationId: list_voter_invitations
+      summary: List the invitations of every reachable voter
+      servers:
+      - url: http://127.0.0.1:7301
+        description: The management listener of one voter.
+      responses:
+        '200':
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/VoterInvitationsForm'
+        '400':
+          description: The request is invalid.
+          content:
+            application/problem+json:
+              schema:
+                $ref: '#/components/schemas/Problem'
+        '401':
+          description: The bearer token is unknown. A newer invitation for the same voter replaces the older.
+          headers:
+            WWW-Authenticate:
+              description: Always Bearer.
+              schema:
+                type: string
+          content:
+            application/problem+json:
+              schema:
+                $ref: '#/components/schemas/Problem'
+        '403':
+          description: The bearer token is not the kind that this operation needs.
+          content:
+            application/problem+json:
+              schema:
+                $ref: '#/components/schemas/Problem'
+        '503':
+          description: The voter is overloaded, or could not store the change. Repeat the request.
+          content:
+            application/problem+json:
+              schema:
+                $ref: '#/components/schemas/Problem'
 components:
   securitySchemes:
     bearer:
       type: http
       scheme: bearer
       description: 'To invite: an unrestricted operator credential from the voter''s files. To join: the invitation''s
-        secret.'
+        secret. To list: an unrestricted operator or recovery credential.'
   schemas:
     DiskFileBody:
       description: Body of POST /v1/voters/join/disk; `seed` as in `JoinVoterBody`, and `file` from `disk_files`.
@@ -271,6 +314,67 @@ components:
           - 'null'
         disk_files:
           description: the files of a first disk, to download from /v1/voters/join/disk.
+          type: array
+          items:
+            type: string
+    VoterInvitationForm:
+      description: The latest invitation that one voter has issued for another, without its secret.
+      type: object
+      required:
+      - voter
+      - issuer
+      - by
+      - host
+      - state
+      - until
+      - redeemed_from
+      - closed_because
+      properties:
+        voter:
+          type: string
+        issuer:
+          description: the voter that issued it.
+          type: string
+        by:
+          description: the principal that asked for it.
+          type: string
+        host:
+          description: the invited voter's new address; null if it keeps its address.
+          type:
+          - string
+          - 'null'
+        state:
+          description: '`open` until it is redeemed; `redeemed` while only that host can still use it; then `closed`.'
+          enum:
+          - closed
+          - open
+          - redeemed
+        until:
+          description: when it expires, unless it closes earlier.
+          type: string
+        redeemed_from:
+          description: the IP address that last redeemed it, if any.
+          type:
+          - string
+          - 'null'
+        closed_because:
+          description: why it can no longer be used; null unless it is closed.
+          type:
+          - string
+          - 'null'
+    VoterInvitationsForm:
+      description: The invitations of every voter that the responding one could ask.
+      type: object
+      required:
+      - invitations
+      - unanswered
+      properties:
+        invitations:
+          type: array
+          items:
+            $ref: '#/components/schemas/VoterInvitationForm'
+        unanswered:
+          description: voters whose invitations are missing, because they are unreachable or run an earlier release.
           type: array
           items:
             type: string

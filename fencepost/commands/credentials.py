@@ -38,6 +38,7 @@ from fencepost.models.credentials import (
     RotateCredentialBody,
 )
 from fencepost.models.scope import MAX_RATE_LIMIT, pattern_error
+from fencepost.models.voter_invitations import LIST_VOTER_INVITATIONS
 from fencepost.models.wording import abbreviate
 from fencepost.provisioning import join
 from fencepost.provisioning.atomic_files import require_unused_path
@@ -126,7 +127,13 @@ def names_argument(text: str) -> list[str]:
 
 
 def _list_credentials(arguments: Namespace, shell: Shell) -> Exit:
-    return shell.show(arguments, shell.client.read(api.credentials()), _credentials_table)
+    """Print the credentials, and warn of each voter's invitation that can still be exchanged for the file-based ones."""
+    shell.show(arguments, shell.client.read(api.credentials()), _credentials_table)
+    with suppress(Failure):  # an earlier release has no such list
+        for each in shell.read(LIST_VOTER_INVITATIONS).invitations:
+            if each.state != "closed":
+                shell.warn(f"{each.by} has invited a host to be {each.voter}; see `fencepost voter invitations`")
+    return Exit.DONE
 
 
 def add_credential(arguments: Namespace, shell: Shell) -> Exit:

@@ -1,4 +1,4 @@
-"""`fencepost voter invite`, `fencepost voter prepare` and `fencepost voter replace`."""
+"""`fencepost voter`: invite a voter's host, list those invitations, and prepare and admit a replacement disk."""
 
 import hashlib
 import secrets
@@ -8,8 +8,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from fencepost.cli.declared import Option, add_mutation
+from fencepost.cli.output import Page, Table, Warn
 from fencepost.cli.parser import Commands, add_command, between
-from fencepost.cli.shell import Shell, add_change
+from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.cli.stdio import report_done, warn
 from fencepost.commands.credentials import invitation_secret, name_argument, print_invitation
 from fencepost.commands.join import address_argument
@@ -17,7 +18,12 @@ from fencepost.config.files import load_node
 from fencepost.config.invitation import VOTER, Invitation
 from fencepost.errors import Exit
 from fencepost.models.cluster import REPLACE_VOTER
-from fencepost.models.voter_invitations import INVITE_VOTER, InviteVoterBody
+from fencepost.models.voter_invitations import (
+    INVITE_VOTER,
+    LIST_VOTER_INVITATIONS,
+    InviteVoterBody,
+    VoterInvitationsForm,
+)
 from fencepost.provisioning import prepare
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 
@@ -33,6 +39,8 @@ def register(commands: Commands) -> None:
     invite.add_argument("voter", metavar="NAME", type=name_argument, help="voter name")
     description = "IP address or host name at which the new host is reached (default: the voter's current one)"
     invite.add_argument("--host", metavar="ADDR", type=address_argument, help=description)
+    description = "List the invitations for voters' hosts, from every reachable voter. Never prints their secrets."
+    add_read(actions, "invitations", description, _list_invitations, may_be_stale=False)
     command = add_command(
         actions, "prepare", "Create an empty data directory for the voter. Run this on the voter's host."
     )
@@ -66,6 +74,27 @@ def invite_voter(arguments: Namespace, shell: Shell) -> Exit:
         f" {disk}; it works once, until {invited.until}"
     )
     return print_invitation(shell, invitation, key, result.json)
+
+
+def _list_invitations(arguments: Namespace, shell: Shell) -> Exit:
+    return shell.show(arguments, shell.client.read(LIST_VOTER_INVITATIONS), _invitations_table)
+
+
+def _invitations_table(listed: VoterInvitationsForm) -> Page:
+    rows = [
+        (
+            each.voter,
+            each.issuer,
+            each.by,
+            each.host,
+            each.redeemed_from,
+            f"closed: {each.closed_because}" if each.state == "closed" else f"{each.state}; closes at {each.until}",
+        )
+        for each in listed.invitations
+    ]
+    table = Table(("VOTER", "ISSUED ON", "BY", "HOST", "REDEEMED FROM", "STATE"), rows, empty="No voter invitations.")
+    missing = f"Invitations issued on {', '.join(listed.unanswered)} are not listed: no response."
+    return [table, Warn(missing)] if listed.unanswered else [table]
 
 
 def prepare_voter(arguments: Namespace) -> Exit:

@@ -1,10 +1,10 @@
 """Requests and responses with which a voter's host joins."""
 
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
-from fencepost.models.calls import Mutation
+from fencepost.models.calls import Mutation, Read
 from fencepost.models.common import Name
 from fencepost.models.credentials import Digest
 
@@ -42,6 +42,40 @@ class VoterInvited(Struct, frozen=True):
     admission_url: str
     ca: str
     cluster_id: str
+
+
+class VoterInvitationForm(Struct, frozen=True, kw_only=True):
+    """The latest invitation that one voter has issued for another, without its secret.
+
+    Attributes:
+        issuer: the voter that issued it.
+        by: the principal that asked for it.
+        host: the invited voter's new address; null if it keeps its address.
+        state: `open` until it is redeemed; `redeemed` while only that host can still use it; then `closed`.
+        until: when it expires, unless it closes earlier.
+        redeemed_from: the IP address that last redeemed it, if any.
+        closed_because: why it can no longer be used; null unless it is closed.
+    """
+
+    voter: str
+    issuer: str
+    by: str
+    host: str | None
+    state: Literal["open", "redeemed", "closed"]
+    until: str
+    redeemed_from: str | None
+    closed_because: str | None
+
+
+class VoterInvitationsForm(Struct, frozen=True):
+    """The invitations of every voter that the responding one could ask.
+
+    Attributes:
+        unanswered: voters whose invitations are missing, because they are unreachable or run an earlier release.
+    """
+
+    invitations: list[VoterInvitationForm]
+    unanswered: list[str]
 
 
 class JoinVoterBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -87,3 +121,4 @@ class DiskFileBody(Struct, frozen=True, forbid_unknown_fields=True):
 INVITE_VOTER: Final = Mutation("/v1/voters/invite", InviteVoterBody, VoterInvited)
 JOIN_VOTER: Final = Mutation("/v1/voters/join", JoinVoterBody, VoterFiles)
 DOWNLOAD_DISK_FILE: Final = Mutation("/v1/voters/join/disk", DiskFileBody, dict[str, str])
+LIST_VOTER_INVITATIONS: Final = Read("/v1/voters/invitations", VoterInvitationsForm)

@@ -165,7 +165,7 @@ async def _serve(
             keys=lambda: credentials.cluster_tokens,
         )
         refusals = RefusalAuditor(name=config.name, owner=runner, send_summary=relay.send_refusals)
-        invitations = _open_invitations(config, config_file, node, addresses, credentials, management)
+        invitations = _open_invitations(config, config_file, node, addresses, credentials, management, refusals)
         served = _served_routes(node, peers, management, admission, invitations, credentials, refusals, tls)
         listeners = _build_listeners(config, sockets, served, refusals, tls)
         handler = StdinHandler(management, credentials.callers, refusals.note)
@@ -208,6 +208,7 @@ def _open_invitations(
     addresses: AddressBook,
     credentials: FileCredentials,
     management: Management,
+    refusals: RefusalAuditor,
 ) -> VoterInvitations:
     """Return the invitations of voters' hosts, which send their changes through this voter's management API."""
     handler, clock = StdinHandler(management, credentials.callers), management.clock
@@ -224,7 +225,14 @@ def _open_invitations(
         return Response(reply.status, reply.headers, reply.body)
 
     return VoterInvitations(
-        config_file=config_file, config=current_config, node=node, bearers=credentials.callers, send=send, clock=clock
+        config_file=config_file,
+        config=current_config,
+        node=node,
+        bearers=credentials.callers,
+        send=send,
+        audit=refusals.try_write,
+        fetch=management.relay.fetch,
+        clock=clock,
     )
 
 
@@ -261,7 +269,7 @@ def _served_routes(
         return [unless_retired(each, node.status) if isinstance(each, Route) else each for each in routes]
 
     return {
-        "cluster": (credentials.voters, guarded(*for_voters), MAX_MANAGEMENT_BODY_BYTES),
+        "cluster": (credentials.voters, guarded(*for_voters, *invitations.cluster_routes()), MAX_MANAGEMENT_BODY_BYTES),
         "admission": (
             credentials.callers,
             [

@@ -8,11 +8,11 @@ gets the ID of a replacement disk, which the issuer asks the leader to accept on
 
 import hashlib
 import shutil
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
@@ -20,7 +20,11 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.ports import Identity, PeerStatus, Status
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
 from fencepost.cluster.storage.fsync import sync_folder
+from fencepost.config.files import NodeConfig
+from fencepost.models.voter_invitations import VoterInvitationForm
 from fencepost.provisioning.atomic_files import replace_file
+from fencepost.runner.checkpoint.ops.management_ops import Line
+from fencepost.runner.ids import format_timestamp
 
 FILE_NAME: Final = "invitations.json"
 LIFETIME_MS: Final = 3_600_000
@@ -28,6 +32,8 @@ LIFETIME_MS: Final = 3_600_000
 ANNOUNCING_VERSION: Final = 3
 """The cluster version from which all voters learn a new address."""
 DISK_ID_CHARS: Final = 32
+CREDENTIALS_CHANGED: Final = "the file-based credentials or the CA have changed since it was issued"
+_LAST_MS: Final = 253_402_300_799_999  # of the year 9999
 _ACCEPTED: Final = frozenset({"voter", "catching_up"})
 _GIVEN: Final = ".given-"
 _START_OVER: Final = (
@@ -47,6 +53,10 @@ class Issued(msgspec.Struct, frozen=True, kw_only=True):
         claimant: `claimant_of` the host that redeemed it.
         worker: the worker that this host sets up.
         closed: why it can no longer be used.
+        credentials: the `credentials_digest` when it was issued; None if an earlier release issued it.
+        redeemed_from: the IP address that last redeemed it.
+        was_refused: a refused attempt to redeem it has been recorded for the audit log.
+        unaudited: events of this and earlier invitations that await an owner, oldest first.
     """
 
     voter: str
@@ -54,10 +64,40 @@ class Issued(msgspec.Struct, frozen=True, kw_only=True):
     principal: str
     host: str | None
     replaces: bool
-    until_ms: int
+    until_ms: Annotated[int, msgspec.Meta(ge=0, le=_LAST_MS)]
     claimant: str | None = None
     worker: str | None = None
     closed: str | None = None
+    credentials: str | None = None
+    redeemed_from: str | None = None
+    was_refused: bool = False
+    unaudited: tuple[Line, ...] = ()
+
+
+def credentials_digest(configs: Iterable[NodeConfig]) -> str:
+    """Return a digest of the configurations' principals, tokens and CA, which an invitation is exchanged for."""
+    contents = [
+        (
+            sorted((who.name, who.role, token) for who, token in config.principals),
+            sorted(config.cluster_tokens),
+            None if config.tls is None else config.tls.ca,
+        )
+        for config in configs
+    ]
+    return hashlib.sha256(msgspec.json.encode(contents)).hexdigest()
+
+
+def invitation_form(issued: Issued, issuer: str) -> VoterInvitationForm:
+    return VoterInvitationForm(
+        voter=issued.voter,
+        issuer=issuer,
+        by=issued.principal,
+        host=issued.host,
+        state="closed" if issued.closed else "redeemed" if issued.claimant else "open",
+        until=format_timestamp(issued.until_ms),
+        redeemed_from=issued.redeemed_from,
+        closed_because=issued.closed,
+    )
 
 
 def claimant_of(seed: str) -> str:

@@ -118,12 +118,26 @@ def test_three_hosts_are_set_up_and_one_is_replaced_at_a_new_address(new_host):
     wait_for("another owner", lambda: second.owner() in {"node2", "node3"})
     inviter = third if second.owner() == "node2" else second
     replacement = new_host("node1")
+    inviter.run("voter", "invite", "node1")
+    assert "operator has invited a host to be node1" in second.cli("credentials").stderr
     invitation = join(replacement, inviter, "--host", "127.0.0.9")
     wait_until_all_vote(replacement)
     assert replacement.join(invitation).returncode == 0  # a repeat changes nothing
     disks = {each["name"]: each["disk_id"] for each in inviter.json("status")["voters"]}
     assert lost_disk != disks["node1"] == read_identity(replacement.dir / "data" / "node1").disk_id
     assert [each["actor"] for each in inviter.json("events") if each["op"] == "replace_voter"] == ["operator"]
+    other = second if inviter is third else third
+    listed = [(each["voter"], each["issuer"]) for each in other.json("voter", "invitations")["invitations"]]
+    assert listed == [("node1", inviter.voters[0])]
+    assert "127.0.0.9" in other.run("voter", "invitations")
+
+    def redemptions():
+        return {
+            each["actor"]: each["why"] for each in other.json("events", "--limit", "1000") if each["op"] == "join_voter"
+        }
+
+    wait_for("the audit log", lambda: "node1" in redemptions())
+    assert redemptions() == {name: f"{name}, from 127.0.0.1" for name in ("node1", "node2", "node3")}
 
     inviter.kill(*inviter.processes)  # the replacement is now needed for a majority
     wait_for("a run", lambda: replacement.cli("trigger", "demo/hello", "--wait", "--overlap", "allow").returncode == 0)

@@ -21,6 +21,7 @@ from fencepost.models.voter_invitations import (
     DOWNLOAD_DISK_FILE,
     INVITE_VOTER,
     JOIN_VOTER,
+    LIST_VOTER_INVITATIONS,
     DiskFileBody,
     InviteVoterBody,
     JoinVoterBody,
@@ -44,6 +45,7 @@ class Inviter:
         self.folder, self.now_ms, self.sent, self.worker = folder, NOW_MS, [], None
         self.identity = read_identity(folder / "data" / "node1")
         self.raft, self.peers = {"term": 0, "leader": None}, {}
+        self.audited, self.address, self.others = [], "10.0.0.7", {}
         self.restart()
 
     def restart(self):
@@ -56,6 +58,8 @@ class Inviter:
             node=self,
             bearers=self.bearers,
             send=self._send,
+            audit=self._audit,
+            fetch=self._fetch,
             clock=self,
         )
 
@@ -79,6 +83,20 @@ class Inviter:
         self.sent.append((token.decode(), change.path, msgspec.json.decode(change.body)))
         return Response(200, {}, b"{}")
 
+    async def _audit(self, note):
+        self.audited += [(each.actor, each.what, each.fields.voter, each.fields.address) for each in note.lines]
+        return True
+
+    async def _fetch(self, voter, path):
+        if voter not in self.others:
+            return None
+        (route,) = self.others[voter].service.cluster_routes()
+        assert route.path == path
+        return (await route.handler(None)).body
+
+    def listed(self):
+        return msgspec.json.decode(self.request(self.operator, LIST_VOTER_INVITATIONS).body)
+
     def watch(self):
         asyncio.run(self.service.advance())
 
@@ -89,7 +107,9 @@ class Inviter:
         try:
             if (principal := self.bearers.authenticate([headers["authorization"].encode()])) is None:
                 raise unauthorized()
-            request = Request("POST", call.path, {}, {}, headers, call.body, "application/json", principal)
+            request = Request(
+                "POST", call.path, {}, {}, headers, call.body, "application/json", principal, address=self.address
+            )
             return asyncio.run(routes[call.path].handler(request))
         except Problem as problem:
             text = f"{problem.status}: {problem.detail}"

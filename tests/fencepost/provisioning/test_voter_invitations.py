@@ -2,6 +2,7 @@
 
 import hashlib
 import itertools
+import json
 import os
 import secrets
 import shutil
@@ -19,6 +20,7 @@ from fencepost.config.console_file import load_console
 from fencepost.errors import Failure, InputError, Uncertain
 from fencepost.process import voter_invitations
 from fencepost.provisioning.join_voter import VoterJoin
+from fencepost.tls.authority import Authority
 from tests.support.invitations import Connection, Inviter
 
 HOUR_MS = 3_600_000
@@ -153,6 +155,103 @@ def test_a_newer_invitation_or_the_removal_of_its_issuer_voids_an_invitation(inv
     inviter.remove_operator()
     with pytest.raises(Failure, match="no longer an operator"):
         inviter.join(host, newer)
+
+
+def change_credentials(inviter, name):
+    folder = inviter.folder / "credentials"
+    if name == "ca":
+        ca, key = Authority.create("another", now_ms=inviter.now_ms)
+        (folder / "ca.pem").write_bytes(ca)
+        (folder / "ca.key").write_bytes(key)
+    else:
+        (folder / f"{name}.token").write_text(secrets.token_hex(32) + "\n")
+
+
+@pytest.mark.parametrize(
+    ("name", "restarts"), [("operator", True), ("recovery", False), ("cluster", False), ("ca", True)]
+)
+def test_changing_a_credential_or_the_ca_closes_an_invitation(inviter, host, name, restarts):
+    inviter.elect()
+    invitation = inviter.invite("node3")
+    change_credentials(inviter, name)
+    if restarts:
+        inviter.restart()
+    with pytest.raises(Failure, match="credentials or the CA have changed"):
+        inviter.join(host, invitation)
+
+
+def test_a_host_that_has_redeemed_gets_neither_new_tokens_nor_a_vote_after_a_rotation(inviter):
+    inviter.elect()
+    connection = Connection(inviter, inviter.invite("node3"))
+    disk_id = connection.redeem(SEED).disk_id
+    change_credentials(inviter, "operator")
+    inviter.restart()
+    inviter.connect("node3", disk_id, "not_accepted")
+    inviter.watch()
+    assert inviter.sent == []
+    with pytest.raises(Failure, match="have changed"):
+        connection.redeem(SEED)
+
+
+def test_a_removed_token_cannot_invite_before_the_reload(inviter, host):
+    change_credentials(inviter, "operator")
+    with pytest.raises(Failure, match="removed from the voter's files"):
+        inviter.invite("node2")
+    inviter.restart()
+    inviter.join(host, inviter.invite("node2"))
+
+
+def test_an_invitation_of_an_earlier_release_is_closed_because_its_credentials_are_unknown(inviter, host):
+    invitation, file = inviter.invite("node2"), inviter.folder / "data" / "node1" / "invitations.json"
+    released = ("voter", "digest", "principal", "host", "replaces", "until_ms", "claimant", "worker", "closed")
+    file.write_text(json.dumps([{key: each[key] for key in released} for each in json.loads(file.read_text())]))
+    inviter.restart()
+    with pytest.raises(Failure, match="this invitation is closed"):
+        inviter.join(host, invitation)
+
+
+def test_use_is_audited_once_there_is_an_owner_even_after_a_restart(inviter, host, tmp_path):
+    inviter.invite("node2")
+    invitation = inviter.invite("node2", "10.0.0.9")
+    inviter.join(host, invitation)
+    inviter.address = "10.6.6.6"
+    for name in ("second", "third"):
+        with pytest.raises(Failure, match="another host has used"):
+            inviter.join(tmp_path / name, invitation)
+    inviter.watch()
+    assert inviter.audited == []
+    inviter.elect()
+    for _ in range(2):
+        inviter.restart()
+        inviter.watch()
+    assert inviter.audited == [
+        ("operator", "invite_voter", "node2", None),
+        ("operator", "invite_voter", "node2", "10.0.0.9"),
+        ("node2", "join_voter", "node2", "10.0.0.7"),
+        ("node2", "refuse_voter_join", "node2", "10.6.6.6"),
+    ]
+
+
+def test_the_list_follows_an_invitation_and_names_the_voters_that_did_not_answer(inviter, host):
+    def states():
+        return [(each["voter"], each["state"], each["redeemed_from"]) for each in inviter.listed()["invitations"]]
+
+    inviter.elect()
+    assert inviter.listed() == {"invitations": [], "unanswered": ["node2", "node3"]}
+    invitation = inviter.invite("node3")
+    assert states() == [("node3", "open", None)]
+    inviter.join(host, invitation)
+    assert states() == [("node3", "redeemed", "10.0.0.7")]
+    change_credentials(inviter, "recovery")
+    assert states() == [("node3", "closed", "10.0.0.7")]
+
+
+def test_the_list_includes_the_invitations_of_connected_voters(inviter, tmp_path):
+    inviter.others["node2"] = other = Inviter(tmp_path / "other")
+    other.invite("node3", "10.0.0.9")
+    inviter.elect()
+    listed = inviter.listed()
+    assert ([each["host"] for each in listed["invitations"]], listed["unanswered"]) == (["10.0.0.9"], ["node3"])
 
 
 def test_replicated_credentials_can_neither_invite_nor_join_a_voter(inviter, host):
