@@ -117,6 +117,6 @@ def _banners(
         detail = f"{connected} of {len(posts)} voters are connected. {describe_no_owner(view)} Running jobs continue."
         yield Banner("unknown", f"{view.node} sees no owner.", detail)
     if view.rollback is not None:
-        yield Banner("human", "Rolled back.", "No new runs start until a restore. Detected", view.rollback.detected)
+        yield Banner("unknown", "Rolled back.", "No new runs start until a restore. Detected", view.rollback.detected)
     elif (frozen := view.frozen) is not None:
         yield Banner("cancelled", "Frozen.", f"No new runs start. Frozen by {frozen.by},", frozen.since)
