@@ -18,7 +18,6 @@ from fencepost.worker.engine.base import (
     TemporarilyRefused,
     Work,
     WorkRef,
-    claim_to_store,
 )
 from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
 from fencepost.worker.ledger.incarnation import Incarnation, random_id
@@ -38,7 +37,7 @@ from fencepost.worker.observation import await_result, kill_work
 from fencepost.worker.outcome import Receipt, refused_outcome
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
-from fencepost.worker.protocol.frozen_target import DIGEST_MISMATCH, target_digest
+from fencepost.worker.protocol.frozen_target import DIGEST_MISMATCH, claim_to_store, target_digest
 from fencepost.worker.protocol.history import RollbackProof
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.timing import Timing

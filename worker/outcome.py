@@ -35,6 +35,7 @@ class Outcome(Struct, frozen=True):
         output_sizes: the bytes that the work wrote to stdout and stderr, so that missing files are not read as silence.
         output_loss: why the stored output is, or may be, incomplete.
         permanent: the failure must not be retried.
+        host: a pod's node; "" for other work.
     """
 
     succeeded: bool
@@ -50,6 +51,7 @@ class Outcome(Struct, frozen=True):
     output_sizes: tuple[int, int] = (0, 0)
     output_loss: str = ""
     permanent: bool = False
+    host: str = ""
 
     @property
     def is_interrupted(self) -> bool:

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final
 
 from fencepost.log import get_logger
+from fencepost.worker.admission.adopter import Adopter
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.client import Admission
 from fencepost.worker.admission.output_sender import OutputSender
@@ -16,7 +17,7 @@ from fencepost.worker.admission.pod_reconciler import PodReconciler
 from fencepost.worker.admission.poller import Offer, Poller
 from fencepost.worker.admission.pruning import LedgerPruner
 from fencepost.worker.admission.reporter import Reporter
-from fencepost.worker.engine.base import HostEngine
+from fencepost.worker.engine.base import HostEngine, Locator
 from fencepost.worker.engine.pods.engine import PodEngine
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.invocation import Invocation, InvocationContext
@@ -81,8 +82,7 @@ class Worker:
         """
         _check_slot_count(places.total)
         me = _new_incarnation(ledger, randomness)
-        self.incarnation = me.id
-        self._ledger, self._engine, self._timing = ledger, engine, timing
+        self.incarnation, self._ledger, self._engine, self._timing = me.id, ledger, engine, timing
         self._live, self._occupied, self._in_reserve = dict[Key, ActiveAttempt](), Occupancy(places), set[Key]()
         self._attempt_finished, self._drain_requested = asyncio.Event(), asyncio.Event()
         self.plan, self._signal_age_s = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), 0.0
@@ -93,7 +93,8 @@ class Worker:
         self._permits = PermitRequests(admission, me, backoff())
         self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=engine.delete_files)
         self._outputs = OutputSender(ledger, engine, admission, me, pods.refresh_log if pods else None)
-        self._pods = PodReconciler(pods, ledger, admission, me, clock, timing) if pods else None
+        self._adopter = Adopter(engine, ledger) if isinstance(engine, Locator) else None
+        self._pods = PodReconciler(pods, ledger, admission, me, clock, timing, self._adopter) if pods else None
         self._poller = Poller(
             occupied=self._occupied,
             offer=Offer(pools, serves, tasks, users, code_version, host_id),
@@ -104,6 +105,7 @@ class Worker:
             clock=clock,
             timing=timing,
             handler=self,
+            adopter=self._adopter,
         )
         self._reporter = Reporter(ledger, admission, me, self._poller, backoff=backoff(), clock=clock, timing=timing)
         self._lost_work = LostWorkMonitor(ledger, engine, host, changed=self._reporter.wake)
@@ -141,7 +143,7 @@ class Worker:
                 for active in list(self._live.values()):
                     self._track_task(group.create_task(self._run_and_free_slot(active)))
                 parts = (self._poller, self._permits, self._reporter, self._pruner, self._lost_work, self._pods)
-                for part in parts:
+                for part in (*parts, self._adopter):
                     if part is not None:
                         self._track_task(group.create_task(part.run()))
                 await self._drain_requested.wait()
@@ -210,21 +212,29 @@ class Worker:
         elif row is None:
             self._reporter.report_missing_row(key)
         elif row.claim is not None and row.state is RowState.LOST and row.answer is not None:
-            self._stop_lost_remote_job(row)
+            if (resumed := self._resume(row)) is not None:
+                self._track_task(self._group.create_task(resumed.stop()))
         elif row.quiet:  # the proof predates the cancellation; repeating it confirms the stop
             self._track_task(self._group.create_task(self._lost_work.repeat_stop_proof(row)))
         else:  # affects only a fenced row or a lost pod; other rows are reported unchanged
             self._track_task(self._group.create_task(self._ledger.step(*key, RecordStop())))
 
-    def _stop_lost_remote_job(self, row: LedgerRow) -> None:
-        """If a lost remote job can be reattached, poll it in the background, occupying a slot, and request its stop."""
-        assert self._group is not None, "stop requests arrive only while the worker runs"
+    def resume_adopted(self, rows: Sequence[LedgerRow]) -> None:
+        """Follow the work of newly adopted attempts. It is running already, so it takes slots even if none is free."""
+        for row in rows:
+            self._resume(row)
+        self._reporter.wake()
+
+    def _resume(self, row: LedgerRow) -> ResumedAttempt | None:
+        """If a row's work can be reattached, follow it in the background, occupying a slot."""
+        assert self._group is not None, "replies arrive only while the worker runs"
         work = self._engine.reattach(recovery.work_ref(row))
-        if work is not None:
-            resumed = ResumedAttempt(row, work, self._ledger, self._reporter.wake)
-            self._occupy_slot(resumed)
-            self._track_task(self._group.create_task(self._run_and_free_slot(resumed)))
-            self._track_task(self._group.create_task(resumed.stop()))
+        if work is None:
+            return None
+        resumed = ResumedAttempt(row, work, self._ledger, self._reporter.wake)
+        self._occupy_slot(resumed)
+        self._track_task(self._group.create_task(self._run_and_free_slot(resumed)))
+        return resumed
 
     def has_disk_space(self) -> bool:
         """Return whether the engine has enough free disk space for more work."""

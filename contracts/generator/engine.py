@@ -21,7 +21,7 @@ SUBMIT: Final = (
     "abandoned attempt. If the schedule's runs may overlap, compare tokens per run."
 )
 LOST: Final = (
-    "Looks up a job by submission key when the 202 response was lost. A missing job is treated as unknown, "
+    "Looks up a job by submission key when the 202 response was lost, or another worker takes it over. A missing job is treated as unknown, "
     "never as not started, so retain the key as long as the job's result."
 )
 STATUS: Final = (

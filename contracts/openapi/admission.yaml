@@ -513,6 +513,11 @@ components:
           type: string
           maxLength: 1024
           default: ''
+        host:
+          description: a pod's node, once it has one.
+          type: string
+          maxLength: 253
+          pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
         execution_id:
           type: string
           maxLength: 256
@@ -668,6 +673,11 @@ components:
           type: string
           maxLength: 1024
           default: ''
+        host:
+          description: a pod's node, once it has one.
+          type: string
+          maxLength: 253
+          pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
         alive:
           description: the worker last saw the job's processes running.
           type: boolean
@@ -831,6 +841,11 @@ components:
           type: string
           maxLength: 1024
           default: ''
+        host:
+          description: a pod's node, once it has one.
+          type: string
+          maxLength: 253
+          pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
         consumed:
           description: whether the permit was consumed; False means that the attempt was fenced locally.
           type: boolean
@@ -961,6 +976,11 @@ components:
           type: string
           maxLength: 1024
           default: ''
+        host:
+          description: a pod's node, once it has one.
+          type: string
+          maxLength: 253
+          pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
         succeeded:
           type: boolean
         reason:
@@ -1048,6 +1068,11 @@ components:
           type: string
           maxLength: 1024
           default: ''
+        host:
+          description: a pod's node, once it has one.
+          type: string
+          maxLength: 253
+          pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
     HandOver:
       description: The worker is shutting down gracefully and leaves the work running for its next incarnation to
         adopt.
@@ -1083,6 +1108,11 @@ components:
           type: string
           maxLength: 1024
           default: ''
+        host:
+          description: a pod's node, once it has one.
+          type: string
+          maxLength: 253
+          pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
         by:
           description: the incarnation that is shutting down; `incarnation` is the one that reserved the attempt.
           type: string
@@ -1191,6 +1221,39 @@ components:
           type: array
           items:
             type: string
+    Orphan:
+      description: A permitted attempt whose worker is lost. It gives no right to launch.
+      type: object
+      required:
+      - binding
+      - kind
+      - started_ms
+      properties:
+        binding:
+          description: names the recipient's worker, incarnation and ledger.
+          $ref: '#/components/schemas/Binding'
+        kind:
+          type: string
+          maxLength: 64
+        started_ms:
+          description: the time from which its timeout counts.
+          type: integer
+        execution_id:
+          description: as recorded; None if its worker never reported one.
+          anyOf:
+          - type: string
+          - type: 'null'
+          default: null
+        claim:
+          description: for a remote job, its claim without the body.
+          anyOf:
+          - $ref: '#/components/schemas/Claim'
+          - type: 'null'
+          default: null
+        stop_requested:
+          description: it is being cancelled.
+          type: boolean
+          default: false
     OutputPiece:
       description: A chunk of output; empty if no more is available.
       type: object
@@ -1676,6 +1739,15 @@ components:
           - $ref: '#/components/schemas/Resources'
           - type: 'null'
           default: null
+        sightings:
+          description: other workers' pods and remote jobs that it has found; None if it cannot adopt any.
+          anyOf:
+          - type: array
+            items:
+              $ref: '#/components/schemas/Sighting'
+            maxItems: 200
+          - type: 'null'
+          default: null
     PollReply:
       description: 'Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all*
         stops of this worker.'
@@ -1736,6 +1808,25 @@ components:
           description: history was lost; the worker must launch only notifications until the next generation.
           type: boolean
           default: false
+        orphans:
+          description: attempts of lost workers that it may adopt if it finds their work. Offers are repeated periodically.
+          type: array
+          items:
+            $ref: '#/components/schemas/Orphan'
+          default: []
+        adopted:
+          description: attempts that it has adopted and does not list. It stores them and follows their work.
+          type: array
+          items:
+            $ref: '#/components/schemas/Orphan'
+          default: []
+        resolved:
+          description: those of the poll's sightings whose attempt is finished or attested, so that the pod may
+            be deleted.
+          type: array
+          items:
+            $ref: '#/components/schemas/Sighting'
+          default: []
     Quiet:
       description: The host proves that the work is not running and cannot start; its result is unknown.
       type: object
@@ -1769,6 +1860,11 @@ components:
           type: string
           maxLength: 1024
           default: ''
+        host:
+          description: a pod's node, once it has one.
+          type: string
+          maxLength: 253
+          pattern: ^[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}$(?!\n)
         interrupted:
           description: the worker saw the work stop, so the attempt is Quiesced whatever its schedule's `on_unknown`.
           $ref: '#/components/schemas/Interruption'
@@ -1910,6 +2006,28 @@ components:
           type: string
           maxLength: 64
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+    Sighting:
+      description: The work of another ledger's attempt, which this worker can see.
+      type: object
+      required:
+      - run_id
+      - attempt
+      - execution_id
+      properties:
+        run_id:
+          type: string
+          maxLength: 64
+        attempt:
+          type: integer
+          minimum: 1
+          maximum: 9007199254740991
+        execution_id:
+          type: string
+          maxLength: 256
+        adopts:
+          description: the worker asks to adopt it. Otherwise it only asks whether the pod may be deleted.
+          type: boolean
+          default: false
     Stop:
       description: A request to stop a Cancelling attempt and confirm that it has stopped.
       type: object

@@ -126,8 +126,8 @@ paths:
             key.
     get:
       operationId: lost
-      description: Looks up a job by submission key when the 202 response was lost. A missing job is treated as
-        unknown, never as not started, so retain the key as long as the job's result.
+      description: Looks up a job by submission key when the 202 response was lost, or another worker takes it over.
+        A missing job is treated as unknown, never as not started, so retain the key as long as the job's result.
       parameters:
       - name: submission
         in: query

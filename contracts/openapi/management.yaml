@@ -5152,7 +5152,7 @@ components:
           description: its name; `endpoint:NAME` for webhook jobs.
           type: string
         failed:
-          description: counted up to 10,000.
+          description: counted up to 10,000, or to 1,000 if many tasks fail.
           type: integer
         run_id:
           description: the latest of them.

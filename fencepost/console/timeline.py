@@ -19,6 +19,7 @@ _CREATIONS: Final = MappingProxyType(
 )
 _TRANSITIONS: Final = MappingProxyType(
     {
+        "adopt": "Adopted",
         "attest": "Attested",
         "cancel": "Cancelled",
         "close": "Expired",
@@ -71,7 +72,8 @@ def timeline(run: ShowForm, pool_problem: str | None = None) -> list[Step]:
         if event.op == "admit" and steps:
             steps[-1] = replace(steps[-1], detail=_comma_join(steps[-1].detail, "permit granted"))
         elif event.op == "claim":
-            title = _comma_join(f"Attempt {event.attempt}", attempt.worker if attempt else None)
+            claimant = (event.fact and event.fact.worker) or (attempt.worker if attempt else None)
+            title = _comma_join(f"Attempt {event.attempt}", claimant)
             steps.append(Step(event.at, title, _describe_backoff(attempts.get((event.attempt or 0) - 1), event)))
         elif event.op in _JOB_REQUESTS:
             steps.append(Step(event.at, _JOB_REQUESTS[event.op], f"by {event.actor}", event.evidence or ""))

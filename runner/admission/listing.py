@@ -139,7 +139,7 @@ def read_listing(
             resumed.append(key)
     oldest = sorted(claims, key=itemgetter(0))[:MAX_ITEMS]
     targets = {digest: queries.verified_target(db, digest) for digest in {attempt.digest for _, attempt in oldest}}
-    listed = {key: _build_claim(db, memory, head, attempt, targets[attempt.digest]) for key, attempt in oldest}
+    listed = {key: build_claim(db, memory, head, attempt, targets[attempt.digest]) for key, attempt in oldest}
     return Listing(
         resumed=tuple(sorted(resumed)),
         corrupt=tuple(key for key, claim in listed.items() if claim is None),
@@ -169,7 +169,7 @@ def _held_but_not_open(
             yield key, attempt
 
 
-def _build_claim(
+def build_claim(
     db: sqlite3.Connection, memory: CheckpointCache, head: Head, attempt: Attempt, target: Target | None
 ) -> Claim | None:
     """Build the message that assigns an attempt to its worker, with its target; None if that is corrupt."""

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Clock
+from fencepost.runner.admission.adoption import NOTHING, Adoptions
 from fencepost.runner.admission.lineage import LineageRefused, WorkerMessage, check_lineage
 from fencepost.runner.admission.listing import Listing, poll_hold_s, read_listing
 from fencepost.runner.admission.operations import fence_op, permit_op, report_op, to_answers
@@ -98,6 +99,7 @@ class Admission:
         self._witnesses = Witnesses(runner, node, timing, keys)
         self._queued_by_credential: dict[str, int] = {}
         self._large_poll_locks = WeakValueDictionary[str, asyncio.Lock]()
+        self._adoptions: Adoptions | None = None
 
     async def poll(self, principal: Principal, message: Poll) -> PollReply | NotOwner:
         """Record a worker's poll, and return its claims and stop requests once there are new ones. Idempotent.
@@ -146,7 +148,7 @@ class Admission:
             owned.deadline_check_mono_s = mono_s  # check the previous incarnation's attempts immediately
         self._runner.request_turn()
         may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the next poll completes a partial list
-        wait_s = min(message.wait_s, self._max_hold_s) if may_wait and not must_learn else 0.0
+        wait_s = min(message.wait_s, self._max_hold_s) if may_wait and not (must_learn or contact.adopting) else 0.0
         held_poll = owned.workers.polls.hold(worker)
         self._held_polls += 1
         try:
@@ -155,7 +157,22 @@ class Admission:
             self._held_polls -= 1
             owned.workers.polls.release(worker, held_poll)
         owned.workers.record_answer(contact, listing.keys)
-        return self._poll_reply(owned, worker, listing, owned.outputs.take_unsent(worker), relist=not contact.known)
+        return await self._complete_reply(owned, contact, message, listing)
+
+    async def _complete_reply(
+        self, owned: OwnedEpoch, contact: Contact, message: Poll, listing: Listing
+    ) -> PollReply | NotOwner:
+        """Record the adoptions that a poll requests, and return its reply with those and any output requests."""
+        if self._adoptions is None or self._adoptions.owned is not owned:
+            self._adoptions = Adoptions(owned, self._runner, self._node, self._memory, self._timing)
+        result = await self._adoptions.exchange(contact, message.sightings or ())
+        wanted = owned.outputs.take_unsent(contact.worker)
+        reply = self._poll_reply(owned, contact.worker, listing, wanted, relist=not contact.known)
+        if result is NOTHING or isinstance(reply, NotOwner):
+            return reply
+        return replace(
+            reply, orphans=list(result.orphans), adopted=list(result.adopted), resolved=list(result.resolved)
+        )
 
     async def permits(self, principal: Principal, message: Permits) -> Answers | NotOwner:
         """Grant or deny permits. Repeating a reservation returns the same permit while it is valid.

@@ -14,7 +14,7 @@ import msgspec
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp, ResumeOp
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, AdoptOp, FenceOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, Redeliver
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -35,7 +35,7 @@ _ORDINARY: Final[frozenset[type[Op]]] = frozenset(
     {Apply, SetEnabled, Delete, Trigger, Backfill, SubmitJob, RescheduleJob}
 )
 _BULK: Final[frozenset[type[Op]]] = frozenset({Apply, Backfill, Redeliver, AttestIncarnationOp, AttestHostOp})
-WORKER_OPS: Final[frozenset[type[Op]]] = frozenset({AdmitOp, FenceOp, ReportOp, ResumeOp})
+WORKER_OPS: Final[frozenset[type[Op]]] = frozenset({AdmitOp, AdoptOp, FenceOp, ReportOp, ResumeOp})
 """Frequent requests from workers. Each concerns one attempt and is proposed unchanged."""
 _encoder = msgspec.msgpack.Encoder()
 
@@ -52,7 +52,7 @@ def lane_of(op: Op) -> Lane:
     Edits and new work are ordinary. A worker's request is answered as a whole, so it is not divided by namespace.
     """
     match op:
-        case ReportOp() | AdmitOp() | FenceOp() | ResumeOp():
+        case ReportOp() | AdmitOp() | FenceOp() | ResumeOp() | AdoptOp():
             return "worker", credential_of(op.worker or "")
         case SubmitJob():
             return "ordinary", op.spec.namespace

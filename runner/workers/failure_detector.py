@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.assignment import FRESH_POLLS
+from fencepost.runner.workers.orphans import awaits_adoption
 from fencepost.runner.workers.registry import AttemptKey, Contact, PermitRequestSeen, credential_of
 
 ContactOf = Callable[[str], Contact | None]
@@ -25,16 +26,17 @@ _LAUNCHED: Final = (AttemptState.ACCEPTED, AttemptState.ADMITTED)
 
 
 class StateTimer(Struct, frozen=True, gc=False):
-    """An attempt's state, and the served time at which this owner first saw it in that state."""
+    """An attempt's state, and the served time at which this owner first saw it in that state and with these holders."""
 
     state: AttemptState
     since_s: float
+    adopted_from: str | None = None
 
 
 def update_timers(
     before: Mapping[AttemptKey, StateTimer], attempts: Sequence[Attempt], served_s: float
 ) -> dict[AttemptKey, StateTimer]:
-    """Return a timer for each open attempt, restarting it if the state has changed.
+    """Return a timer for each open attempt, restarting it if the state or the holder has changed.
 
     A webhook attempt's timer is not restarted once it has a permit, because it measures that permit's age.
     """
@@ -42,10 +44,12 @@ def update_timers(
     for attempt in attempts:
         key = (attempt.run_id, attempt.n)
         known = before.get(key)
-        if known and attempt.is_delivery and known.state is not AttemptState.CLAIMED:
+        if (known and attempt.is_delivery and known.state is not AttemptState.CLAIMED) or (
+            known and known.state is attempt.state and known.adopted_from == attempt.adopted_from
+        ):
             timers[key] = known
         else:
-            timers[key] = known if known and known.state is attempt.state else StateTimer(attempt.state, served_s)
+            timers[key] = StateTimer(attempt.state, served_s, attempt.adopted_from)
     return timers
 
 
@@ -81,7 +85,7 @@ def overdue_attempt_ops(
         contact = contact_of(attempt.worker)
         if contact is not None and served_s - contact.served_s < silence_s and _is_running(attempt, contact):
             continue  # the common case, possibly thousands
-        if _is_exempt_from_loss(attempt, contact, now_ms):
+        if _is_exempt_from_loss(attempt, contact, now_ms) or awaits_adoption(attempt, contact, served_s, timing):
             continue
         waited_s = served_s - timers[key].since_s
         match attempt.state:

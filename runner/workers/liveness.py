@@ -8,6 +8,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp, Rerun
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.states.attempt import was_attested
+from fencepost.runner.checkpoint.states.former_holders import former_workers
 from fencepost.runner.checkpoint.tables.attestable import incarnations_on_host
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.registry import WorkerRegistry
@@ -75,15 +76,22 @@ def why_any_may_be_running(
 ) -> str | None:
     """Describe why one of these attempts may still be running, judging by its worker's polls, or return None.
 
-    Only the process that launched or resumed an attempt can observe it. A restarted worker reports its host's
+    Only the process that launched, resumed or adopted an attempt can observe it. A restarted worker reports its host's
     evidence instead; until that report is recorded, the attempt may be running.
     """
-    return next(filter(None, (_why_may_be_running(workers, attempt, served_s, timing) for attempt in attempts)), None)
+    reasons = (
+        _why_may_be_running(workers, worker, attempt, served_s, timing)
+        for attempt in attempts
+        for worker in (attempt.worker, *former_workers(attempt))
+    )
+    return next(filter(None, reasons), None)
 
 
-def _why_may_be_running(workers: WorkerRegistry, attempt: Attempt, served_s: float, timing: Timing) -> str | None:
+def _why_may_be_running(
+    workers: WorkerRegistry, worker: str, attempt: Attempt, served_s: float, timing: Timing
+) -> str | None:
     """Describe why the worker's polls, or a recent failover, suggest the attempt may still run; else None."""
-    worker, contact = attempt.worker, workers.get(attempt.worker)
+    contact = workers.get(worker)
     if contact is None:
         return _describe_awaited_poll(worker, served_s, timing)
     row, ago_s = contact.held.get((attempt.run_id, attempt.n)), served_s - contact.served_s

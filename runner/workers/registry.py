@@ -92,6 +92,7 @@ class Contact:
         users: the users that it allows; None if it does not list them.
         code_version: as in its poll, or else its incarnation.
         host: as in its poll.
+        adopting: the attempts that its poll asks to adopt; None if it cannot adopt any.
     """
 
     worker: str
@@ -124,6 +125,7 @@ class Contact:
     code_version: str = ""
     host: str | None = None
     resources: Resources | None = None
+    adopting: frozenset[AttemptKey] | None = None
 
     def occupancy(self) -> Occupancy | None:
         """Return slot use by kind and pool; None if the worker has only an overall limit."""
@@ -277,6 +279,7 @@ class WorkerRegistry:
             code_version=poll.code_version or poll.incarnation,
             host=poll.host,
             resources=poll.resources,
+            adopting=_adopting(poll),
         )
         return contact
 
@@ -416,6 +419,12 @@ def _merge_held(before: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, He
         else:
             held[row.run_id, row.attempt] = row
     return held, is_known
+
+
+def _adopting(poll: Poll) -> frozenset[AttemptKey] | None:
+    if poll.sightings is None:
+        return None
+    return frozenset((each.run_id, each.attempt) for each in poll.sightings if each.adopts)
 
 
 def _served_pools(pools: frozenset[str] | None, poll: Poll) -> frozenset[str] | None:

@@ -1,4 +1,4 @@
-"""The Helm how-to, followed on a real kubelet with the real image. One node, so the volumes are local directories."""
+"""The Helm how-to, followed on real kubelets with the real image. The volumes are local directories."""
 
 import json
 import os
@@ -6,18 +6,46 @@ import re
 import shutil
 import subprocess
 import tomllib
+from pathlib import Path
 
 import pytest
 
-from tests.support.helm import CHART
 from tests.support.processes import HANG_S, ROOT, Cluster, wait_for
 from tests.support.real_node import HOST_MOUNT, IMAGE, inline_toml, running_node
+from tests.support.releases import export_source, release_build
 from tests.support.system_calls import skip_unless_ci
 
 pytestmark = [pytest.mark.host, pytest.mark.timeout(2400)]
 
 HOW_TO = (ROOT / "docs/how-to/kubernetes.md").read_text()
 LONG_S = 10 * HANG_S
+ONE_WORKER = "95503831"
+"""Release 0.3.0, whose chart has one worker."""
+ON_NODE1 = {"kubernetes.io/hostname": "node1"}
+RECEIVER = """
+from http.server import BaseHTTPRequestHandler, HTTPServer
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open("notifications", "ab") as file:
+            file.write(self.rfile.read(int(self.headers["Content-Length"])))
+        self.send_response(204)
+        self.end_headers()
+HTTPServer(("10.244.0.1", 8080), Handler).serve_forever()
+"""
+RULE = """
+[[endpoint]]
+namespace = "billing"
+name = "alerts"
+url = "http://10.244.0.1:8080/"
+sign_with = []
+
+[[notify]]
+namespace = "billing"
+name = "on-call"
+on = ["failed", "unknown"]
+endpoint = "alerts"
+body = "events"
+"""
 
 
 @pytest.fixture(scope="module")
@@ -36,6 +64,25 @@ def images(tmp_path_factory):
     shutil.rmtree(folder)
 
 
+def released_image(folder):
+    """Return an archive of the image with the tag 0, in which release 0.3.0 replaces the installed package."""
+
+    def buildah(*words):
+        return subprocess.run(["buildah", *map(str, words)], capture_output=True, text=True, check=True).stdout.strip()
+
+    container = buildah("from", "--pull-never", "localhost/fencepost")
+    try:
+        (packages,) = Path(buildah("mount", container)).glob("opt/fencepost/lib/*/site-packages")
+        for installed in packages.glob("fencepost*"):
+            shutil.rmtree(installed)
+        for released in release_build(ONE_WORKER).glob("fencepost*"):
+            shutil.copytree(released, packages / released.name)
+        buildah("commit", "--quiet", container, f"docker-archive:{folder}/0.tar:localhost/fencepost:0")
+    finally:
+        buildah("rm", container)
+    return folder / "0.tar"
+
+
 class Release:
     """The chart on a node. `folder` is the administrator's working directory."""
 
@@ -43,6 +90,7 @@ class Release:
         self.node, self.folder, self.starts = node, folder, folder / "host/starts"
         self.starts.parent.mkdir()
         self.starts.touch()
+        self.more_values, self.pod_count = 'voter: {antiAffinityKey: ""}\n', 5
 
     def run(self, script):
         """Run shell commands with the node's kubectl and helm, and return their output."""
@@ -77,7 +125,7 @@ class Release:
             r"image: \S+", f"image: localhost/fencepost:{tag}", re.search(r"(?s)```yaml\n(.*?)```", HOW_TO)[1]
         )
         text = re.sub(r"clusterId: \S+", f"clusterId: {cluster_id}", text)
-        (self.folder / "values.yaml").write_text(text + 'voter: {antiAffinityKey: ""}\n')
+        (self.folder / "values.yaml").write_text(text + self.more_values)
 
     def pods(self):
         return self.node.request("GET", "/api/v1/namespaces/fencepost/pods")["items"]
@@ -87,17 +135,17 @@ class Release:
             conditions = [each for pod in self.pods() for each in pod["status"].get("conditions", ())]
             return sum((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
 
-        wait_for("three voters and two workers", lambda: count() == 5, LONG_S)
+        wait_for("the voters and workers", lambda: count() == self.pod_count, LONG_S)
 
-    def install(self):
+    def install(self, source=ROOT, tag=1, init_with=None):
         """Follow steps 2 to 4, enforcing the `restricted` Pod Security Standard."""
-        Cluster(self.folder, tls=True)
-        (self.folder / "deploy").symlink_to(CHART.parents[1])
+        Cluster(self.folder, tls=True, init_with=init_with)
+        (self.folder / "deploy").symlink_to(source / "deploy")
         for n in range(5):
             self.add_volume(f"volume{n}")
         self.run_documented("create namespace fencepost", "create namespace jobs", "create secret")
         self.run("kubectl label namespace fencepost pod-security.kubernetes.io/enforce=restricted")
-        self.write_values(1)
+        self.write_values(tag)
         self.run_documented("helm install")
 
         def waiting_voters():
@@ -110,13 +158,15 @@ class Release:
         self.run(re.search(r"(?s)```sh\n(.*?)```", HOW_TO)[1])
         self.wait_until_ready()
 
-    def start_job(self):
-        """Start a pod that records its start and then waits for the file `finish`."""
-        script = "echo $FENCEPOST_ATTEMPT >> /host/starts; echo begun; until [ -e /host/finish ]; do sleep 1; done; echo done"
+    def start_job(self, name="long", *, exit_code=0, more=""):
+        """Start a pod on the first node that records its start and then waits for the file `finish`."""
+        waits = "until [ -e /host/finish ]; do sleep 1; done"
+        script = f"echo {name} $FENCEPOST_ATTEMPT >> /host/starts; echo begun; {waits}; echo done; exit {exit_code}"
         container = {"name": "job", "image": IMAGE, "command": ["sh", "-c", script], "volumeMounts": [HOST_MOUNT]}
         spec = {"containers": [container], "volumes": [{"name": "host", "hostPath": {"path": str(self.starts.parent)}}]}
-        header = '[[schedule]]\nnamespace = "billing"\nname = "long"\nmanual = true'
-        (self.folder / "schedules.toml").write_text(f"{header}\npod.spec = {inline_toml(spec)}\n")
+        spec |= {"nodeSelector": ON_NODE1, "terminationGracePeriodSeconds": 1}
+        header = f'[[schedule]]\nnamespace = "billing"\nname = "{name}"\nmanual = true'
+        (self.folder / "schedules.toml").write_text(f"{header}\npod.spec = {inline_toml(spec)}\n{more}")
 
         def apply():
             try:
@@ -126,8 +176,12 @@ class Release:
                     raise
 
         wait_for("the cluster version", apply, LONG_S)
-        assert self.cli("trigger billing/long")
-        wait_for("the job's output", lambda: self.cli("logs billing/long") == "begun\n", LONG_S)
+        assert self.cli(f"trigger billing/{name}")
+        wait_for("the job's output", lambda: self.cli(f"logs billing/{name}") == "begun\n", LONG_S)
+
+    def latest_run(self, name):
+        """Return a schedule's latest run, as `runs --json` lists it."""
+        return json.loads(wait_for("the run", lambda: self.cli(f"runs --schedule billing/{name} --json")))[0]
 
 
 def test_a_job_runs_once_through_an_upgrade_and_the_loss_of_a_volume(images, tmp_path):
@@ -155,7 +209,54 @@ def test_a_job_runs_once_through_an_upgrade_and_the_loss_of_a_volume(images, tmp
 
         (release.starts.parent / "finish").touch()
         wait_for("the result", lambda: "billing/long" in release.cli("runs --state Succeeded"), LONG_S)
-        assert (release.starts.read_text(), release.cli("logs billing/long")) == ("1\n", "begun\ndone\n")
+        assert (release.starts.read_text(), release.cli("logs billing/long")) == ("long 1\n", "begun\ndone\n")
 
         release.run_documented("fencepost backup --into", " cp fencepost-voter-1")
         assert [path.suffix for path in (tmp_path / "backups").glob("*.backup")] == [".backup"]
+
+
+def test_an_upgraded_installation_outlasts_the_node_of_a_worker(images, tmp_path):
+    export_source(ONE_WORKER, tmp_path / "released")
+    with running_node() as node, node.second_node() as second:
+        for each in (node, second):
+            for archive in (released_image(tmp_path) if each is node else tmp_path / "0.tar", images[0]):
+                each.control("import", archive)
+        release = Release(node, tmp_path)
+        voters = json.dumps({"antiAffinityKey": "", "nodeSelector": ON_NODE1})
+        release.more_values, release.pod_count = (
+            f"""  extraConfig: 'networks = ["10.244.0.0/24"]'\nvoter: {voters}\n""",
+            4,
+        )
+        release.install(tmp_path / "released", 0, release_build(ONE_WORKER))
+        release.start_job("old", more=RULE)
+        (tmp_path / "receiver.py").write_text(RECEIVER)
+        release.run("touch notifications; setsid python3 receiver.py </dev/null >/dev/null 2>&1 &")
+
+        (tmp_path / "deploy").unlink()
+        (tmp_path / "deploy").symlink_to(ROOT / "deploy")
+        release.write_values(1)
+        release.run_documented("helm upgrade")
+        nodes = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in release.pods()}
+        assert {nodes["fencepost-worker-1"], nodes["fencepost-worker-2"]} == {"node1", "node2"}
+
+        workers = {each["host"]: each["name"] for each in json.loads(release.cli("status --json"))["workers"]}
+        lost, survivor = (workers[name] for name in sorted(workers, key=nodes.get, reverse=True))
+        held_by_lost = []
+        while len(held_by_lost) < 2:  # workers take turns
+            release.start_job(name := f"job{len(release.starts.read_text().splitlines())}", exit_code=3)
+            held_by_lost += [name] * (release.latest_run(name)["attempts"][0]["worker"] == lost)
+        fails, cancelled = (release.latest_run(name)["run_id"] for name in held_by_lost)
+        second.control("off")
+
+        assert release.cli(f"cancel {cancelled}")
+        wait_for("the cancellation", lambda: release.latest_run(held_by_lost[1])["state"] == "Cancelled", LONG_S)
+        release.start_job("new")
+        (release.starts.parent / "finish").touch()
+        for name, state in (("old", "Succeeded"), ("new", "Succeeded"), (held_by_lost[0], "Failed")):
+            wait_for(name, lambda name=name, state=state: release.latest_run(name)["state"] == state, LONG_S)
+        assert release.latest_run(held_by_lost[0])["attempts"][0]["worker"] == survivor
+        wait_for("the notification", lambda: fails in (tmp_path / "notifications").read_text(), LONG_S)
+        assert '"unknown"' not in (tmp_path / "notifications").read_text()
+        wait_for("cleanup", lambda: not node.request("GET", "/api/v1/namespaces/jobs/pods")["items"])
+        starts = release.starts.read_text().splitlines()
+        assert len(starts) == len({line.split()[0] for line in starts})

@@ -86,11 +86,11 @@ class PodNamespace:
         """Write the worker's kubeconfig, for the server or a proxy at `url`, and return its path."""
         return self.api.write_kubeconfig(self.folder / "kubeconfig", self.token, url)
 
-    def engine(self, url=None, *, settings=None, environ=None, **timing):
+    def engine(self, url=None, *, settings=None, environ=None, ledger_id="l", **timing):
         """Return an engine to enter. By default it authenticates with `kubeconfig(url)`."""
         api = PodApi(settings or KubernetesSettings(self.allow, self.kubeconfig(url)), environ or {}, HostClock())
         return PodEngine(
-            api, self.allow, ledger_id="l", data_dir=self.folder, clock=HostClock(), timing=Timing(**timing)
+            api, self.allow, ledger_id=ledger_id, data_dir=self.folder, clock=HostClock(), timing=Timing(**timing)
         )
 
     def worker_table(self, url=None):
@@ -181,12 +181,12 @@ class FaultProxy:
         return web.Response()
 
 
-def pod_cluster(kube, voters, slots, url=None, init_with=None):
-    """Return a cluster, not yet started, whose worker runs pods in the namespace `kube`."""
-    cluster = Cluster(kube.folder, voters, init_with=init_with)
-    config = cluster.dir / "worker.toml"
+def pod_cluster(kube, voters, slots, url=None, init_with=None, workers=1):
+    """Return a cluster, not yet started, whose workers run pods in the namespace `kube`."""
+    cluster = Cluster(kube.folder, voters, workers, init_with=init_with)
     settings = f'slots = {slots}\nserves = ["pod"]\ntiming.prune_every_s = 1'
-    config.write_text(re.sub(r"slots = \d+", settings, config.read_text()) + kube.worker_table(url))
+    for config in cluster.dir.glob("worker*.toml"):
+        config.write_text(re.sub(r"slots = \d+", settings, config.read_text()) + kube.worker_table(url))
     return cluster
 
 

@@ -30,6 +30,7 @@ from fencepost.worker.protocol import (
     Poll,
     PollReply,
     Reports,
+    Sighting,
 )
 from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.protocol.targets import supported_extensions
@@ -148,6 +149,7 @@ class FakeWorker:
     users: list[str] | None = None
     code_version: str = ""
     host: str | None = None
+    sightings: list[Sighting] | None = None
 
     @property
     def principal(self) -> Principal:
@@ -178,6 +180,7 @@ class FakeWorker:
             users=self.users,
             code_version=self.code_version,
             host=self.host,
+            sightings=self.sightings,
         )
 
     async def poll(self, wait_s: float = 0.0) -> PollReply:

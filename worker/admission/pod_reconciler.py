@@ -12,6 +12,7 @@ from itertools import islice
 from typing import Final
 
 from fencepost.log import get_logger
+from fencepost.worker.admission.adopter import Adopter
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.reports import last_report, status_report
 from fencepost.worker.engine.pods.api import ApiError
@@ -23,10 +24,13 @@ from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import LedgerRow, RecordHistory, RowState
 from fencepost.worker.ports import Clock
-from fencepost.worker.protocol import RESOLVED, VERSION, Answer, AnyReport, FenceRequest, Reports
+from fencepost.worker.protocol import RESOLVED, VERSION, Answer, AnyReport, FenceRequest, Reports, Sighting
+from fencepost.worker.protocol.adoption import MAX_ADOPTIONS
 from fencepost.worker.timing import Timing
 
 _INTERVAL_S: Final = 1.0
+_LEFTOVER_S: Final = 10.0
+"""How long another worker's pod is idle before the owner is first asked about it, and the interval between questions."""
 _BATCH: Final = 200
 _PARALLEL_DELETIONS: Final = 8
 _MAX_STATUS_REPORTS: Final = 10  # per pod, because each one is replicated
@@ -49,6 +53,10 @@ def may_purge(pod: Pod, row: LedgerRow | None, answer: Answer | None) -> bool:
     return answer is not None and (answer.reason == RESOLVED or (answer.kind == "no_such_run" and not is_running(pod)))
 
 
+def _needs_purge(pod: Pod) -> bool:
+    return FINALIZER in pod.metadata.finalizers or not pod.is_deleted
+
+
 class PodReconciler:
     """Periodically compares the engine's cached pods with the ledger."""
 
@@ -60,10 +68,13 @@ class PodReconciler:
         incarnation: Incarnation,
         clock: Clock,
         timing: Timing,
+        adopter: Adopter | None = None,
     ) -> None:
         self._engine, self._ledger, self._admission, self._incarnation = engine, ledger, admission, incarnation
-        self._clock, self._timing = clock, timing
+        self._clock, self._timing, self._adopter = clock, timing, adopter
+        self._ask_at_s: dict[Key, float] = {}
         self._reported: dict[Key, set[str]] = {}
+        self._reported_nodes: dict[Key, tuple[str, bool]] = {}
         self._lost_answers: dict[Key, Answer] = {}
         self._failure_logged_s = float("-inf")
 
@@ -73,6 +84,7 @@ class PodReconciler:
         while True:
             await asyncio.sleep(_INTERVAL_S)
             self._engine.check_watches()
+            self.ask_about_leftovers()
             await self.record_histories()
             with suppress(RequestFailed):
                 await self._report_statuses()
@@ -94,17 +106,42 @@ class PodReconciler:
         if updates:
             await self._ledger.steps(updates)
 
+    def ask_about_leftovers(self) -> None:
+        """Ask the owner about other workers' pods that stay finished, deleted or gated: their worker may be lost."""
+        cache, now_s = self._engine.cache, self._clock.mono_s()
+        self._ask_at_s = {
+            key: self._ask_at_s.get(key, now_s + _LEFTOVER_S)
+            for key, pod in cache.pods.items()
+            if not cache.is_own(pod) and _needs_purge(pod) and (pod.is_gated or assess(pod) is not None)
+        }
+        due = sorted((key for key, at_s in self._ask_at_s.items() if at_s <= now_s), key=self._ask_at_s.__getitem__)
+        if self._adopter is not None and due and not self._adopter.sightings():
+            del due[MAX_ADOPTIONS:]
+            self._ask_at_s.update(dict.fromkeys(due, now_s + _LEFTOVER_S))
+            self._adopter.ask_if_resolved([Sighting(*key, cache.pods[key].execution_id) for key in due])
+
     async def clean_up(self) -> None:
         """Delete the pods whose result or stop is recorded or attested. A later call retries any failures."""
+        resolved = set[str]()
+        if self._adopter is not None:
+            resolved, self._adopter.resolved = self._adopter.resolved, resolved
         due = (
             pod
             for key, pod in list(self._engine.cache.pods.items())
-            if (FINALIZER in pod.metadata.finalizers or not pod.is_deleted)
+            if _needs_purge(pod)
             and self._engine.cache.is_synced(pod.metadata.namespace)
-            and may_purge(pod, self._ledger.row(*key), self._lost_answers.get(key))
+            and (pod.execution_id in resolved or self._is_done_with(key, pod))
         )
         while batch := list(islice(due, _PARALLEL_DELETIONS)):
             await asyncio.gather(*map(self._purge, batch))
+
+    def _is_done_with(self, key: Key, pod: Pod) -> bool:
+        """Return whether the ledger shows that a pod may be deleted. Another worker's pod must have been adopted."""
+        is_own = self._engine.cache.is_own(pod)
+        if not is_own and assess(pod) is None and key not in self._lost_answers:
+            return False  # spares a read of the ledger for each pod that other workers are running
+        row = self._ledger.row(*key)
+        return (is_own or row is not None) and may_purge(pod, row, self._lost_answers.get(key))
 
     async def _purge(self, pod: Pod) -> None:
         """Delete a pod and its finalizer. Failures are logged, at most once per pruning interval."""
@@ -117,22 +154,32 @@ class PodReconciler:
                 _log.warning("pod_cleanup_failed", pod=pod.qualified_name, why=str(error))
 
     async def _report_statuses(self) -> None:
-        """Send the owner each pod's new problems and its start, which then remain visible if this worker is lost.
+        """Send the owner each pod's node, new problems and start, which then remain visible if this worker is lost.
 
-        A pod's problems are no longer sent after `_MAX_STATUS_REPORTS` distinct statuses.
+        A pod's problems are no longer sent after `_MAX_STATUS_REPORTS` distinct statuses. Once it is lost, only its
+        node and that node's taint are.
         """
         pods = self._engine.cache.pods
         self._reported = {key: texts for key, texts in self._reported.items() if key in pods}
+        self._reported_nodes = {key: node for key, node in self._reported_nodes.items() if key in pods}
+        lost = {(row.binding.run_id, row.binding.attempt): row for row in self._ledger.lost() if not row.quiet}
         reports: dict[Key, AnyReport] = {}
+        nodes: dict[Key, tuple[str, bool]] = {}
         for key, pod in pods.items():
-            row, sent = self._ledger.unanswered_row(key), self._reported.get(key, ())
-            if row is None or row.state is not RowState.ACCEPTED:
+            row, sent = lost.get(key) or self._ledger.unanswered_row(key), self._reported.get(key, ())
+            if row is None or row.receipt is None or row.receipt.execution_id != pod.execution_id:
                 continue
-            is_notable = len(sent) < _MAX_STATUS_REPORTS if any(problems(pod)) else is_running(pod)
-            if is_notable and (report := status_report(row, describe(pod))).evidence not in sent:
-                reports[key] = report
+            nodes[key] = (pod.spec.node_name, pod.is_node_out_of_service)
+            is_accepted = row.state is RowState.ACCEPTED
+            is_node_new = (is_accepted or key in lost) and nodes[key] != self._reported_nodes.get(key, ("", False))
+            is_notable = is_accepted and (len(sent) < _MAX_STATUS_REPORTS if any(problems(pod)) else is_running(pod))
+            if is_node_new or is_notable:
+                report = status_report(row, describe(pod), pod.spec.node_name)
+                if report.evidence not in sent:
+                    reports[key] = report
         for key in await self._send_reports(reports):
             self._reported.setdefault(key, set()).add(reports[key].evidence)
+            self._reported_nodes[key] = nodes[key]
 
     async def _resend_lost_reports(self) -> None:
         """Repeat the last report of each lost attempt that has a pod, and keep the answers, which show attestations."""

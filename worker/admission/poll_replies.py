@@ -6,10 +6,16 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.log import get_logger
-from fencepost.worker.protocol import Claim, OutputWanted, PollReply, Stop
+from fencepost.worker.protocol import Claim, Orphan, OutputWanted, PollReply, Stop
 from fencepost.worker.protocol.frozen_target import UNREADABLE
 
-_ITEMS: Final[Mapping[str, type]] = {"claims": Claim, "stops": Stop, "wanted": OutputWanted}
+_ITEMS: Final[Mapping[str, type]] = {
+    "claims": Claim,
+    "stops": Stop,
+    "wanted": OutputWanted,
+    "orphans": Orphan,
+    "adopted": Orphan,
+}
 
 _reply_decoder: Final = msgspec.json.Decoder(PollReply)
 _log = get_logger("worker.polling")

@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from fencepost.log import get_logger
+from fencepost.worker.admission.adopter import Adopter
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch_window import BatchWindow
 from fencepost.worker.admission.client import Admission, RequestFailed
@@ -19,6 +20,7 @@ from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import (
     MAX_ITEMS,
     VERSION,
+    Binding,
     Claim,
     Held,
     OutputWanted,
@@ -53,6 +55,10 @@ class ClaimHandler(Protocol):
 
     async def start_claims(self, claims: Sequence[Claim]) -> bool:
         """Durably reserve claims and start handling them; return whether any was started."""
+        ...
+
+    def resume_adopted(self, rows: Sequence[LedgerRow]) -> None:
+        """Start following the work of newly adopted attempts."""
         ...
 
     def stop(self, stop: Stop) -> None:
@@ -106,6 +112,7 @@ class Poller:
         clock: Clock,
         timing: Timing,
         handler: ClaimHandler,
+        adopter: Adopter | None = None,
     ) -> None:
         """Subscribe to ledger changes; polling starts with `run`."""
         pools, serves, tasks, users, code_version, self._host = offer
@@ -125,9 +132,11 @@ class Poller:
         self._backoff = backoff
         self._clock = clock
         self._timing = timing
-        self._handler = handler
+        self._handler, self._adopter = handler, adopter
+        if adopter is not None:
+            adopter.on_found = self._on_orphan_found
         self.window = BatchWindow(occupied, clock)
-        self._closed = False
+        self._closed = self._is_adopting = False
         self._in_contact = True
         self._poll_timeout: asyncio.Timeout | None = None
         self._offered_slots = self._offered_reserve = 0
@@ -160,6 +169,11 @@ class Poller:
     def on_attempt_lost(self) -> None:
         """Restart the current poll, which lists a lost attempt as observable and so blocks its attestation."""
         self._interrupt_poll()
+
+    def _on_orphan_found(self) -> None:
+        """Restart the current poll to ask for an adoption, unless it asks for one and so is answered at once."""
+        if not self._is_adopting:
+            self._interrupt_poll()
 
     def _interrupt_poll(self) -> None:
         """Abort the poll in flight, if any, so that `run` sends a new one."""
@@ -196,7 +210,9 @@ class Poller:
             self._log_contact(answered=True, why="")
             self._backoff.reset()
             immediate = self._clock.mono_s() - sent_mono_s < self._timing.poll_pause_s
-            empty_replies = 0 if await self._handle_reply(reply, relation) or not immediate else empty_replies + 1
+            empty_replies = (
+                0 if await self._handle_reply(message, reply, relation) or not immediate else empty_replies + 1
+            )
             if self._closed and message.slots == 0:
                 self._close_acknowledged.set()
             if empty_replies > _MAX_EMPTY_REPLIES:
@@ -208,6 +224,8 @@ class Poller:
         is_complete = len(listed) < MAX_ITEMS
         announces_shutdown = self._closed and not self._close_acknowledged.is_set()
         self._full_groups, at_most = self._occupied.full_groups, self._max_offered()
+        sightings = None if self._adopter is None else self._adopter.sightings()
+        self._is_adopting = any(each.adopts for each in sightings or ())
         return Poll(
             version=VERSION,
             incarnation=self._incarnation.id,
@@ -233,6 +251,7 @@ class Poller:
             code_version=self._code_version,
             witnessed=self._ledger.witnessed,
             host=self._host,
+            sightings=sightings,
         )
 
     def _max_offered(self) -> int:
@@ -256,7 +275,7 @@ class Poller:
         finally:
             self._poll_timeout = None
 
-    async def _handle_reply(self, reply: PollReply, relation: LineageRelation) -> bool:
+    async def _handle_reply(self, message: Poll, reply: PollReply, relation: LineageRelation) -> bool:
         """Adopt a reply's epoch and generation, and dispatch its requests and claims; return whether work started.
 
         A stale owner's reply is ignored.
@@ -269,6 +288,10 @@ class Poller:
         self._incarnation.adopt_epoch_and_lineage(reply)
         if reply.retired:
             self._handler.retire()
+        if self._adopter is not None:  # before the stop requests, which need the rows
+            if adopted := [each for each in reply.adopted if self._is_addressed_here(each.binding)]:
+                self._handler.resume_adopted(await self._adopter.store(adopted))
+            self._adopter.on_reply(message.sightings or (), reply.orphans, reply.resolved)
         for stop in reply.stops:
             self._handler.stop(stop)
         if reply.wanted:
@@ -292,11 +315,13 @@ class Poller:
         return found
 
     def _should_take(self, claim: Claim) -> bool:
-        """Return whether a claim is valid, for this incarnation and not yet handled; log invalid or foreign ones."""
+        """Return whether a claim is valid, for this incarnation and not yet handled."""
         binding = claim.binding
+        return (binding.run_id, binding.attempt) not in self._handler.live and self._is_addressed_here(binding)
+
+    def _is_addressed_here(self, binding: Binding) -> bool:
+        """Return whether a binding is valid and names this incarnation; log it if not."""
         key = (binding.run_id, binding.attempt)
-        if key in self._handler.live:
-            return False
         ours = (self._incarnation.worker, self._incarnation.id, self._incarnation.ledger, self._incarnation.lineage)
         bound = Lineage(binding.cluster_id, binding.generation)
         if (binding.worker, binding.incarnation, binding.ledger, bound) != ours:

@@ -87,10 +87,10 @@ def last_report(row: LedgerRow) -> PendingReport:
     return pending_reports(replace(row, answer=None))[-1]
 
 
-def status_report(row: LedgerRow, status: str) -> Accept:
-    """Return a repeated `Accept` for a pod, whose `status` the owner adds to the attempt's evidence."""
+def status_report(row: LedgerRow, status: str, node: str) -> Accept:
+    """Return a repeated `Accept` for a pod. The owner adds `status` to the attempt's evidence, and records `node`."""
     (accept,) = _accept_reports(replace(row, accept_answered=False))
-    return replace(accept, evidence=status[:MAX_EVIDENCE])
+    return replace(accept, evidence=status[:MAX_EVIDENCE], host=node or UNSET)
 
 
 def command_for_answer(report: PendingReport, answer: Answer) -> Command | None:
@@ -175,6 +175,7 @@ def _finish_report(row: LedgerRow) -> Finish:
         http_status=outcome.http_status,
         retry_after_ms=outcome.retry_after_ms,
         permanent=outcome.permanent or UNSET,
+        host=outcome.host or UNSET,
     )
 
 
@@ -197,6 +198,7 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
         ended_ms=outcome.ended_ms if outcome is not None else noted_ms,
         accepted=_pending_acceptance(row),
         result=UNSET if outcome is None or outcome.result is None else outcome.result,
+        host=UNSET if outcome is None else outcome.host or UNSET,
     )
 
 
@@ -205,7 +207,8 @@ def _quiet_report(row: LedgerRow) -> Quiet:
     report, outcome = Quiet(**_report_identity(row), evidence=_with_history(row.evidence, row)), row.outcome
     if outcome is None:
         return report
-    return replace(report, interrupted=Interruption(outcome.result or "unknown", outcome.ended_ms))
+    interrupted = Interruption(outcome.result or "unknown", outcome.ended_ms)
+    return replace(report, interrupted=interrupted, host=outcome.host or UNSET)
 
 
 def _with_history(evidence: str, row: LedgerRow) -> str:

@@ -4,19 +4,12 @@ from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.container import Container
 from fencepost.worker.outcome import Outcome, Receipt
-from fencepost.worker.protocol import Claim, RemoteTarget, StreamName
+from fencepost.worker.protocol import Claim, StreamName
 from fencepost.worker.protocol.slots import KindName
-
-
-def claim_to_store(claim: Claim) -> Claim | None:
-    """Return a remote job's claim without its body, for later incarnations to poll with; None for other kinds."""
-    target = claim.target
-    return replace(claim, target=replace(target, body="")) if isinstance(target, RemoteTarget) else None
 
 
 class Refused(Exception):
@@ -158,8 +151,8 @@ class Engine(Protocol):
         """Return a handle to an earlier incarnation's work, or None if the engine cannot locate it.
 
         Never blocks or starts work; if the work turns out to be missing, `observe` raises OutcomeUnknown. Called at
-        startup, before any `submit`, once per consumed attempt without an outcome. Also called later to stop a lost
-        remote job.
+        startup, before any `submit`, once per consumed attempt without an outcome. Also called later for adopted
+        work, and to stop a lost remote job.
         """
         ...
 
@@ -178,6 +171,15 @@ class ReceiptIssuer(Protocol):
 
     def receipt_in_advance(self, claim: Claim) -> Receipt | None:
         """Return the receipt that submitting the claim now would give, or None if only `submit` can tell."""
+        ...
+
+
+@runtime_checkable
+class Locator(Protocol):
+    """An engine whose work another worker can adopt."""
+
+    async def locate(self, ref: WorkRef) -> str | None:
+        """Return the execution ID of another worker's attempt if `reattach` could follow its work. Has no effect on it."""
         ...
 
 

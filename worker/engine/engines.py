@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import Engine, HostEngine, Liveness, ReceiptIssuer, Work, WorkRef
+from fencepost.worker.engine.base import Engine, HostEngine, Liveness, Locator, ReceiptIssuer, Work, WorkRef
 from fencepost.worker.engine.container import Container
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
@@ -50,6 +50,11 @@ class Engines:
         """Ask the engine of `ref.kind` to resume observing earlier work; None if it is absent or cannot."""
         engine = self._engines.get(ref.kind)
         return None if engine is None else engine.reattach(ref)
+
+    async def locate(self, ref: WorkRef) -> str | None:
+        """Ask the engine of `ref.kind`, if it is a `base.Locator`."""
+        engine = self._engines.get(ref.kind)
+        return await engine.locate(ref) if isinstance(engine, Locator) else None
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the outcome that the engine of `ref.kind` has since found for lost work, if any."""

@@ -12,7 +12,7 @@ import aiohttp
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.address_filter import Network
-from fencepost.worker.engine.base import Liveness, OutcomeUnknown, Refused, TemporarilyRefused, WorkRef, claim_to_store
+from fencepost.worker.engine.base import Liveness, OutcomeUnknown, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.outgoing import HttpClient, blocked_reason, describe_error, is_unsent, read_limited
 from fencepost.worker.engine.proxy import Proxy
@@ -31,6 +31,7 @@ from fencepost.worker.engine.webhook_request import build_request
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, RemoteTarget, SecretName
+from fencepost.worker.protocol.frozen_target import claim_to_store
 from fencepost.worker.protocol.retry_after import retry_after_ms
 
 SUBMISSION_KEY: Final = "X-Submission-Key"
@@ -69,7 +70,7 @@ class PollSettings:
 
 
 class RemoteEngine:
-    """Runs jobs on remote services. Implements `base.Engine`, as an async context manager.
+    """Runs jobs on remote services. Implements `base.Engine` and `base.Locator`, as an async context manager.
 
     A job holds no connection between polls.
 
@@ -94,7 +95,8 @@ class RemoteEngine:
         self._proxy = proxy
         self._rechecks: dict[tuple[str, int], tuple[float, asyncio.Task[Outcome | None]]] = {}
         self._rechecks_in_flight = 0  # polls of lost jobs in flight
-        self._reattached = 0
+        self._not_found_s: dict[tuple[str, int], float] = {}  # when an orphan was last looked for in vain
+        self._next_reattached_s = float("-inf")
         self.polled_jobs = 0
 
     async def __aenter__(self) -> Self:
@@ -129,7 +131,7 @@ class RemoteEngine:
             _log.warning("acceptance_lost", run_id=claim.binding.run_id, attempt=claim.binding.attempt, why=str(fault))
             delay_s = min(fault.retry_after_s, self.polling.silent_s)
         else:
-            receipt = Receipt(location or _lookup_query(claim), began_ms)
+            receipt = Receipt(location or lookup_query(claim), began_ms)
             delay_s = response.retry_after_s
         stored_claim = claim_to_store(claim)
         assert stored_claim is not None, "engines get targets of their kind"
@@ -145,9 +147,31 @@ class RemoteEngine:
 
         Each successive handle delays its first poll further, to stagger them.
         """
-        job = self._rebuild_job(ref, delay_s=self._reattached / self.polling.max_per_second)
-        self._reattached += job is not None
+        now_s = self.clock.mono_s()
+        first_poll_s = max(now_s, self._next_reattached_s)
+        job = self._rebuild_job(ref, delay_s=first_poll_s - now_s)
+        if job is not None:
+            self._next_reattached_s = first_poll_s + 1 / self.polling.max_per_second
         return job
+
+    async def locate(self, ref: WorkRef) -> str | None:
+        """Return the query for an orphan's job if the service knows it. A failure is remembered for `recheck_s`.
+
+        The recorded status path is not used: the endpoint may have been edited, and at another service that path could
+        be another job's. A submission key is unique.
+        """
+        key, now_s = (ref.run_id, ref.attempt), self.clock.mono_s()
+        if ref.claim is None or now_s - self._not_found_s.get(key, float("-inf")) < self.polling.recheck_s:
+            return None
+        try:
+            await self.fetch_status(ref.claim, lookup_query(ref.claim))
+        except InconclusiveResponse:
+            since_s = now_s - self.polling.recheck_s
+            self._not_found_s = {each: at_s for each, at_s in self._not_found_s.items() if at_s > since_s} | {
+                key: now_s
+            }
+            return None
+        return lookup_query(ref.claim)
 
     def _rebuild_job(self, ref: WorkRef, delay_s: float = 0.0) -> "RemoteJob | None":
         """Recreate a job's handle without resubmitting it; None if `ref` lacks the claim or the launch time."""
@@ -300,7 +324,7 @@ class RemoteJob:
         self._engine = engine
         self._claim = claim
         self._began_ms = began_ms
-        self._status_path = _lookup_query(claim) if receipt is None else receipt.execution_id
+        self._status_path = lookup_query(claim) if receipt is None else receipt.execution_id
         self._first_delay_s = delay_s
         self._now_s = engine.clock.mono_s
         self._deadline_s = self._now_s() + _time_left_s(claim, engine.clock.wall_ms() - began_ms)
@@ -413,6 +437,6 @@ def _submission_key(claim: Claim) -> str:
     return f"{claim.binding.cluster_id}/{claim.binding.run_id}/{claim.binding.attempt}"
 
 
-def _lookup_query(claim: Claim) -> str:
+def lookup_query(claim: Claim) -> str:
     """Return the query string that looks up a job by submission key."""
     return f"?submission={quote(_submission_key(claim))}"

@@ -37,7 +37,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
         reservation: the idempotency key of the permit request.
         kind: selects the engine after a restart. A newer release may have stored an unknown kind.
         host: where the attempt was reserved and launched, if known.
-        claim: for a remote job, the result of `engine.base.claim_to_store`.
+        claim: for a remote job, the result of `claim_to_store`.
         permit_known: the owner confirmed that a permit exists.
         token: the fencing token of the consumed permit.
         accept_answered: the owner has answered the `Accept` report.
@@ -84,6 +84,15 @@ class Reserve(Struct, frozen=True):
     host: Host | None = None
     claim: Claim | None = None
     isolated_task: bool = False
+
+
+class Adopt(Struct, frozen=True):
+    """Create the row of work that another worker launched. It has no permit to consume."""
+
+    binding: Binding
+    kind: KindName
+    receipt: Receipt
+    claim: Claim | None = None
 
 
 class Consume(Struct, frozen=True):
@@ -183,6 +192,7 @@ class ExtendRetention(Struct, frozen=True):
 
 Command = (
     Reserve
+    | Adopt
     | Consume
     | Fence
     | RecordPermit
@@ -223,6 +233,7 @@ _R = RowState
 TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState](
     {
         (None, Reserve): _R.RESERVED,
+        (None, Adopt): _R.ACCEPTED,
         (_R.RESERVED, Consume): _R.CONSUMED,
         (_R.RESERVED, Fence): _R.FENCED,
         (_R.RESERVED, RecordStop): _R.FENCED,
@@ -264,17 +275,8 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
     if target is None:
         return row, Denied(Reason.ILLEGAL_MOVE, state)
     if row is None:
-        assert isinstance(command, Reserve), "only a reservation makes a row"
-        fresh = LedgerRow(
-            binding=command.binding,
-            reservation=command.reservation,
-            reserved_ms=now_ms,
-            kind=command.kind,
-            host=command.host,
-            claim=command.claim,
-            isolated_task=command.isolated_task,
-        )
-        return fresh, Done()
+        assert isinstance(command, Reserve | Adopt), "only these make a row"
+        return _new_row(command, target, now_ms), Done()
     # New evidence waits until the previous report is acknowledged, so that the two answers cannot be confused.
     is_lost = state is RowState.LOST
     is_update = is_lost and isinstance(command, StoreOutcome | MarkLost)
@@ -287,6 +289,16 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
     if refusal is not None:
         return row, Denied(refusal, state)
     return _update_fields(replace(row, state=target), command, now_ms), Done()
+
+
+def _new_row(command: Reserve | Adopt, state: RowState, now_ms: int) -> LedgerRow:
+    row = LedgerRow(
+        binding=command.binding, reservation="", reserved_ms=now_ms, kind=command.kind, claim=command.claim, state=state
+    )
+    if isinstance(command, Reserve):
+        return replace(row, reservation=command.reservation, host=command.host, isolated_task=command.isolated_task)
+    receipt = command.receipt
+    return replace(row, permit_known=True, consumed_ms=receipt.started_ms, receipt=receipt, accept_answered=True)
 
 
 def _denial_reason(row: LedgerRow, command: Command) -> Reason | None:
@@ -314,8 +326,8 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
             return replace(row, outcome=command.outcome, receipt=row.receipt if command.was_submitted else None)
         case Acknowledge():
             return replace(row, answer=command.answer, answered_ms=now_ms)
-        case Reserve():
-            raise AssertionError("a reservation only makes a row")
+        case Reserve() | Adopt():
+            raise AssertionError("these only make a row")
         case Fence(why=why, permit_known=known):
             return replace(row, evidence=why[:MAX_EVIDENCE], permit_known=known)
         case RecordPermit(exists=exists):

@@ -9,6 +9,13 @@ from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from fencepost.worker.protocol.adoption import MAX_ADOPTIONS
+from fencepost.worker.protocol.adoption import Orphan as Orphan
+from fencepost.worker.protocol.adoption import Sighting as Sighting
+from fencepost.worker.protocol.claims import NOTIFICATION_PREFIX as NOTIFICATION_PREFIX
+from fencepost.worker.protocol.claims import Binding as Binding
+from fencepost.worker.protocol.claims import Claim as Claim
+from fencepost.worker.protocol.claims import Id as Id
 from fencepost.worker.protocol.history import HistoryMark, Witnessed
 from fencepost.worker.protocol.kinds import kind_of as kind_of
 from fencepost.worker.protocol.resources import Resources
@@ -30,8 +37,6 @@ from fencepost.worker.protocol.targets import WebhookTarget as WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
 
 VERSION: Final = 1
-NOTIFICATION_PREFIX: Final = "notice/"
-"""The prefix reserved for occurrences of notifications."""
 MAX_ITEMS: Final = 1_000
 MAX_BODY_BYTES: Final = 1 << 20
 MAX_POLL_S: Final = 5.0
@@ -56,61 +61,9 @@ HOST_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,252}"
 Count = Annotated[int, Meta(ge=0, le=LARGEST)]
 Instant = Annotated[int, Meta(ge=-LARGEST, le=LARGEST)]
 ExitCode = Annotated[int, Meta(ge=-(1 << 31), lt=1 << 32)]
-Id = Annotated[str, Meta(max_length=64)]
 Word = Annotated[str, Meta(max_length=64)]  # an enumeration that newer releases may extend
 Text = Annotated[str, Meta(max_length=1024)]
 HostName = Annotated[str, Meta(max_length=253, pattern=rf"^{HOST_PATTERN}$(?!\n)")]
-
-
-class Binding(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
-    """The values that a claim binds an attempt to. A permit requires an exact match with the stored binding.
-
-    The numbers need no upper bound, because any mismatch is denied.
-
-    Attributes:
-        occurrence: `scheduled_for` as text, or `manual/` and the trigger id.
-        digest: lower-case hex sha256 of the frozen target.
-        authority: execution authority: the pool the worker's credential must be bound to.
-    """
-
-    cluster_id: Id
-    generation: int
-    namespace: Id
-    schedule_id: Id
-    occurrence: Annotated[str, Meta(max_length=128)]
-    run_id: Id
-    attempt: Annotated[int, Meta(ge=1)]
-    owner: Id
-    epoch: int
-    worker: Id
-    incarnation: Id
-    ledger: Id
-    digest: Id
-    authority: Id
-
-    @property
-    def is_notification(self) -> bool:
-        return self.occurrence.startswith(NOTIFICATION_PREFIX)
-
-
-class Claim(Struct, frozen=True):
-    """An open claim, sent by the owner to the assigned worker.
-
-    Attributes:
-        schedule: the schedule's name (its id is in the binding).
-        scheduled_for: value of FENCEPOST_SCHEDULED_FOR: the scheduled time, or the trigger time of a manual run.
-        idempotency_key: lower-case hex sha256 of schedule_id and occurrence.
-        not_before_ms: earliest time of a permit.
-        endpoint: destination of a webhook or remote job; None for other work.
-    """
-
-    binding: Binding
-    schedule: str
-    scheduled_for: str
-    idempotency_key: str
-    target: Target
-    not_before_ms: int
-    endpoint: Endpoint | None = None
 
 
 Phase = Literal["reserved", "consumed", "accepted", "ended", "gone"]
@@ -158,6 +111,7 @@ class Poll(Struct, frozen=True):
         witnessed: what its ledger has seen in `generation`; None before release 0.4.
         code_version: equal for workers that have loaded the same code; "" if unknown.
         host: the name or instance ID of its host; None if it is too old to report one.
+        sightings: other workers' pods and remote jobs that it has found; None if it cannot adopt any.
     """
 
     version: Count
@@ -185,6 +139,7 @@ class Poll(Struct, frozen=True):
     host: HostName | None = None
     witnessed: Witnessed | None = None
     resources: Resources | None = None
+    sightings: Annotated[list[Sighting], Meta(max_length=MAX_ADOPTIONS)] | None = None
 
 
 class Stop(Struct, frozen=True):
@@ -222,6 +177,9 @@ class PollReply(Struct, frozen=True):
         urls: the current admission URLs of all voters.
         mark: the owner's position in the history, for `Poll.witnessed`.
         rollback: history was lost; the worker must launch only notifications until the next generation.
+        orphans: attempts of lost workers that it may adopt if it finds their work. Offers are repeated periodically.
+        adopted: attempts that it has adopted and does not list. It stores them and follows their work.
+        resolved: those of the poll's sightings whose attempt is finished or attested, so that the pod may be deleted.
     """
 
     version: int
@@ -237,6 +195,9 @@ class PollReply(Struct, frozen=True):
     urls: list[str] = []
     mark: HistoryMark | None = None
     rollback: bool = False
+    orphans: list[Orphan] = []
+    adopted: list[Orphan] = []
+    resolved: list[Sighting] = []
 
 
 class PermitRequest(Struct, frozen=True, gc=False):
@@ -279,6 +240,7 @@ class Report(Struct, frozen=True, tag_field="kind", kw_only=True):
         incarnation: the incarnation that reserved the attempt, which may differ from the reporting one.
         ledger: identity of the ledger file that the report comes from.
         evidence: description of the evidence from the ledger and the host.
+        host: a pod's node, once it has one.
     """
 
     run_id: Id
@@ -286,6 +248,7 @@ class Report(Struct, frozen=True, tag_field="kind", kw_only=True):
     incarnation: Id
     ledger: Id
     evidence: Text = ""
+    host: HostName | UnsetType = UNSET
 
 
 class Accept(Report, frozen=True, gc=False, tag="accept", kw_only=True):

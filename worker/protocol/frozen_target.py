@@ -4,8 +4,10 @@ import hashlib
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
-from fencepost.worker.protocol.targets import CommandTarget, Target
+from fencepost.worker.protocol.claims import Claim
+from fencepost.worker.protocol.targets import CommandTarget, RemoteTarget, Target
 
 DIGEST_MISMATCH: Final = (
     "the target does not match the digest in its claim: it is corrupt, or this worker is"
@@ -30,3 +32,9 @@ def target_digest(target: Target) -> str:
 def digest_of(target: bytes) -> str:
     """Return the hex SHA-256 of an encoded target."""
     return hashlib.sha256(target).hexdigest()
+
+
+def claim_to_store(claim: Claim) -> Claim | None:
+    """Return a remote job's claim without its body, for later incarnations to poll with; None for other kinds."""
+    target = claim.target
+    return replace(claim, target=replace(target, body="")) if isinstance(target, RemoteTarget) else None

@@ -126,8 +126,10 @@ def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:
     attempt = None if run is None else find_attempt(commit.cache.attempts(run.run_id), op.binding.attempt)
     if run is None or attempt is None:
         return OpResult("denied", NO_SUCH_RUN)
-    if op.worker != attempt.worker:
-        return OpResult("denied", commands.Reason.WORKER_DIFFERS.value)
+    if op.worker != attempt.worker or attempt.adopted_from is not None:
+        # After an adoption, `worker_differs` would tell the first worker that the cluster has lost its permit.
+        reason = commands.Reason.WORKER_DIFFERS if attempt.adopted_from is None else commands.Reason.ALREADY_PERMITTED
+        return OpResult("denied", reason.value)
     if _missed_job_deadline(commit, run):
         return OpResult("denied", commands.Reason.WINDOW_PASSED.value)
     command = commands.Admit(

@@ -12,6 +12,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import (
     admission,
+    adoption,
     attestation,
     backups,
     cancel,
@@ -37,6 +38,7 @@ from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT,
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import (
     AdmitOp,
+    AdoptOp,
     ClaimOp,
     CloseOp,
     FenceOp,
@@ -293,6 +295,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     LoseOp: reports.mark_lost,
     ResumeOp: reports.resume,
     RecordRollback: freeze.record_rollback,
+    AdoptOp: adoption.adopt,
     Note: _write_audit_lines,
 }
 """Operations of the owner and workers. Stored state detects their repetition, so they need no key."""

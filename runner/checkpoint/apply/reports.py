@@ -29,8 +29,10 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     PermitExists,
     Resume,
 )
+from fencepost.runner.checkpoint.states.attempt_guards import is_from_its_ledger
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.evidence import report_fact
+from fencepost.runner.checkpoint.states.former_holders import former_workers
 from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp
@@ -45,6 +47,7 @@ from fencepost.worker.protocol import (
     Forfeit,
     Interruption,
     Quiet,
+    Report,
 )
 
 MAX_NOT_STARTED: Final = 10
@@ -101,7 +104,7 @@ def _apply_reports(
     if found is None or first is None:
         return OpResult("no_such_run")
     (run, history), attempt = found, first
-    if worker not in {None, attempt.worker} and attempt.worker:
+    if worker not in {None, attempt.worker} and attempt.worker and worker not in former_workers(attempt):
         # Hide the attempt from other workers. A placeholder created by a restore has no worker, so
         # any worker may report it.
         return OpResult("no_such_run")
@@ -119,7 +122,7 @@ def _apply_reports(
         before = attempt
         reported, decision = attempt_states.step(before, each, facts, now_ms=commit.now_ms)
         assert reported is not None, "a report makes no attempt disappear"
-        attempt = reported
+        attempt = _with_node(reported, each, facts)
         if attempt != before:
             changed_by = each
     if rejected_by is not None and attempt.state is not first.state:
@@ -127,6 +130,13 @@ def _apply_reports(
     if changed_by is not None:
         _store_reported(commit, run, history, attempt, changed_by, _audit_cause(commit, worker, changed_by))
     return _result_of(decision, before, attempt)
+
+
+def _with_node(attempt: Attempt, report: AttemptReport, facts: Facts) -> Attempt:
+    """Return a pod's attempt with the node that its worker reports. A pod never moves, so the first one stays."""
+    if attempt.kind != "pod" or attempt.host is not None or not isinstance(report, Report) or report.host is UNSET:
+        return attempt
+    return replace(attempt, host=report.host) if is_from_its_ledger(attempt, report, facts) else attempt
 
 
 def _result_of(decision: Decision, before: Attempt, attempt: Attempt) -> OpResult:

@@ -47,6 +47,7 @@ Op = (
     | attempt_ops.ReportOp
     | attempt_ops.LoseOp
     | attempt_ops.ResumeOp
+    | attempt_ops.AdoptOp
     | attempt_ops.CloseOp
     | attempt_ops.RecordRollback
     | management_ops.ForgetOperations

@@ -118,6 +118,23 @@ class ResumeOp(Struct, frozen=True, tag="resume"):
     ledger: str
 
 
+class AdoptOp(Struct, frozen=True, tag="adopt"):
+    """Make a worker that has found an orphan's work the holder of that attempt.
+
+    Attributes:
+        row_revision: of the attempt when the owner judged it an orphan.
+        execution_id: of the work that it found; None if it held the attempt before and still follows the work.
+    """
+
+    run_id: str
+    attempt: int
+    worker: str
+    incarnation: str
+    ledger: str
+    row_revision: int
+    execution_id: str | None = None
+
+
 class CloseOp(Struct, frozen=True, tag="close"):
     """Expire a Pending run; refused before its start deadline."""
 

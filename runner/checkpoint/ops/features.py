@@ -123,3 +123,5 @@ class Feature(Enum):
     """Cluster time can be moved back. Its jumps are recorded, as is the time from which a job's delay counts."""
     CONDITIONS = 4
     """The event `condition`, for everything that needs an operator."""
+    ADOPTION = 4
+    """Another worker of the pool can take over a lost worker's pods and remote jobs."""

@@ -1,13 +1,20 @@
 """The cluster version that each operation and field requires (cluster/DESIGN.md, Versions)."""
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, get_args
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RecordRollback, RenderedNotification, ReportOp
+from fencepost.runner.checkpoint.ops.attempt_ops import (
+    AdoptOp,
+    ClaimOp,
+    LoseOp,
+    RecordRollback,
+    RenderedNotification,
+    ReportOp,
+)
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, SetWorkerPools
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
@@ -33,7 +40,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     WorkStranded,
 )
 from fencepost.runner.schedule_spec import CONDITION, STRANDED, Manual, OnNews, ScheduleSpec
-from fencepost.worker.protocol import ConfirmStopped, Finish, Interruption, Quiet
+from fencepost.worker.protocol import AnyReport, ConfirmStopped, Finish, Interruption, Quiet
 from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 
 FIRST_VERSION: Final = 1
@@ -83,6 +90,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (SetEnabled, "hold"): Feature.HELD_RUNS,
     (CancelOp, "only_pending"): Feature.CANCEL_IF_PENDING,
     (ClaimOp, "host"): Feature.HOSTS,
+    **{(report, "host"): Feature.HOSTS for report in get_args(AnyReport)},
+    AdoptOp: Feature.ADOPTION,
     AttestHostOp: Feature.HOSTS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
@@ -105,6 +114,8 @@ def downgrade(op: Op, version: int) -> Op:
         op = replace(op, report=replace(op.report, permanent=UNSET))
     if type(op) is ClaimOp and not Feature.HOSTS.is_in(version):
         op = replace(op, host=UNSET)
+    if type(op) is ReportOp and not Feature.HOSTS.is_in(version):
+        op = replace(op, report=replace(op.report, host=UNSET))
     match None if Feature.STORED_FACTS.is_in(version) else op:
         case ClaimOp():
             return replace(op, notification=UNSET)

@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     NOT_STARTED,
     REPORTS,
     Admit,
+    Adopt,
     Attest,
     Cancel,
     Claim,
@@ -41,6 +42,7 @@ from fencepost.runner.checkpoint.states.attempt_guards import (
     resolves_unknown,
 )
 from fencepost.runner.checkpoint.states.evidence import GONE, with_evidence, with_reported_liveness
+from fencepost.runner.checkpoint.states.former_holders import with_adopter
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED, claimed_attempt, restore_placeholder
 from fencepost.runner.checkpoint.states.stop_result import cancelled_reason
 from fencepost.worker.protocol import (
@@ -150,6 +152,13 @@ _ATTEST_GUARDS = (
     Reason.PERMIT_UNUSED,
     Reason.STILL_ALIVE,
 )
+_ADOPT_GUARDS = (
+    Reason.BOUND_TO_HOST,
+    Reason.GENERATION_DIFFERS,
+    Reason.ROW_CHANGED,
+    Reason.INCARNATION_RETIRED,
+    Reason.EXECUTION_DIFFERS,
+)
 _SAME_LEDGER = (Reason.LEDGER_DIFFERS, Reason.GENERATION_DIFFERS)
 _SAME_LEDGER_AND_EXECUTION = (*_SAME_LEDGER, Reason.EXECUTION_DIFFERS)
 _SAME_INCARNATION = (*_SAME_LEDGER, Reason.INCARNATION_DIFFERS)
@@ -225,6 +234,8 @@ MOVES: Final = MappingProxyType[Pair, Rule](
         # Not after the worker reported `cannot_tell`: that is final, and the poll may be stale.
         (_UNKNOWN, Resume): Transition((_ADMITTED, _ACCEPTED), (*_SAME_LEDGER, Reason.OUT_OF_SIGHT, Reason.RELEASED)),
         **{(state, Resume): Transition((state,), _LEDGER_MATCHES) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
+        (_ADMITTED, Adopt): Transition((_ADMITTED, _ACCEPTED), _ADOPT_GUARDS),
+        **{(state, Adopt): Transition((state,), _ADOPT_GUARDS) for state in (_ACCEPTED, _CANCELLING, _UNKNOWN)},
     }
 )
 
@@ -316,6 +327,8 @@ def _next_state(rule: Transition, attempt: Attempt, command: Command, facts: Fac
         return rule.to[not command.succeeded]
     if isinstance(command, Resume):
         return rule.to[attempt.execution_id is not None]
+    if isinstance(command, Adopt):
+        return rule.to[command.execution_id is not None]
     if attempt.is_delivery:
         return rule.to[-1]
     return rule.to[isinstance(command, Quiet) and resolves_unknown(command, facts)]
@@ -351,7 +364,7 @@ def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noq
         case Finish():
             result = (_SUCCEEDED if command.succeeded else _FAILED, _failure_reason(command), command.exit_code)
             same = (state, attempt.reason, attempt.exit_code) == result and attempt.ended_ms == command.ended_ms
-        case Admit() | Attest():
+        case Admit() | Adopt() | Attest():
             pass
         case Claim():
             same = state is _CLAIMED and _worker_identity(attempt) == (
@@ -414,6 +427,8 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
             return replace(
                 attempt, state=state, reason=reason, exit_code=exit_code, ended_ms=ended_ms, unresolved=False
             )
+        case Adopt():
+            return with_adopter(replace(attempt, state=state), command)
         case Forfeit():
             return replace(attempt, state=state, reason=NOT_CONSUMED, ended_ms=now_ms, unresolved=False)
         case HandOver(by=by):

@@ -111,6 +111,16 @@ class Resume(Struct, frozen=True, gc=False):
     ledger: str
 
 
+class Adopt(Struct, frozen=True, gc=False):
+    """Another worker takes over the attempt. The fields are as in `AdoptOp`."""
+
+    worker: str
+    incarnation: str
+    ledger: str
+    row_revision: int
+    execution_id: str | None
+
+
 class Attest(Struct, frozen=True, gc=False):
     """An attestation that the attempt has stopped, valid for one row revision.
 
@@ -137,7 +147,7 @@ class Restore(Struct, frozen=True, gc=False):
     generation: int
 
 
-Command = Claim | Admit | Fence | Cancel | AnyReport | Lose | Resume | Attest | Restore
+Command = Claim | Admit | Fence | Cancel | AnyReport | Lose | Resume | Adopt | Attest | Restore
 COMMANDS: Final[tuple[type[Command], ...]] = (
     Claim,
     Admit,
@@ -152,6 +162,7 @@ COMMANDS: Final[tuple[type[Command], ...]] = (
     Quiet,
     Lose,
     Resume,
+    Adopt,
     Attest,
     Restore,
 )
@@ -237,6 +248,7 @@ class Reason(IdentityEnum):
     RELEASED = "released"
     MAY_BE_ANSWERED = "may_be_answered"
     NOT_AWAITED = "not_awaited"
+    BOUND_TO_HOST = "bound_to_host"
 
 
 ENDPOINT_REASONS: Final = (Reason.ENDPOINT_OFF, Reason.ENDPOINT_RESTS, Reason.ENDPOINT_FULL)

@@ -8,6 +8,7 @@ from msgspec import UNSET
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt_commands import (
     Admit,
+    Adopt,
     Attest,
     Claim,
     Command,
@@ -18,12 +19,15 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Resume,
 )
 from fencepost.runner.checkpoint.states.evidence import ALIVE
+from fencepost.runner.checkpoint.states.former_holders import former_holders
 from fencepost.worker.protocol import GRANT_EXPIRY_S, Accept, ConfirmStopped, Finish, Forfeit, Quiet, Report
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 NO_ANSWER: Final = "no_answer"
 """Reason of a delivery attempt without a complete response."""
 
 _GRANT_EXPIRY_MS: Final = round(GRANT_EXPIRY_S * 1000)
+_OBSERVATIONS: Final = (Accept, Finish, ConfirmStopped, Quiet)
 
 
 def first_denial(
@@ -38,8 +42,14 @@ def first_denial(
 
 
 def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) -> bool:
-    """Return whether a report comes from the attempt's worker and ledger, in any incarnation."""
-    return facts.worker == attempt.worker and report.ledger == attempt.ledger
+    """Return whether a report comes from the attempt's worker and ledger, in any incarnation.
+
+    A former holder observes the same work, so what it reports of that work counts too. That it lost sight of the work,
+    or shut down, does not.
+    """
+    if facts.worker == attempt.worker and report.ledger == attempt.ledger:
+        return True
+    return isinstance(report, _OBSERVATIONS) and (facts.worker, report.ledger) in former_holders(attempt)
 
 
 def resolves_unknown(proof: Quiet, facts: Facts) -> bool:
@@ -50,7 +60,8 @@ def resolves_unknown(proof: Quiet, facts: Facts) -> bool:
 def permit_expiry_ms(attempt: Attempt) -> int:
     """Return when an unused launch permit expires; 0 if there is none or the worker has reported the job's status."""
     launched = attempt.execution_id is not None and attempt.kind != "pod"  # a pod is accepted while still gated
-    reported = launched or attempt.last_word is not None
+    # An adopter's report says nothing about the worker that has the permit.
+    reported = launched or (attempt.last_word is not None and attempt.adopted_from is None)
     return 0 if reported or attempt.admitted_ms is None else attempt.admitted_ms + _GRANT_EXPIRY_MS
 
 
@@ -86,6 +97,11 @@ def _is_not_awaited(attempt: Attempt, report: Report, facts: Facts, _: int) -> b
     """Return True unless the report is a late success of an unanswered delivery that its run still awaits."""
     was_lost = attempt.is_delivery and attempt.reason == NO_ANSWER
     return not (was_lost and facts.awaited and isinstance(report, Finish) and report.succeeded)
+
+
+def _is_other_pod(attempt: Attempt, adopt: Adopt, _: Facts, __: int) -> bool:
+    """Return whether the adopter found a pod other than the recorded one. A remote job has several addresses."""
+    return attempt.kind == "pod" and len({attempt.execution_id, adopt.execution_id} - {None}) > 1
 
 
 def _is_incomplete(_: Attempt, attest: Attest, __: Facts, ___: int) -> bool:
@@ -152,6 +168,13 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         Reason.STILL_ALIVE: lambda attempt, attest, _, __: (
             attest.despite is None and (attempt.last_word == ALIVE or attest.heard is not None)
         ),
+    },
+    Adopt: {
+        Reason.BOUND_TO_HOST: lambda attempt, *_: not TARGET_KINDS[attempt.kind].runs_elsewhere,
+        Reason.GENERATION_DIFFERS: _REPORT_GUARDS[Reason.GENERATION_DIFFERS],
+        Reason.ROW_CHANGED: lambda attempt, adopt, _, __: adopt.row_revision != attempt.revision,
+        Reason.INCARNATION_RETIRED: lambda _, __, facts, ___: facts.retired,
+        Reason.EXECUTION_DIFFERS: _is_other_pod,
     },
     Fence: {Reason.WORKER_DIFFERS: lambda attempt, fence, _, __: fence.worker not in {None, attempt.worker}},
     Lose: {Reason.MAY_BE_ANSWERED: _may_be_in_flight},

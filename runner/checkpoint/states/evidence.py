@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL, REPORTS, Attest, Command, Facts, Lose
+from fencepost.runner.checkpoint.states.former_holders import former_holders
 from fencepost.runner.checkpoint.states.stop_result import cancelled_reason, result_from_evidence
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import (
@@ -43,12 +44,14 @@ _decoder = msgspec.json.Decoder(tuple[int, str, str | None, dict[str, Any]])
 def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
     """Return the attempt with a report added to its evidence, unless a duplicate; the oldest are dropped to fit.
 
-    A report from the attempt's own ledger also updates `last_word`.
+    A report from the attempt's own ledger also updates `last_word`. A former holder's does too, unless it only says
+    that it lost sight of the work.
     """
     fact = attestation_fact(report) if isinstance(report, Attest) else report_fact(report)
     if isinstance(report, Report):
         same_ledger = (facts.worker, report.ledger) == (attempt.worker, attempt.ledger)
-        if same_ledger:
+        is_notable = not isinstance(report, CannotTell) or report.alive
+        if same_ledger or (is_notable and (facts.worker, report.ledger) in former_holders(attempt)):
             attempt = with_reported_liveness(attempt, report)
         if not same_ledger or report.incarnation != attempt.incarnation:
             # The ledger's id is never shown, because it authenticates reports.

@@ -20,7 +20,8 @@ _SELECT: Final = """
         IIF(op != 'claim' AND op != 'admit', fact, (
             SELECT IIF(
                 op = 'claim',
-                json_object('code', 'claimed', 'worker', worker, 'incarnation', incarnation),
+                json_object('code', 'claimed', 'worker', IFNULL(json_extract(adopted_from, '$.worker'), worker),
+                    'incarnation', IFNULL(json_extract(adopted_from, '$.incarnation'), incarnation)),
                 json_object('code', 'permitted', 'token', token)
             ) FROM attempts WHERE attempts.run_id = events.run_id AND n = events.attempt
         ))

@@ -4,6 +4,7 @@ import sqlite3
 from collections.abc import Iterable, Mapping
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
+from fencepost.runner.checkpoint.states.former_holders import former_workers
 from fencepost.runner.checkpoint.tables import queries
 
 AttemptKey = tuple[str, int]
@@ -54,10 +55,18 @@ class OpenAttempts:
 
 def _update_index(index: dict[str, dict[AttemptKey, Attempt]], attempt: Attempt) -> None:
     """Index the attempt under its worker, or remove it from `index` if it is finished or Unknown."""
-    key, of_worker = (attempt.run_id, attempt.n), index.setdefault(attempt.worker, {})
+    key = (attempt.run_id, attempt.n)
+    if attempt.adopted_from is not None:
+        for worker in former_workers(attempt):
+            _remove(index, worker, key)
     if attempt.ended_ms is None and attempt.state is not AttemptState.UNKNOWN:
-        of_worker[key] = attempt
+        index.setdefault(attempt.worker, {})[key] = attempt
     else:
-        of_worker.pop(key, None)
-        if not of_worker:
-            del index[attempt.worker]
+        _remove(index, attempt.worker, key)
+
+
+def _remove(index: dict[str, dict[AttemptKey, Attempt]], worker: str, key: AttemptKey) -> None:
+    if worker in index:
+        index[worker].pop(key, None)
+        if not index[worker]:
+            del index[worker]

@@ -93,7 +93,7 @@ _COUNT: Final = (
 
 _IMMUTABLE_ATTEMPT_COLUMNS: Final = (
     *("run_id", "n", "authority", "digest", "generation", "claimed_ms", "namespace"),
-    *("worker", "incarnation", "ledger", "owner", "epoch", "timeout_ms", "exempt"),
+    *("owner", "epoch", "timeout_ms", "exempt"),
 )
 """The immutable columns of an attempt."""
 

@@ -132,7 +132,7 @@ CREATE TABLE attempts (
     claimed_ms INTEGER NOT NULL, admitted_ms INTEGER, started_ms INTEGER, ended_ms INTEGER, cancelling_ms INTEGER,
     handed_by TEXT, handed_ms INTEGER, last_word TEXT, timeout_ms INTEGER, http_status INTEGER,
     kind TEXT NOT NULL, tail TEXT NOT NULL, evidence TEXT NOT NULL, revision INTEGER NOT NULL,
-    exempt INTEGER, rejected_by TEXT, host TEXT,
+    exempt INTEGER, rejected_by TEXT, host TEXT, adopted_from TEXT,
     PRIMARY KEY (run_id, n),
     CHECK (token IS NULL OR fenced = 0)
 ) STRICT, WITHOUT ROWID"""

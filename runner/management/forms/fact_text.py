@@ -24,6 +24,7 @@ LOSS_REASONS: Final = {
 # Released clients parse the names and identifiers in `why`, so keep their positions.
 _WHY: Final = {
     "acquired": "epoch {epoch}",
+    "adopted": "from {name} by {worker}/{incarnation}",
     "after": "run {run_id} succeeded",
     "attested": "attested by {attester}[, with all of incarnation {incarnation}][, for host {host}]",
     "backup": "from {voter}, up to log entry {index}",

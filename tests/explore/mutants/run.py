@@ -44,7 +44,10 @@ def checks(package: str, fault: Fault) -> Iterator[Check]:
         yield Check("search", ("tests.explore.search", fault.walk, "--first", "--jobs=1"), r"^  (\S.*)")
     if package == "product" and fault.left is None:
         known = () if fault.seed is None else (str(fault.seed),)
-        yield Check("simulator", ("tests.explore.mutants.hunt", str(SEEDS), SIMULATOR_CPU_S, *known), r"^(seed .*)")
+        kind = "adoption" if fault.hazard == "adoption" else "faults"
+        yield Check(
+            "simulator", ("tests.explore.mutants.hunt", kind, str(SEEDS), SIMULATOR_CPU_S, *known), r"^(seed .*)"
+        )
 
 
 def run_mutant(package: str, fault: Fault, *, every_check: bool = False) -> Verdict:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
+from tests.explore.simulate.adoption.plans import APPLY
 from tests.explore.simulate.faults import Faults
 from tests.explore.simulate.guests import Guests
 from tests.explore.simulate.loop import Incarnation
@@ -49,6 +50,7 @@ class ActionRunner:
             "clone": faults.clone,
             "rot": faults.corrupt_tables,
             "apply": operators.apply,
+            APPLY: operators.apply_elsewhere,
             "trigger": operators.trigger,
             "cancel": operators.cancel,
             "enable": operators.set_enabled,

@@ -60,7 +60,8 @@ class CauseChecker:
         """Report a violation unless the run's cancellation was requested or its schedule ever used `cancel_previous`."""
         rows = self._world.checker.rows
         asked = any(each.path == "/v1/cancel" and each.body["run_id"] == run_id for each in self._changes())
-        displaced = "cancel_previous" in rows.overlaps.policies[rows.runs[run_id]["schedule_id"]]
+        run = rows.runs.get(run_id)  # None if a restore lost it, perhaps with its schedule's policy
+        displaced = run is None or "cancel_previous" in rows.overlaps.policies[run["schedule_id"]]
         self._world.checker.report_all(what, promises.check_stop_cause((asked, displaced)))
 
     def _changes(self) -> Any:

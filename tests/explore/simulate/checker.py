@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 RUN_ID_LENGTH = 36  # characters
 _RUN_IDS = re.compile(r"[0-9a-f-]{36}")
+_NO_POD = ("pod", "not_started")  # the engine also gives this result for an attempt that never created its pod
 MAY_BE_SUBMITTED = frozenset({"Admitted", "Cancelling", "Unknown"})
 
 
@@ -83,7 +84,7 @@ class Checker:
         key = (row["run_id"], row["n"])
         work, submissions = self._world.work_of(key), len(self.submissions.get(key, ()))
         if work is None:
-            how: promises.Work = "refused" if submissions else "none"
+            how: promises.Work = "refused" if submissions or (row["kind"], row["reason"]) == _NO_POD else "none"
         elif work.alive:
             how = "alive"
         elif work.behaviour.loses_result:
@@ -170,7 +171,10 @@ class Checker:
     def _check_may_start(self, key: Key, row: Row) -> None:
         """Report a violation unless the attempt's state allows a launch."""
         state = row.get("state")
-        self.expect(state in MAY_BE_SUBMITTED, f"{key} starts, its attempt is {state} ({row.get('reason')})")
+        is_gated_pod = (state, row.get("kind")) == ("Accepted", "pod")
+        self.expect(
+            state in MAY_BE_SUBMITTED or is_gated_pod, f"{key} starts, its attempt is {state} ({row.get('reason')})"
+        )
 
     # ---- answers
 
@@ -259,6 +263,9 @@ class Checker:
 
     def _check_scope(self, op: Row, result: Row) -> None:
         """Check that an operation changed only rows in its caller's namespaces."""
+        if op["type"] == "adopt" and result["kind"] == "recorded":
+            namespace = self.rows.runs[op["run_id"]]["namespace"]
+            self.report_all(op["worker"], promises.check_scope(self._world.scope_of(op["worker"]), [namespace]))
         if "operation" in op:
             who = op["operation"]["principal"]
             touched = [self._namespace(name) for name in result.get("changed", ()) if name[:9] != "operation"]

@@ -174,10 +174,11 @@ class CrashTableChecker:
         if phase is None or not permitted or before is None or row["timeout_ms"] is not None:
             return  # a delivery attempt dies with its worker and is retried
         work = self._world.work_of(key)
-        addressable = work is not None and work.behaviour.addressable
+        addressable = row["kind"] == "pod" or (work is not None and work.behaviour.addressable)
         if phase == "reserved" or (phase == "consumed" and not addressable):
             # Its permit request was in flight, or its host rebooted.
             fits = state in PERMITTED_AND_LOST or state == "Admitted" or row["reason"] == "proved_quiet"
+            fits = fits or (row["kind"], row["reason"]) == ("pod", "not_started")  # no UID and no pod prove that
             self._world.checker.expect(fits, f"{key} was {phase} when its worker died, and is {state} {row['reason']}")
         if phase in {"consumed", "accepted"} and state in {"Succeeded", "Failed"}:
             self._world.checker.expect(addressable, f"{key} is {state}, nobody saw the end of what a dead worker ran")

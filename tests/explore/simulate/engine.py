@@ -4,6 +4,7 @@ Each job's behaviour is drawn from the seed, schedule, occurrence and attempt, s
 """
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from random import Random
 from typing import TYPE_CHECKING
@@ -115,6 +116,7 @@ class Machine:
         self._world, self.name = world, name
         self.works: dict[Key, Work] = {}
         self.boots = 1
+        self.on_exit: Callable[[Work], None] = lambda _: None
         self.cgroups: dict[str, Incarnation] = {}
         self.is_container = Random(f"{world.plan.seed} {name} is a container").random() < CONTAINERS
         self.confines_jobs = Random(f"{world.plan.seed} {name} confines its jobs").random() < CONFINED
@@ -162,6 +164,7 @@ class Machine:
             work.alive, work.exit_code = False, exit_code
             work.ended_ms = self._world.clocks[self.name].wall_ms()
             work.ended.set()
+            self.on_exit(work)
             self._world.note("work ends", host=self.name, run=work.key, exit=exit_code)
 
     def stop(self, work: Work, cause: StopCause = StopCause.CANCEL) -> None:
@@ -258,7 +261,7 @@ class SimulatedEngine:
         self._world.checker.submitted(self._machine.name, claim, token)
         if isinstance(claim.target, WebhookTarget):
             return self._send(claim)
-        behaviour = self._world.behaviour_of(claim)
+        behaviour = self._behaviour_of(claim)
         if behaviour.accepts == "loses the request":
             await asyncio.sleep(behaviour.submit_s)
             raise SubmissionUnknown("the connection broke")
@@ -268,7 +271,7 @@ class SimulatedEngine:
                 "no process is left, or no such program"
             )
         await asyncio.sleep(behaviour.submit_s / 2)
-        if self._world.clocks[self._machine.name].mono_s() > capability.expires_at_s:
+        if self._world.clocks[self._life.name].mono_s() > capability.expires_at_s:
             raise TemporarilyRefused("its permit is void")
         work = self._machine.start(claim, behaviour, self._life)
         await asyncio.sleep(behaviour.submit_s / 2)
@@ -276,6 +279,9 @@ class SimulatedEngine:
             work.given_up = True
             raise SubmissionUnknown("the connection broke")
         return SimulatedWork(self._machine, work)
+
+    def _behaviour_of(self, claim: Claim) -> Behaviour:
+        return self._world.behaviour_of(claim)
 
     def _send(self, claim: Claim) -> SimulatedWork:
         """Start a webhook delivery that dies with this worker. Unless lost, the request arrives halfway through."""

@@ -8,6 +8,7 @@ from fencepost.cluster.storage.disk_space import unlimited_space
 from fencepost.worker.admission.reports import pending_reports
 from fencepost.worker.ledger.row import LedgerRow
 from tests.explore.simulate.actions import ActionRunner
+from tests.explore.simulate.adoption.oracle import outstanding_elsewhere
 from tests.explore.simulate.conditions import LEFT_BY_WORK
 from tests.explore.simulate.operators import FRESH
 from tests.explore.simulate.overlaps import limit_of
@@ -129,6 +130,7 @@ class Healing:
             if row["state"] not in ENDED_RUN and not self._may_stay_unfinished(row)
         ]
         found += [f"work {work.key} is alive" for work in world.running_jobs() if not self._may_keep_running(work.key)]
+        found += outstanding_elsewhere(world)
         for host, process in world.live_workers.items():
             found += [
                 f"{host} has still to say: {row}" for row in process.ledger.unanswered() if self._is_outstanding(row)

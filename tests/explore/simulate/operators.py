@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.ids import uuid7
+from tests.explore.simulate.adoption.plans import elsewhere_file, has_pods
 from tests.explore.simulate.loop import Incarnation
 from tests.explore.simulate.network import Call, NoConnection, ResponseLost
 from tests.explore.simulate.schedule_files import (
@@ -57,6 +58,10 @@ class Operators:
         """Apply a variant of this tenant's schedule file."""
         drawn = schedule_file if self._namespace == HOME else neighbours_file
         await self.change("/v1/apply", drawn(self._world.plan.seed, variant))
+
+    async def apply_elsewhere(self) -> None:
+        """Apply the schedules of pods and remote jobs."""
+        await self.change("/v1/apply", elsewhere_file(self._world.plan.seed))
 
     async def trigger(self, name: str) -> None:
         """Trigger a manual run."""
@@ -244,6 +249,7 @@ class Operators:
                 DELIVERY,
                 *(OVERLAPPING if self._has_overlap_schedule else ()),
                 *(DEPENDENCY_CHAIN if self._has_dependencies else ()),
+                *("pqr" if has_pods(self._world.plan) else ()),
             )
             await self.enable_endpoints()
         for name in names:

@@ -18,7 +18,8 @@ Key = tuple[str, int]
 Row = dict[str, Any]
 
 HOLDING = frozenset({"Claimed", "Admitted", "Accepted", "Cancelling", "Unknown"})
-BOUND = ("worker", "incarnation", "ledger", "digest", "authority", "epoch")
+HOLDER = ("worker", "incarnation", "ledger")
+BOUND = ("digest", "authority", "epoch")
 
 
 class Rows:
@@ -184,7 +185,8 @@ class Rows:
         if before is None:
             self._check_new_attempt(key)
         else:
-            same = all(row[column] == before[column] for column in BOUND)
+            is_adoption = row["adopted_from"] != before.get("adopted_from") and row["kind"] in {"pod", "remote"}
+            same = all(row[column] == before[column] for column in (BOUND if is_adoption else (*HOLDER, *BOUND)))
             self._expect(same, f"attempt {key} is bound anew: {before} to {row}")
             ended = before["state"] in ENDED
             late = before["reason"] == promises.NO_ANSWER and row["state"] == "Succeeded"
@@ -257,9 +259,9 @@ class Rows:
             if row["scheduled_for_ms"] is not None:
                 self.occurrences.materialised(row, self._floors.get(row["schedule_id"], 0))
         elif before["state"] in ENDED_RUN and row["state"] != before["state"]:
-            delivers = row["endpoint"] is not None
+            may_reopen = row["endpoint"] is not None or self._world.checker.version > 1
             self._expect(
-                delivers or before["state"] != "Skipped", f"run {run_id} was Skipped and becomes {row['state']}"
+                may_reopen or before["state"] != "Skipped", f"run {run_id} was Skipped and becomes {row['state']}"
             )
             self._world.checker.causes.reopened(run_id)
         if (

@@ -14,6 +14,7 @@ from unittest.mock import patch
 from fencepost.runner.checkpoint.tables import cache
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.simulate.actions import ActionRunner
+from tests.explore.simulate.adoption.plans import draw_adoption
 from tests.explore.simulate.backlog.plans import draw_backlog
 from tests.explore.simulate.backlog.scenario import BacklogScenario
 from tests.explore.simulate.healing import Healing
@@ -37,6 +38,7 @@ DRAW = {
     "jobs": lambda seed: with_cache_size(draw_jobs(seed)),
     "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
     "reverts": draw_reverts,
+    "adoption": draw_adoption,
     "overload": draw_overload,
 }
 _SCENARIOS = {

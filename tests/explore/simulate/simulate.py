@@ -32,12 +32,13 @@ def run_one(kind, seed):
         return plan, [f"crashed: {traceback.format_exc(limit=-3)}"], {}
     if kind == "overload":
         counters = {"totals": {"launches": len(result.launched_ms)}}
-    elif kind != "faults":
+    elif plan.kind != "faults":
         counters = {"totals": result.oracle.counts + Counter(launches=len(result.oracle.launches()))}
     else:
         checker, seen = result.world.checker, result.world.coverage
         totals = {
             "submissions": len(checker.submissions),
+            "adopted attempts": sum(bool(row["adopted_from"]) for row in checker.rows.attempts.values()),
             "operations checked for linearizability": checker.linear.count(),
             "virtual seconds": round(result.world.loop.now_s - 1000),
             **{f"launches concurrent with live work of {what}": n for what, n in checker.beside.items()},

@@ -17,7 +17,15 @@ ROOT = Path(__file__).parents[3]
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("kind", "seeds"),
-    [("faults", 20), ("operations", 60), ("jobs", 60), ("backlog", 20), ("reverts", 60), ("overload", 2)],
+    [
+        ("faults", 20),
+        ("operations", 60),
+        ("jobs", 60),
+        ("backlog", 20),
+        ("reverts", 60),
+        ("adoption", 20),
+        ("overload", 2),
+    ],
 )
 def test_fresh_seeds_violate_nothing(record_property, kind, seeds):
     first = SystemRandom().randrange(10**9)

@@ -15,10 +15,13 @@ from fencepost.worker.engine.container import Container
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.worker import Worker
 from tests import promises
+from tests.explore.simulate.adoption.engines import engines_with_pods
+from tests.explore.simulate.adoption.plans import has_pods
 from tests.explore.simulate.engine import SimulatedEngine
 from tests.explore.simulate.hosts import CrashInjector
 from tests.explore.simulate.loop import Incarnation
@@ -119,10 +122,15 @@ class WorkerProcess:
         self._db = self.ledger._db
         self.ledger._db = LedgerFile(self._db, self.fuse)
         self.machine = world.machines[host_name]
+        engine, self._pods = SimulatedEngine(world, self.machine, self.life), None
+        if has_pods(world.plan):
+            engine, self._pods = engines_with_pods(self)
         self.worker = Worker(
             places=_slot_limits(world.plan),
             ledger=self.ledger,
-            engine=SimulatedEngine(world, self.machine, self.life),
+            engine=engine,
+            pods=self._pods,
+            serves=None if self._pods is None else TARGET_KINDS,
             admission=SimulatedHttp(self, world.urls, world.tokens[name]),
             clock=clock,
             randomness=self.random,
@@ -164,6 +172,8 @@ class WorkerProcess:
         """Run the worker until it exits, check that the exit had a cause, and kill the process."""
         why = "drained"
         try:
+            if self._pods is not None:
+                await self._pods.__aenter__()  # its tasks die with the process
             await self.worker.run()
         except (LedgerBroken, BaseExceptionGroup, Exception) as fault:  # noqa: BLE001 - any error kills the process
             why = repr(fault)

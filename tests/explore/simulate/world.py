@@ -15,6 +15,7 @@ from fencepost.cluster.storage.disk_space import unlimited_space
 from fencepost.worker.protocol import Claim
 from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.recording import History
+from tests.explore.simulate.adoption.kubernetes import ELSEWHERE, Kubernetes
 from tests.explore.simulate.backups import Backups
 from tests.explore.simulate.checker import Checker
 from tests.explore.simulate.conditions import ConditionChecker
@@ -86,6 +87,8 @@ class World:
         for name in hosts:
             self.network.hosts[name] = Host(name)
         self.machines = {name: Machine(self, name) for name in hosts if name.startswith("worker")}
+        self.clocks[ELSEWHERE], self.machines[ELSEWHERE] = self.clocks["desk"], Machine(self, ELSEWHERE)
+        self.kubernetes = Kubernetes(self, self.machines[ELSEWHERE])
 
     def _make_disks(self) -> None:
         members = {name: f"{rank:032x}" for rank, name in enumerate(self.voters, start=1)}
@@ -147,7 +150,7 @@ class World:
         """Set all wall clocks to within 0.3 s of the latest clock or committed time."""
         reached_s = (self.checker.rows.head.get("now_ms", 0) - EPOCH_MS) / 1000 - self.loop.now_s
         latest_s = max(reached_s, *(clock.skew_s for clock in self.clocks.values()))
-        for clock in self.clocks.values():
+        for clock in dict.fromkeys(self.clocks.values()):
             clock.skew_s = latest_s + self.random.uniform(-0.3, 0.3)
 
     # ---- voters
@@ -200,7 +203,7 @@ class World:
     def has_stopped(self, key: tuple[str, int], incarnation: str) -> bool:
         """Return whether an attempt's job is not running and its worker incarnation can no longer launch it."""
         work = self.work_of(key)
-        if work is not None and work.alive:
+        if (work is not None and work.alive) or self.kubernetes.may_start(key):
             return False
         for process in self.live_workers.values():
             if process.worker.incarnation == incarnation:

@@ -74,6 +74,7 @@ def test_every_guard_of_the_table_is_tested_here() -> None:
         Reason.HELD,
         Reason.OUT_OF_SIGHT,
         Reason.RELEASED,
+        Reason.BOUND_TO_HOST,  # tests/runner/owner/test_adoption.py
     }
     assert named == claimed | others
 

@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine.base import OutcomeUnknown, Refused, TemporarilyRefused, WorkRef, claim_to_store
+from fencepost.worker.engine.base import OutcomeUnknown, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.remote import PollSettings, RemoteEngine, RemoteJob
 from fencepost.worker.engine.remote_response import Job
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim
+from fencepost.worker.protocol.frozen_target import claim_to_store
 from tests.support.clock import VirtualClock, simulate
 from tests.support.commands import HostClock
 from tests.support.receiver import Received, receiver

@@ -7,6 +7,7 @@ from fencepost.worker.ledger.row import (
     TRANSITIONS,
     Acknowledge,
     AcknowledgeAccept,
+    Adopt,
     Command,
     Consume,
     Denied,
@@ -33,6 +34,7 @@ ENDED = Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=9)
 RECEIPT = Receipt(execution_id="x", started_ms=4)
 COMMANDS: list[Command] = [
     Reserve(BINDING, "x1"),
+    Adopt(BINDING, "pod", RECEIPT),
     Consume("i1", 7, 1.0, 60.0),
     Fence("why"),
     RecordPermit(exists=True),
@@ -50,7 +52,7 @@ ROWS: list[LedgerRow | None] = [None, *(replace(ROW, state=state) for state in R
 
 # Written out a second time, by hand: what each state lets happen.
 ALLOWED = {
-    None: "Reserve>reserved",
+    None: "Reserve>reserved Adopt>accepted",
     RowState.RESERVED: "Consume>consumed Fence>fenced RecordStop>fenced MarkLost>lost",
     RowState.CONSUMED: "StoreReceipt>accepted StoreOutcome>ended RecordStop>consumed MarkLost>lost",
     RowState.ACCEPTED: "AcknowledgeAccept>accepted StoreOutcome>ended RecordStop>accepted RecordHistory>accepted MarkLost>lost",

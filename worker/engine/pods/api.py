@@ -11,14 +11,14 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import aiohttp
 import msgspec
 
 from fencepost.worker.engine.masking import mask_text
 from fencepost.worker.engine.outgoing import describe_error, read_limited
-from fencepost.worker.engine.pods.model import FINALIZER, GATE, Event, Metadata, Pod, Resource
+from fencepost.worker.engine.pods.model import FINALIZER, GATE, Event, Metadata, Node, Pod, Resource
 from fencepost.worker.engine.pods.settings import KubernetesSettings
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol.retry_after import retry_after_ms
@@ -42,6 +42,8 @@ REQUIRED_PERMISSIONS: Final = (
 )
 """The verbs and resources that this module uses in each Kubernetes namespace."""
 OPTIONAL_PERMISSIONS: Final = (("list", "events"),)
+
+_R = TypeVar("_R", bound=Resource)
 
 
 class ApiError(Exception):
@@ -110,9 +112,16 @@ class PodApi:
 
     async def get(self, namespace: str, name: str) -> Pod | None:
         """Return a pod's latest version, or None if it does not exist."""
+        return await self._get_object(f"{_pods_path(namespace)}/{name}", Pod)
+
+    async def get_node(self, name: str) -> Node | None:
+        """Return a node, or None if it does not exist."""
+        return await self._get_object(f"/api/v1/nodes/{name}", Node)
+
+    async def _get_object(self, path: str, kind: type[_R]) -> _R | None:
         try:
-            async with self._request("GET", f"{_pods_path(namespace)}/{name}") as body:
-                return msgspec.json.decode(await body.read(), type=Pod)
+            async with self._request("GET", path) as body:
+                return msgspec.json.decode(await body.read(), type=kind)
         except ApiError as error:
             if error.status == HTTPStatus.NOT_FOUND:
                 return None

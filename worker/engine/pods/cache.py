@@ -1,4 +1,4 @@
-"""A local copy of a worker's pods, maintained with one watch per Kubernetes namespace."""
+"""A local copy of the pods of all workers, maintained with one watch per Kubernetes namespace."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
@@ -33,11 +33,15 @@ class PodCache:
     def __init__(
         self, api: PodApi, worker: str, namespaces: Iterable[str], changed: Callable[[AttemptKey], None]
     ) -> None:
-        """Prepare to watch the pods labelled `worker`. `changed` is called for each updated or removed entry."""
+        """`worker` is this ledger's label. `changed` is called for each updated or removed entry."""
         self.pods: dict[AttemptKey, Pod] = {}
         self.namespaces = frozenset(namespaces)
-        self._api, self._selector, self._changed = api, f"{WORKER_LABEL}={worker}", changed
+        self._api, self._worker, self._changed = api, worker, changed
         self._failures = dict.fromkeys(self.namespaces, "the Kubernetes API has not responded yet")
+
+    def is_own(self, pod: Pod) -> bool:
+        """Return whether a pod was created from this worker's ledger."""
+        return pod.metadata.labels.get(WORKER_LABEL) == self._worker
 
     def is_synced(self, namespace: str) -> bool:
         """Return whether a namespace was listed and its watch has not failed since."""
@@ -55,6 +59,11 @@ class PodCache:
         if pod is not None and pod.wait_cause != cause and is_waiting_silently(pod):
             self._store(replace(pod, wait_cause=cause), exists=True)
 
+    def mark_node_out_of_service(self, key: AttemptKey) -> None:
+        """Set a pod's `is_node_out_of_service`, which its later versions keep."""
+        if (pod := self.pods.get(key)) is not None:
+            self._store(replace(pod, is_node_out_of_service=True), exists=True)
+
     async def follow(self, namespace: str) -> None:
         """List and watch a namespace until cancelled, listing again after any failure or an expired watch."""
         delays = retry_delays()
@@ -62,7 +71,7 @@ class PodCache:
             try:
                 version = await self._relist(namespace)
                 while True:
-                    async for event, pod in self._api.watch(namespace, self._selector, version):
+                    async for event, pod in self._api.watch(namespace, WORKER_LABEL, version):
                         version, delays = pod.metadata.resource_version, retry_delays()
                         self._store(pod, exists=event != "DELETED")
                     await asyncio.sleep(_FIRST_DELAY_S)  # in case a proxy closes every watch at once
@@ -74,7 +83,7 @@ class PodCache:
 
     async def _relist(self, namespace: str) -> str:
         """Replace a namespace's entries, mark it as synced and return the version to watch from."""
-        listed, version = await self._api.list_pods(namespace, self._selector)
+        listed, version = await self._api.list_pods(namespace, WORKER_LABEL)
         for pod in [each for each in self.pods.values() if each.metadata.namespace == namespace]:
             self._store(pod, exists=False)
         for pod in listed:
@@ -87,10 +96,14 @@ class PodCache:
         key = attempt_of(pod)
         if key is None:
             return
+        previous = self.pods.get(key)
+        if previous is not None and self.is_own(previous) and not self.is_own(pod):
+            return  # an attempt has one creator, so this is not its pod
         if exists:
-            previous = self.pods.get(key)
             if previous is not None and previous.wait_cause and not pod.wait_cause and is_waiting_silently(pod):
                 pod = replace(pod, wait_cause=previous.wait_cause)
+            if previous is not None and previous.is_node_out_of_service and previous.execution_id == pod.execution_id:
+                pod = replace(pod, is_node_out_of_service=True)
             self.pods[key] = pod
         else:
             self.pods.pop(key, None)

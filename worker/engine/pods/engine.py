@@ -17,6 +17,7 @@ from fencepost.worker.engine.pods.log_copy import LogCopy
 from fencepost.worker.engine.pods.logs import LogBudget, PodLog
 from fencepost.worker.engine.pods.manifest import build_manifest, unsafe_mutation, worker_label
 from fencepost.worker.engine.pods.model import AttemptKey, Pod
+from fencepost.worker.engine.pods.nodes import NodeMonitor
 from fencepost.worker.engine.pods.settings import AllowRule, choose_identity
 from fencepost.worker.engine.pods.status_text import describe
 from fencepost.worker.engine.pods.waits import WaitMonitor
@@ -31,7 +32,7 @@ _MAX_CREATIONS: Final = 8
 
 
 class PodEngine:
-    """Runs attempts as Kubernetes pods. Implements `base.Engine`.
+    """Runs attempts as Kubernetes pods. Implements `base.Engine` and `base.Locator`.
 
     As an async context manager, it watches the allowed namespaces and finally closes `api`. Pods keep running.
     """
@@ -39,7 +40,7 @@ class PodEngine:
     def __init__(
         self, api: PodApi, allow: Sequence[AllowRule], *, ledger_id: str, data_dir: Path, clock: Clock, timing: Timing
     ) -> None:
-        """Prepare a cache of this ledger's pods in the allowed namespaces. Watches start in `__aenter__`."""
+        """Prepare a cache of the pods in the allowed namespaces. Watches start in `__aenter__`."""
         self._allow, self._clock, self._worker = allow, clock, worker_label(ledger_id)
         self.api = api
         self.cache = PodCache(api, self._worker, (rule.kubernetes_namespace for rule in allow), self._wake_job)
@@ -52,7 +53,7 @@ class PodEngine:
     async def __aenter__(self) -> Self:
         """Start watching pods in each allowed Kubernetes namespace."""
         loop = asyncio.get_running_loop()
-        self._watches: list[asyncio.Task[None]] = []
+        self._watches = [loop.create_task(NodeMonitor(self.api, self.cache).run())]
         for namespace in self.cache.namespaces:
             waits = WaitMonitor(self.api, self.cache, self._clock, namespace)
             self._watches += [loop.create_task(self.cache.follow(namespace)), loop.create_task(waits.run())]
@@ -122,8 +123,19 @@ class PodEngine:
             raise TemporarilyRefused(f"the pod could not be created: {why}") from None
 
     def reattach(self, ref: WorkRef) -> PodJob:
-        """Follow an earlier incarnation's pod. If it is still gated, it is deleted instead of started."""
+        """Follow the pod of an earlier incarnation or a lost worker. If it is still gated, it is deleted instead of started."""
         return self._register_job((ref.run_id, ref.attempt), ref.execution_id, ref.consumed_ms or self._clock.wall_ms())
+
+    async def locate(self, ref: WorkRef) -> str | None:
+        """Return the execution ID of an orphan's pod, if this worker can see it.
+
+        Without a recorded UID, the pod must have lost its gate, because a worker lifts only one per attempt. A gated
+        pod could be a duplicate, or its worker could create another after its deletion.
+        """
+        pod = self._cached_pod(ref)
+        if pod is None or not self.cache.is_synced(pod.metadata.namespace):
+            return None
+        return None if ref.execution_id is None and pod.is_gated else pod.execution_id
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return a lost pod's outcome once it is proven. Until then, enforce its timeout and stop in the background."""

@@ -146,7 +146,7 @@ class PodJob:
         cache = self._context.cache
         pod = cache.pods.get(self._key)
         if self._execution_id is None:
-            if pod is None:
+            if pod is None or not cache.is_own(pod):
                 cache.require_synced(*cache.namespaces)
                 return None
             self._execution_id = pod.execution_id
@@ -242,6 +242,7 @@ class PodJob:
             evidence=evidence if log_failure is None else f"{evidence}; logs are incomplete: {log_failure}",
             output_sizes=(self._log.size, 0),
             output_loss=self._log.loss,
+            host=pod.spec.node_name,
         )
         return apply_verdict(observed, "pod", ending, cause)
 

@@ -10,6 +10,7 @@ WORKER_LABEL: Final = "fencepost/worker"
 RUN_LABEL: Final = "fencepost/run-id"
 ATTEMPT_LABEL: Final = "fencepost/attempt"
 TIMEOUT_ANNOTATION: Final = "fencepost/timeout-ms"
+OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 
 _PLACEHOLDER_REASONS: Final = frozenset({"ContainerStatusUnknown", "Unknown"})
 """The kubelet and containerd report these, with an invented exit code, for a container whose exit they missed."""
@@ -134,13 +135,37 @@ class Event(Resource, frozen=True):
     event_time: str | None = None
 
 
+class Taint(Resource, frozen=True):
+    """A node's taint."""
+
+    key: str = ""
+
+
+class NodeSpec(Resource, frozen=True):
+    """A node's spec."""
+
+    taints: tuple[Taint, ...] = ()
+
+
+class Node(Resource, frozen=True):
+    """A node."""
+
+    spec: NodeSpec = NodeSpec()
+
+    @property
+    def is_out_of_service(self) -> bool:
+        """Whether someone has declared that the node is shut down."""
+        return any(each.key == OUT_OF_SERVICE for each in self.spec.taints)
+
+
 class Pod(Resource, frozen=True):
-    """One version of a pod. `wait_cause` is not an API field; see `waits`."""
+    """One version of a pod. `wait_cause` and `is_node_out_of_service` are not API fields; see `waits` and `nodes`."""
 
     metadata: Metadata
     spec: Spec = Spec()
     status: Status = Status()
     wait_cause: str = ""
+    is_node_out_of_service: bool = False
 
     @property
     def qualified_name(self) -> str:

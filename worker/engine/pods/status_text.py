@@ -29,6 +29,8 @@ def updated_history(history: Mapping[str, str], pod: Pod, waits: str, now: str) 
 
 def problems(pod: Pod) -> Iterator[str]:
     """Yield the reasons that Kubernetes gives for delaying or interrupting a pod."""
+    if pod.is_node_out_of_service:
+        yield "its node was tainted out-of-service, which does not prove that the node is off"
     scheduled, disruption = pod.condition("PodScheduled"), pod.condition("DisruptionTarget")
     if scheduled.status == "False" and scheduled.reason != "SchedulingGated":
         yield f"cannot be scheduled{_format_cause(scheduled.reason, scheduled.message)}"

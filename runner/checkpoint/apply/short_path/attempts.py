@@ -97,7 +97,7 @@ def report(commit: Commit, op: ReportOp) -> OpResult | None:
         return None
     attempt = commit.cache.attempts(run.run_id)[-1]
     reporter = (sent.attempt, op.worker, sent.ledger, commit.head.generation)
-    if reporter != (attempt.n, attempt.worker, attempt.ledger, attempt.generation):
+    if reporter != (attempt.n, attempt.worker, attempt.ledger, attempt.generation) or sent.host is not UNSET:
         return None
     if type(sent) is Finish:
         return _succeed(commit, run, attempt, sent)

@@ -1,0 +1,63 @@
+"""A claim, and the values that it binds an attempt to."""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from fencepost.worker.protocol.targets import Endpoint, Target
+
+NOTIFICATION_PREFIX: Final = "notice/"
+"""The prefix reserved for occurrences of notifications."""
+
+Id = Annotated[str, Meta(max_length=64)]
+
+
+class Binding(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
+    """The values that a claim binds an attempt to. A permit requires an exact match with the stored binding.
+
+    The numbers need no upper bound, because any mismatch is denied.
+
+    Attributes:
+        occurrence: `scheduled_for` as text, or `manual/` and the trigger id.
+        digest: lower-case hex sha256 of the frozen target.
+        authority: execution authority: the pool the worker's credential must be bound to.
+    """
+
+    cluster_id: Id
+    generation: int
+    namespace: Id
+    schedule_id: Id
+    occurrence: Annotated[str, Meta(max_length=128)]
+    run_id: Id
+    attempt: Annotated[int, Meta(ge=1)]
+    owner: Id
+    epoch: int
+    worker: Id
+    incarnation: Id
+    ledger: Id
+    digest: Id
+    authority: Id
+
+    @property
+    def is_notification(self) -> bool:
+        return self.occurrence.startswith(NOTIFICATION_PREFIX)
+
+
+class Claim(Struct, frozen=True):
+    """An open claim, sent by the owner to the assigned worker.
+
+    Attributes:
+        schedule: the schedule's name (its id is in the binding).
+        scheduled_for: value of FENCEPOST_SCHEDULED_FOR: the scheduled time, or the trigger time of a manual run.
+        idempotency_key: lower-case hex sha256 of schedule_id and occurrence.
+        not_before_ms: earliest time of a permit.
+        endpoint: destination of a webhook or remote job; None for other work.
+    """
+
+    binding: Binding
+    schedule: str
+    scheduled_for: str
+    idempotency_key: str
+    target: Target
+    not_before_ms: int
+    endpoint: Endpoint | None = None
