@@ -306,14 +306,9 @@ class Worker:
         await self._wait_until_empty(lambda: killed & self.live, plan.flush_s / 2)
         await self._wait_until_empty(self._attempts_to_await, signalled_s + plan.linger_s - now_s())
 
-    @property
-    def _is_host_shutdown(self) -> bool:
-        """Whether the host or container stops together with this process."""
-        return self.plan.stops_jobs
-
     def _survives(self, active: ActiveAttempt) -> bool:
         """Return whether the attempt's work can keep running after this shutdown."""
-        return active.outlives_worker and not (self._is_host_shutdown and active.kind in _RUNS_ON_HOST)
+        return active.outlives_worker and not (self.plan.stops_jobs and active.kind in _RUNS_ON_HOST)
 
     def _attempts_to_await(self) -> list[Key]:
         """Return the attempts that shutdown waits for: all except those that are handed over."""

@@ -170,5 +170,7 @@ def test_rollouts_under_long_jobs_need_no_attestation_and_repeat_nothing(shop):
     (shop.host / "let_go").touch()
     for run in shop.wait_for_runs("rolled", "Succeeded"):
         assert [each["state"] for each in run["attempts"]] == ["Failed"] * ROLLOUTS + ["Succeeded"]
+        history = shop.run(f"fencepost events --run {run['run_id']} --limit 1000 --json")
+        assert '"Succeeded"' in history
+        assert '"Unknown"' not in history
     assert shop.effects() == {task: ["start", "cleanup"] * ROLLOUTS + ["start", "done"] for task in TASKS}
-    assert "Unknown" not in shop.run("fencepost events --limit 1000 --json")
