@@ -5158,7 +5158,8 @@ components:
           description: the latest of them.
           type: string
         error:
-          description: that run's last line of output; null if there is none or the caller may not read it.
+          description: that run's exception or last line of output; null if there is none or the caller may not
+            read it.
           type:
           - string
           - 'null'

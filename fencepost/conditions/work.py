@@ -132,7 +132,8 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
     explained |= {each.name.replace("/", "/endpoint:", 1) for each in status.held_up}
     for each in status.failing_tasks:
         what = each.task.replace("endpoint:", "endpoint ", 1) if ":" in each.task else f"task {each.task}"
-        error = f", the latest with: {each.error.removesuffix('.')}" if each.error else ""
+        # Backticks would present the job's text as a suggested command.
+        error = f", the latest with: {each.error.removesuffix('.')}".replace("`", "'") if each.error else ""
         listing = f"fencepost jobs --namespace {each.namespace} --state Failed"
         yield Finding(
             f"{each.failed:,} jobs of {what} in {each.namespace} failed{error}.",

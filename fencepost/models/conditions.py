@@ -36,7 +36,7 @@ class FailingTaskForm(Struct, frozen=True):
         task: its name; `endpoint:NAME` for webhook jobs.
         failed: counted up to 10,000, or to 1,000 if many tasks fail.
         run_id: the latest of them.
-        error: that run's last line of output; null if there is none or the caller may not read it.
+        error: that run's exception or last line of output; null if there is none or the caller may not read it.
     """
 
     namespace: str

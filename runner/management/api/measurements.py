@@ -15,6 +15,7 @@ from fencepost.models.conditions import (
     SurveyForm,
     UnresolvedHostForm,
 )
+from fencepost.models.wording import failure_line
 from fencepost.runner.checkpoint.apply.jobs import MAX_JOB_BYTES, MAX_JOBS
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
 from fencepost.runner.checkpoint.states.evidence import ALIVE
@@ -70,10 +71,9 @@ def failing_worker_forms(found: Failures, principal: Principal) -> Iterator[Fail
 
 
 def _last_error(db: sqlite3.Connection, run_id: str, principal: Principal) -> str | None:
-    """Return the last line of a run's output, if the principal may read it."""
+    """Return the line of a run's output that explains its failure, if the principal may read it."""
     attempts = queries.attempts(db, run_id) if may_read_output(principal) else []
-    lines = attempts[-1].tail.strip().splitlines() if attempts else []
-    return lines[-1][:MAX_ERROR_CHARS] if lines else None
+    return (failure_line(attempts[-1].tail)[:MAX_ERROR_CHARS] if attempts else "") or None
 
 
 def unresolved_forms(db: sqlite3.Connection, principal: Principal) -> list[UnresolvedHostForm]:

@@ -1,7 +1,11 @@
 import pytest
 
+from fencepost.cluster.storage import disk_space
 from fencepost.conditions import find_conditions, health, summarize
+from fencepost.conditions import voters as voter_conditions
 from fencepost.models.cluster import StatusForm
+from fencepost.runner.checkpoint.ops.results import NotificationEvent
+from fencepost.runner.notification_text import event_text
 from tests.support.responses import build
 
 DOWN = {"connected": False, "suffrage": None}
@@ -135,6 +139,11 @@ def test_healthy_states(fields):
             "snapshot_space",
             "node3 has 150 MiB free, but snapshots and backups need 198 MiB",
         ),
+        (
+            {"failing_tasks": [{"namespace": "a", "task": "endpoint:shop", "failed": 2_000, "error": "run `rm -rf`"}]},
+            "task_failing",
+            "2,000 jobs of endpoint shop in a failed, the latest with: run 'rm -rf'.",
+        ),
         ({"untold": ["ops/on-call"]}, "notification", "ops/on-call"),
     ],
 )
@@ -159,3 +168,12 @@ def test_one_low_disk_of_three_does_not_block_work():
 
 def test_a_refused_worker_is_not_also_reported_as_unseen():
     assert health.unseen_workers(status(unheard=["w1", "w2"], refused={"w2": "wrong generation"})) == ["w1"]
+
+
+def test_the_disk_reserve_is_that_of_the_voters():
+    assert voter_conditions.LOW_DISK_BYTES == disk_space.LOW_BYTES
+
+
+def test_a_notification_cannot_mention_anyone():
+    event = NotificationEvent("condition", "", "x", 0, severity="warning", text="<!channel> @here\nBcc: a. Next.")
+    assert event_text(event) == "Warning: (!channel) @\u200bhere Bcc: a. Next."

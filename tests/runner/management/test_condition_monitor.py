@@ -359,3 +359,11 @@ async def test_a_rollback_is_notified_although_it_halts_the_cluster(one, worker)
     with suppress(NotApplied):
         await one.admission.poll(witness.principal, poll)
     assert alerts(await serve(worker, 25)) == [("trigger", "rollback")]
+
+
+@scenario
+async def test_below_cluster_version_4_only_the_released_events_are_proposed(one, worker):
+    one.node.cluster_version = 3
+    reporting(worker, Resources(free_inodes=0))
+    assert await serve(worker, 60) == []
+    assert (names(one), status(one).notifies_conditions) == (["worker_disk"], None)

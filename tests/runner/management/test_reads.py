@@ -347,10 +347,12 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
         "caller", "cluster_id", "generation", "cluster_version", "node", "role", "owner", "epoch", "revision", "term", "applied_index",
         "voters", "workers", "unheard", "refused", "uncalled", "runs", "waiting_pools", "clock", "now", "tzdata", "frozen", "timing", "trouble", "held_up", "uncovered_namespaces", "untold",
         "backup", "overloaded", "stranded", "redirected", "blocked_pools",
-        "unresolved", "troubled", "certificates", "rollback", "rollback_reports",
+        "unresolved", "troubled", "certificates", "rollback", "rollback_reports", "missing", "survey", "conditions",
+        "unresolved_hosts", "past_timeout", "failing_tasks", "failing_workers", "quotas", "notifies_conditions",
     }  # fmt: skip
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}
     linked |= {"disk_low": False, "disk_full": False, "version": None, "clock_ahead_s": None, "tzdata": None}
+    linked |= {"behind": False, "free_bytes": None, "data_bytes": None}
     assert other["voters"][1] == linked
     owner.node.linked_disk = ""
     gone = decoded(await owner.ask("GET", "/v1/status"))["voters"][1]
