@@ -7,7 +7,7 @@ from pathlib import Path
 
 from fencepost import task
 
-DAEMON = "env -i setsid sh -c 'while sleep 0.05; do echo >> heartbeat; done' >/dev/null 2>&1 &"
+DAEMON = "env -i setsid sh -c 'until [ -e let_go ]; do echo >> heartbeat || exit; sleep 0.05; done' >/dev/null 2>&1 &"
 """It leaves its parent, session and environment behind."""
 
 
