@@ -367,3 +367,12 @@ async def test_below_cluster_version_4_only_the_released_events_are_proposed(one
     reporting(worker, Resources(free_inodes=0))
     assert await serve(worker, 60) == []
     assert (names(one), status(one).notifies_conditions) == (["worker_disk"], None)
+
+
+@scenario
+async def test_a_new_owner_waits_for_its_workers_before_it_resolves_their_alerts(one, worker):
+    reporting(worker, Resources(free_inodes=0))
+    assert len(await serve(worker, 50)) == 1
+    await fail_over(one, worker)
+    await asyncio.sleep(25)
+    assert await serve(worker, 100) == []
