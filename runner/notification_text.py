@@ -164,7 +164,7 @@ def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, obje
     payload = {
         "summary": _headline_and_advice(event)[0],
         "source": _shortened(event.subject, _PAGERDUTY_KEY_CHARS),
-        "severity": event.severity or ("info" if event.kind == "test" else "error"),
+        "severity": event.detail.severity if event.detail else "info" if event.kind == "test" else "error",
         "timestamp": format_timestamp(event.at_ms),
         "class": _ALL_TYPES[event.kind],
         "custom_details": _event_json(event),
@@ -216,12 +216,12 @@ def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
 
 def _condition_text(event: NotificationEvent) -> tuple[str, str]:
     """Return a condition's first sentence and the rest, on one line. Names from workers cannot mention anyone."""
-    if event.is_over:
+    if event.detail is None:
         name, _, subject = event.of.partition("/")
         about = "/".join(filter(None, (event.namespace, subject)))
         text = f"Resolved: {name}" + (f" ({_shortened(about, _NAME_CHARS)})" if about else "")
     else:
-        text = f"{event.severity.capitalize()}: {event.text}"
+        text = f"{event.detail.severity.capitalize()}: {event.detail.text}"
     headline, _, advice = " ".join(text.split()).translate(_NO_MENTIONS).partition(". ")
     return headline.removesuffix("."), advice
 
@@ -253,7 +253,7 @@ def _event_json(event: NotificationEvent) -> dict[str, object]:
         "reason": event.reason,
         "exit_code": event.exit_code,
         "http_status": event.http_status,
-        "severity": event.severity or None,
+        "severity": event.detail and event.detail.severity,
         "is_over": event.is_over or None,
         "text": event_text(event),
     }

@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freez
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notification_run
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
+from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, ConditionChanged, Overdue, WorkStranded
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
 from fencepost.runner.checkpoint.states import run as run_states
@@ -179,7 +179,7 @@ def on_condition_changed(commit: Commit, op: ConditionChanged) -> OpResult:
     if is_change := _record_problem(commit, key, is_over=op.is_over):
         of = f"{op.name}/{op.subject}" if op.subject else op.name
         event = NotificationEvent(CONDITION, op.namespace, of, commit.now_ms, count=op.count, reason=op.name)
-        event = replace(event, is_over=op.is_over, severity=op.severity, text=op.text)
+        event = replace(event, is_over=op.is_over, detail=None if op.is_over else ConditionDetail(op.severity, op.text))
         if op.rule_id == LOG:
             commit.emit(event)
         elif rule is not None:

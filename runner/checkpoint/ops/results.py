@@ -18,8 +18,17 @@ Kind = Literal[
 ]
 
 
+class ConditionDetail(Struct, frozen=True):
+    """A condition's severity, and its cause and next step as text."""
+
+    severity: str
+    text: str
+
+
 class NotificationEvent(Struct, frozen=True, omit_defaults=True):
     """An event that notification rules can subscribe to.
+
+    It must not get a 16th field: msgspec would then encode every event with a longer header, which changes its hash.
 
     Attributes:
         kind: an `EventType`, or `test`.
@@ -34,8 +43,7 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
         http_status: of the endpoint's last response.
         output: the tail of a failed job's output.
         is_over: a cluster problem has ended.
-        severity: of a condition.
-        text: a condition's cause and next step.
+        detail: set when a condition begins.
         host: where the work of an Unknown run was running, if that is recorded.
     """
 
@@ -52,8 +60,7 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
     http_status: int | None = None
     output: str = ""
     is_over: bool = False
-    severity: str = ""
-    text: str = ""
+    detail: ConditionDetail | None = None
     host: str | None = None
 
     @property

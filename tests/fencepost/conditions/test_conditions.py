@@ -4,7 +4,7 @@ from fencepost.cluster.storage import disk_space
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.conditions import voters as voter_conditions
 from fencepost.models.cluster import StatusForm
-from fencepost.runner.checkpoint.ops.results import NotificationEvent
+from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.notification_text import event_text
 from tests.support.responses import build
 
@@ -175,5 +175,7 @@ def test_the_disk_reserve_is_that_of_the_voters():
 
 
 def test_a_notification_cannot_mention_anyone():
-    event = NotificationEvent("condition", "", "x", 0, severity="warning", text="<!channel> @here\nBcc: a. Next.")
+    event = NotificationEvent(
+        "condition", "", "x", 0, detail=ConditionDetail("warning", "<!channel> @here\nBcc: a. Next.")
+    )
     assert event_text(event) == "Warning: (!channel) @\u200bhere Bcc: a. Next."
