@@ -10,6 +10,7 @@ from pathlib import Path
 from bench.peers import comparison, etcd
 from bench.scenarios import (
     backlog,
+    bulk,
     cold_start,
     commands,
     consoles,
@@ -43,7 +44,7 @@ from bench.support.table import print_line
 
 SLOTS = 200
 TASK_SLOTS = 1_000
-DEFAULT_SCENARIOS = ("throughput", "failover", "restart", "calendar")
+DEFAULT_SCENARIOS = ("throughput", "failover", "bulk", "restart", "calendar")
 OPTIONAL_SCENARIOS = (
     "path",
     "overload",
@@ -105,6 +106,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
     parser.add_argument("--idle", type=int, default=20, help="idle, waiting, pods: seconds to measure")
     parser.add_argument("--pending", type=int, default=100_000, help="submissions: jobs to submit")
+    parser.add_argument("--matches", type=int, default=10_000, help="bulk: jobs to cancel, and to rerun")
     parser.add_argument("--due", type=int, default=10_000, help="backlog: jobs due at once")
     parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
     parser.add_argument("--pods", type=int, default=1_000, help="pods: running pods")
@@ -138,6 +140,9 @@ def measure(options: Namespace, folder: Path) -> None:
     if "failover" in scenarios:
         print_line(f"\n## Failover: median (min-max) of {options.faults}")
         failover.run(folder, options.faults, with_etcd=with_etcd)
+    if "bulk" in scenarios:
+        print_line("\n## Bulk cancellation and rerun\n")
+        bulk.run(folder, options.matches)
     if "restart" in scenarios:
         print_line("\n## Restart with a large state")
         restart.run(folder, options.rows, options.restarts, options.warm, options.seconds)

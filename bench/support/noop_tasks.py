@@ -17,6 +17,13 @@ async def noop(_: Run) -> None:
     """Return at once."""
 
 
+@task("bench.fails_once")
+async def fails_once(run: Run) -> None:
+    """Fail the first attempt."""
+    if run.attempt == 1:
+        raise ConnectionError("the bank is down")
+
+
 @task("bench.brief")
 async def brief(_: Run) -> None:
     """Hold a slot for 50 ms."""

@@ -216,7 +216,7 @@ class Product:
             )
 
     @staticmethod
-    def _call_with_retries(*arguments: str) -> None:
+    def _call_with_retries(*arguments: str) -> str:
         """Run a `fencepost` command with an idempotency key, up to `CLI_TRIES` times in case load causes a failover."""
         for _ in range(CLI_TRIES - 1):
             with suppress(Failed):

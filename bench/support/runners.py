@@ -128,16 +128,17 @@ class Runners:
         return response.status == 200  # noqa: PLR2004 - OK
 
 
-def call(*arguments: str) -> None:
-    """Run one `fencepost` command of this checkout.
+def call(*arguments: str, stdin: str | None = None) -> str:
+    """Run one `fencepost` command of this checkout, and return its output.
 
     Raises:
         Failed: it did not succeed.
     """
     argv = [sys.executable, "-m", "fencepost", *arguments]
-    process = subprocess.run(argv, capture_output=True, text=True, env=ENVIRON, timeout=120, check=False)
+    process = subprocess.run(argv, input=stdin, capture_output=True, text=True, env=ENVIRON, timeout=120, check=False)
     if process.returncode != 0:
         raise Failed(f"fencepost {arguments[0]}: {process.stderr}")
+    return process.stdout
 
 
 def operation_key(stamp_ns: int) -> str:

@@ -21,6 +21,7 @@ from contracts.generator.parts import (
 )
 from fencepost.cluster.http.access import NamespaceScope
 from fencepost.models import (
+    bulk,
     cluster,
     common,
     conditions,
@@ -133,6 +134,7 @@ REFUSED: Final = {
 }
 
 _MODULES: Final = (
+    bulk,
     cluster,
     common,
     conditions,

@@ -10,6 +10,11 @@ from fencepost.runner.management.api.backup import SQLITE
 from fencepost.runner.management.api.parameters import query_schema
 from fencepost.runner.management.api.routes import ENDPOINTS
 
+_BATCH: Final = (
+    "Each item is decided as by a single request. Send all batches of one action under one Idempotency-Key: no run or"
+    " job is changed twice under it."
+)
+
 
 @dataclass(frozen=True)
 class Operation:
@@ -192,7 +197,7 @@ OPERATIONS: Final = {
     ("GET", "/v1/jobs"): _read(
         "list_jobs",
         "List one-off jobs by namespace and ID",
-        description="With `state`, a page shorter than `limit` is not necessarily the last.",
+        description="With a filter, a page shorter than `limit` is not necessarily the last.",
     ),
     ("GET", "/v1/job"): _read("get_job", "Get a one-off job", refusals=(404,)),
     ("POST", "/v1/jobs"): _change(
@@ -212,6 +217,16 @@ OPERATIONS: Final = {
         "rerun",
         "Start a new attempt of a finished run",
         description="Returns 409 while any attempt is not confirmed stopped.",
+    ),
+    ("GET", "/v1/matches"): _read(
+        "list_matches",
+        "Select the runs and Scheduled jobs to rerun or cancel",
+        description="This is also the dry run. A run whose state changes between pages may appear twice.",
+        refusals=(404,),
+    ),
+    ("POST", "/v1/rerun/batch"): _change("rerun_batch", "Rerun up to 200 runs", "409", description=_BATCH),
+    ("POST", "/v1/cancel/batch"): _change(
+        "cancel_batch", "Cancel up to 200 runs and 200 jobs", "409", description=_BATCH
     ),
     ("POST", "/v1/redeliver"): _change(
         "redeliver",

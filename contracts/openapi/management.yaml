@@ -646,6 +646,51 @@ paths:
       - bearer:
         - viewer
       parameters:
+      - name: namespace
+        in: query
+        required: false
+        description: Filter by namespace.
+        schema:
+          type: string
+      - name: task
+        in: query
+        required: false
+        description: Only this task, or `endpoint:NAME` for webhooks.
+        schema:
+          type: string
+      - name: prefix
+        in: query
+        required: false
+        description: Only one-off jobs whose ID starts with this.
+        schema:
+          type: string
+      - name: host
+        in: query
+        required: false
+        description: Only work whose latest attempt was on this host.
+        schema:
+          type: string
+      - name: since
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes work that was due earlier.
+        schema:
+          type: string
+      - name: until
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes work that was due later.
+        schema:
+          type: string
+      - name: ended_since
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Only work that finished at or after this time.
+        schema:
+          type: string
       - name: schedule
         in: query
         required: false
@@ -679,20 +724,6 @@ paths:
         in: query
         required: false
         description: Only runs with an attempt on this worker.
-        schema:
-          type: string
-      - name: since
-        in: query
-        required: false
-        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes earlier occurrences.
-        schema:
-          type: string
-      - name: until
-        in: query
-        required: false
-        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
-          Excludes later occurrences.
         schema:
           type: string
       - name: before
@@ -1820,7 +1851,7 @@ paths:
     get:
       operationId: list_jobs
       summary: List one-off jobs by namespace and ID
-      description: With `state`, a page shorter than `limit` is not necessarily the last.
+      description: With a filter, a page shorter than `limit` is not necessarily the last.
       security:
       - bearer:
         - operator
@@ -1835,10 +1866,43 @@ paths:
         description: Filter by namespace.
         schema:
           type: string
+      - name: task
+        in: query
+        required: false
+        description: Only this task, or `endpoint:NAME` for webhooks.
+        schema:
+          type: string
       - name: prefix
         in: query
         required: false
-        description: Only jobs whose ID starts with this.
+        description: Only one-off jobs whose ID starts with this.
+        schema:
+          type: string
+      - name: host
+        in: query
+        required: false
+        description: Only work whose latest attempt was on this host.
+        schema:
+          type: string
+      - name: since
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes work that was due earlier.
+        schema:
+          type: string
+      - name: until
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes work that was due later.
+        schema:
+          type: string
+      - name: ended_since
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Only work that finished at or after this time.
         schema:
           type: string
       - name: state
@@ -2244,6 +2308,270 @@ paths:
           $ref: '#/components/responses/Misdirected'
         '422':
           $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/matches:
+    get:
+      operationId: list_matches
+      summary: Select the runs and Scheduled jobs to rerun or cancel
+      description: This is also the dry run. A run whose state changes between pages may appear twice.
+      security:
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      - bearer:
+        - viewer
+      parameters:
+      - name: namespace
+        in: query
+        required: false
+        description: Filter by namespace.
+        schema:
+          type: string
+      - name: task
+        in: query
+        required: false
+        description: Only this task, or `endpoint:NAME` for webhooks.
+        schema:
+          type: string
+      - name: prefix
+        in: query
+        required: false
+        description: Only one-off jobs whose ID starts with this.
+        schema:
+          type: string
+      - name: host
+        in: query
+        required: false
+        description: Only work whose latest attempt was on this host.
+        schema:
+          type: string
+      - name: since
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes work that was due earlier.
+        schema:
+          type: string
+      - name: until
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Excludes work that was due later.
+        schema:
+          type: string
+      - name: ended_since
+        in: query
+        required: false
+        description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`.
+          Only work that finished at or after this time.
+        schema:
+          type: string
+      - name: action
+        in: query
+        required: true
+        description: The change to preview.
+        schema:
+          enum:
+          - cancel
+          - rerun
+      - name: schedule
+        in: query
+        required: false
+        description: 'NAMESPACE/NAME: only runs of this schedule. Notifications match only if this names their rule.'
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: worker
+        in: query
+        required: false
+        description: Only runs with an attempt on this worker.
+        schema:
+          type: string
+      - name: one_off
+        in: query
+        required: false
+        description: Only one-off jobs.
+        schema:
+          type: boolean
+          default: false
+      - name: state
+        in: query
+        required: false
+        description: Comma-separated states. Defaults to Failed and Quiesced, or to Scheduled, Pending and Active.
+        schema:
+          type: string
+      - name: succeeded
+        in: query
+        required: false
+        description: As in the batch of a rerun.
+        schema:
+          type: boolean
+          default: false
+      - name: force
+        in: query
+        required: false
+        description: As in the batch of a rerun.
+        schema:
+          type: boolean
+          default: false
+      - name: permanent
+        in: query
+        required: false
+        description: As in the batch of a rerun.
+        schema:
+          type: boolean
+          default: false
+      - name: as_of
+        in: query
+        required: false
+        description: From the first page. Excludes runs that finished later from a rerun, and later work from a
+          cancellation.
+        schema:
+          type: string
+      - name: after
+        in: query
+        required: false
+        description: '`next` of the previous page.'
+        schema:
+          type: string
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/MatchesForm'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/rerun/batch:
+    post:
+      operationId: rerun_batch
+      summary: Rerun up to 200 runs
+      description: 'Each item is decided as by a single request. Send all batches of one action under one Idempotency-Key:
+        no run or job is changed twice under it.'
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RerunBatchBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/BatchResult'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/cancel/batch:
+    post:
+      operationId: cancel_batch
+      summary: Cancel up to 200 runs and 200 jobs
+      description: 'Each item is decided as by a single request. Send all batches of one action under one Idempotency-Key:
+        no run or job is changed twice under it.'
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/CancelBatchBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/BatchResult'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
         '429':
           $ref: '#/components/responses/TooManyRequests'
         '431':
@@ -4149,6 +4477,16 @@ components:
           description: last log entry included in the backup.
           type: integer
           minimum: 1
+    BatchResult:
+      description: The results of a batch, in the order of the request, jobs first.
+      type: object
+      required:
+      - results
+      properties:
+        results:
+          type: array
+          items:
+            $ref: '#/components/schemas/ItemResult'
     BlockedForm:
       description: A condition that blocks a schedule until an operator resolves it.
       type: object
@@ -4264,6 +4602,29 @@ components:
           - 'null'
           items:
             type: string
+    CancelBatchBody:
+      description: Body of POST /v1/cancel/batch.
+      type: object
+      additionalProperties: false
+      properties:
+        run_ids:
+          type: array
+          items:
+            type: string
+            maxLength: 64
+            minLength: 1
+          maxItems: 200
+          default: []
+        jobs:
+          type: array
+          items:
+            $ref: '#/components/schemas/JobName'
+          maxItems: 200
+          default: []
+        only_pending:
+          description: leave whatever is neither Scheduled nor Pending when its turn comes.
+          type: boolean
+          default: false
     CancelBody:
       description: Body of POST /v1/cancel.
       type: object
@@ -5254,6 +5615,7 @@ components:
       - attested
       - retired
       - remaining
+      - at
       - attesting_does_not
       properties:
         again:
@@ -5272,6 +5634,9 @@ components:
         remaining:
           description: unconfirmed attempts on a host of this name that the attestation did not list.
           type: integer
+        at:
+          description: when the attestation was committed.
+          type: string
         attesting_does_not:
           description: caveats on the meaning of an attestation.
           type: array
@@ -5357,6 +5722,38 @@ components:
           type:
           - string
           - 'null'
+    ItemResult:
+      description: What happened to one run or job.
+      type: object
+      properties:
+        run_id:
+          description: null for a job that has no run.
+          type:
+          - string
+          - 'null'
+        job:
+          description: NAMESPACE/ID, if it was named as a job.
+          type:
+          - string
+          - 'null'
+        state:
+          description: its state after the change; null if it was refused.
+          type:
+          - string
+          - 'null'
+        refusal:
+          anyOf:
+          - $ref: '#/components/schemas/RefusalForm'
+          - type: 'null'
+        again:
+          description: an earlier request with the same Idempotency-Key decided this.
+          type: boolean
+      required:
+      - run_id
+      - job
+      - state
+      - refusal
+      - again
     JobBody:
       description: 'Body of POST /v1/jobs: one of `call` and `webhook`, and at most one of `at` and `delay_ms`.
         The timestamp in the Idempotency-Key is the time of the first try, so retries must reuse the key.'
@@ -5676,6 +6073,49 @@ components:
             - type: boolean
           maxProperties: 32
           default: {}
+    MatchForm:
+      description: A run, or a Scheduled job, that matches a selection.
+      type: object
+      properties:
+        run:
+          description: null for a Scheduled job.
+          anyOf:
+          - $ref: '#/components/schemas/RunForm'
+          - type: 'null'
+        job:
+          description: null for a run.
+          anyOf:
+          - $ref: '#/components/schemas/JobForm'
+          - type: 'null'
+        refusal:
+          description: why the action would be refused now; null if it would not.
+          anyOf:
+          - $ref: '#/components/schemas/RefusalForm'
+          - type: 'null'
+      required:
+      - run
+      - job
+      - refusal
+    MatchesForm:
+      description: A page of a selection. It may be empty and yet have a next page.
+      type: object
+      required:
+      - matches
+      - as_of
+      - next
+      properties:
+        matches:
+          type: array
+          items:
+            $ref: '#/components/schemas/MatchForm'
+        as_of:
+          description: identifies the moment of the selection; pass it with every later page.
+          type: string
+        next:
+          description: the next page's `after`; null on the last page.
+          type:
+          - string
+          - 'null'
     MissedForm:
       description: 'Missed occurrences that a redelivery sends: first, last and count.'
       type: object
@@ -6418,6 +6858,18 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/MissedRangeForm'
+    RefusalForm:
+      description: Why a run or job is left unchanged.
+      type: object
+      required:
+      - code
+      - message
+      properties:
+        code:
+          description: the error code of the same change to one run or job, or `permanent`.
+          type: string
+        message:
+          type: string
     RemoteTarget:
       description: 'A job for a remote engine: a service that runs jobs and reports their status.'
       type: object
@@ -6478,6 +6930,32 @@ components:
         entry:
           description: log index of the replacement.
           type: integer
+    RerunBatchBody:
+      description: Body of POST /v1/rerun/batch.
+      type: object
+      required:
+      - run_ids
+      additionalProperties: false
+      properties:
+        run_ids:
+          type: array
+          items:
+            type: string
+            maxLength: 64
+            minLength: 1
+          maxItems: 200
+        succeeded:
+          description: also rerun work that reported success.
+          type: boolean
+          default: false
+        force:
+          description: also rerun runs whose result was restored from a backup.
+          type: boolean
+          default: false
+        permanent:
+          description: also rerun runs that failed with `PermanentError`.
+          type: boolean
+          default: false
     RerunBody:
       description: Body of POST /v1/rerun.
       type: object

@@ -81,10 +81,10 @@ def parse_time_ms(text: str, option: str) -> int:
 def query_time_ms(text: str, now_ms: int, option: str) -> int:
     """Parse a query's ISO 8601 or relative time to Unix milliseconds; raises InputError.
 
-    For --since and --from, a bare duration means that long ago. Changes use `parse_time_ms` instead, so that a
+    For --since, --ended-since and --from, a bare duration means that long ago. Changes use `parse_time_ms` instead, so that a
     retry repeats the same request.
     """
-    at_ms = parse_relative_ms(text, now_ms, implies_ago=option in {"--since", "--from"})
+    at_ms = parse_relative_ms(text, now_ms, implies_ago=option in {"--since", "--ended-since", "--from"})
     try:
         return parse_time_ms(text, option) if at_ms is None else at_ms
     except InputError as error:

@@ -7,6 +7,7 @@ from msgspec import UNSET, Struct, structs
 
 from fencepost.cli.output import Bad, Good, Page, Part
 from fencepost.client.formatting import cell, plural, replay_command
+from fencepost.client.lost_hosts import rerun_command
 from fencepost.client.results import Result
 from fencepost.models.common import Decided
 from fencepost.models.definitions import AppliedSchedule, PreviewForm
@@ -63,6 +64,8 @@ def format_outcome(result: Result[Struct]) -> Page:
     lines = [status, *_field_lines(result)]
     if isinstance(value, Attested | IncarnationAttested | HostAttested):
         lines += [f"to run them: {replay_command(skipped)}" for skipped in value.skipped or ()]
+    if isinstance(value, HostAttested):
+        lines.append(f"to rerun the work that you know was not done: {rerun_command(value)}")
     if isinstance(value, Backfilled):
         lines += _backfill_hints(value.left)
     return lines

@@ -42,6 +42,7 @@ upcoming: Final = queries.LIST_UPCOMING.call
 why: Final = queries.EXPLAIN_RANGE.call
 jobs: Final = queries.LIST_JOBS.call
 job: Final = queries.GET_JOB.call
+matches: Final = queries.LIST_MATCHES.call
 
 
 def status() -> Read[StatusForm]:

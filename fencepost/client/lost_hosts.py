@@ -1,5 +1,6 @@
 """Selects the attempts that one attestation for a host or an incarnation covers. The state machine checks them again."""
 
+import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -8,7 +9,7 @@ from fencepost.client.formatting import plural
 from fencepost.conditions import health
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
-from fencepost.models.recovery import AttestedBody
+from fencepost.models.recovery import AttestedBody, HostAttested
 from fencepost.models.runs import UnknownForm
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
@@ -65,3 +66,8 @@ def attested_rows(rows: Iterable[UnknownForm]) -> tuple[AttestedBody, ...]:
 def format_row(row: AttestedBody) -> str:
     """Return `RUN:N:REVISION`."""
     return f"{row.run_id}:{row.attempt}:{row.row_revision}"
+
+
+def rerun_command(attested: HostAttested) -> str:
+    """Return the command that reruns an attestation's runs, and none of an earlier host with the same name."""
+    return f"fencepost rerun --host {shlex.quote(attested.host)} --state Quiesced --ended-since {attested.at}"

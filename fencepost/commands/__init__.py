@@ -68,6 +68,7 @@ EXAMPLES: Final = (
     "jobs --namespace shop --state Scheduled",
     "job cancel shop/Order-42",
     "rerun accb96c4 --wait",
+    "rerun --namespace shop --task charge --ended-since 24h --dry-run",
     "backfill billing/payout --from 2026-12-01T00:00Z --to 2026-12-08T00:00Z --dry-run",
     "redeliver --endpoint shop/orders --since 2026-12-01T00:00Z",
     "notify test ops/on-call --wait",

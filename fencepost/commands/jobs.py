@@ -4,10 +4,11 @@ from argparse import Namespace
 
 from msgspec.structs import asdict
 
+from fencepost.cli import selection
 from fencepost.cli.arguments import parse_job_name
 from fencepost.cli.declared import Option, add_mutation, add_subject
 from fencepost.cli.job_text import job_fields, job_table
-from fencepost.cli.parser import Commands, add_command, text_argument
+from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.errors import Exit
@@ -18,8 +19,7 @@ from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, SCHEDULED
 
 def register(commands: Commands) -> None:
     listing = add_read(commands, "jobs", "List one-off jobs by namespace and ID.", _list_jobs)
-    listing.add_argument("--namespace", metavar="NS", type=text_argument, help="show only this namespace")
-    listing.add_argument("--prefix", metavar="TEXT", type=text_argument, help="show only IDs that start with this")
+    selection.add_filters(listing)
     states = [SCHEDULED, *RUN_STATES]
     listing.add_argument("--state", type=str.capitalize, choices=states, help="show only jobs in this state")
     job = add_command(commands, "job", "Show, postpone or cancel a one-off job.")
@@ -32,7 +32,7 @@ def register(commands: Commands) -> None:
 
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
-    call = api.jobs(namespace=arguments.namespace, prefix=arguments.prefix, state=arguments.state, limit=1_000)
+    call = api.jobs(state=arguments.state, limit=1_000).with_query(**selection.filters(arguments, shell))
     return shell.show_all(arguments, call, job_table)
 
 

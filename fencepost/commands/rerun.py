@@ -2,20 +2,19 @@
 
 from argparse import Namespace
 
-from fencepost.cli.declared import add_subject
+from fencepost.cli import selection
 from fencepost.cli.parser import Commands, text_argument
-from fencepost.cli.run_lookup import resolve_run_for_change
+from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.commands.logs import WAIT_HELP, finished_attempts, follow_run, sleep_for_wait
-from fencepost.errors import Exit
-from fencepost.models.calls import Subject
+from fencepost.errors import Exit, InputError
 from fencepost.models.runs import RERUN, RerunBody
 
 
 def register(commands: Commands) -> None:
-    description = "Start a new attempt of a finished run. Keeps the scheduled time and idempotency key."
+    description = "Start a new attempt of a finished run, or of all that match filters. Keeps the scheduled time and idempotency key."
     rerun = add_change(commands, "rerun", description, _rerun)
-    add_subject(rerun, Subject.RUN)
+    rerun.add_argument("run", nargs="?", metavar="RUN", type=text_argument, help=RUN_HELP)
     rerun.add_argument(
         "--succeeded", action="store_true", help="allow rerunning work that reported success, even if cancelled"
     )
@@ -25,10 +24,19 @@ def register(commands: Commands) -> None:
     rerun.add_argument("--wait", action="store_true", help=WAIT_HELP)
     why = "override a last report that the work is still running; the reason goes into the audit log"
     rerun.add_argument("--despite-evidence", dest="despite", metavar="TEXT", type=text_argument, help=why)
+    selection.add_bulk_options(rerun, "rerun")
+    rerun.add_argument(
+        "--permanent", action="store_true", help="with filters, include tasks that raised PermanentError"
+    )
 
 
 def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     """Request another attempt of a run; with --wait, follow it without repeating earlier attempts' output."""
+    if selection.is_bulk(arguments):
+        if arguments.wait or arguments.despite is not None:
+            raise InputError("--wait and --despite-evidence apply to one run; give RUN in place of the filters")
+        options = {name: getattr(arguments, name) for name in ("succeeded", "force", "permanent")}
+        return selection.run_bulk_action("rerun", arguments.state, arguments, shell, **options)
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force)
     sleep = sleep_for_wait(arguments, shell)

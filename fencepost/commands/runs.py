@@ -3,8 +3,8 @@
 from argparse import Namespace
 from functools import partial
 
-from fencepost.cli import run_text
-from fencepost.cli.arguments import query_time, schedule_or_job_name
+from fencepost.cli import run_text, selection
+from fencepost.cli.arguments import schedule_or_job_name
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_paging_options, add_read
 from fencepost.client import api
@@ -18,10 +18,7 @@ def register(commands: Commands) -> None:
     runs.add_argument(
         "--not", dest="without", action="append", metavar="NS/NAME", help="exclude this schedule; repeatable"
     )
-    description = (
-        "earliest scheduled time: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
-    )
-    runs.add_argument("--since", metavar="DURATION|ISO", help=description)
+    selection.add_filters(runs)
     runs.add_argument("--state", type=str.capitalize, choices=RUN_STATES, help="show only runs in this state")
     add_paging_options(runs)
 
@@ -30,8 +27,7 @@ def _list_runs(arguments: Namespace, shell: Shell) -> Exit:
     call = api.runs(
         schedule=None if arguments.schedule is None else schedule_or_job_name(arguments.schedule),
         exclude=",".join(map(schedule_or_job_name, arguments.without or ())) or None,
-        since=query_time(arguments.since, shell.now_ms(), "--since"),
         state=arguments.state,
-    )
+    ).with_query(**selection.filters(arguments, shell))
     is_filtered = any(call.query.values()) or arguments.before is not None
     return shell.show_page(arguments, call, partial(run_text.runs, is_filtered=is_filtered))

@@ -7,10 +7,11 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from fencepost.client import api
 from fencepost.client.formatting import plural
-from fencepost.console import attestation
+from fencepost.console import attestation, bulk
 from fencepost.console.context import PageContext
-from fencepost.console.filters import CANCELLABLE, RERUNNABLE, run_filter, since_presets, to_utc
+from fencepost.console.filters import since_presets, to_utc
 from fencepost.console.param_form import param_input, submitted_values
+from fencepost.models.bulk import BulkAction
 from fencepost.models.calls import Mutation
 from fencepost.models.cluster import (
     ACCEPT_CLOCK,
@@ -27,7 +28,7 @@ from fencepost.models.common import ScheduleName
 from fencepost.models.deliveries import ENABLE_ENDPOINT, REDELIVER, RedeliverBody, Redelivered
 from fencepost.models.jobs import CANCEL_JOB, JobChanged, JobName
 from fencepost.models.recovery import ATTEST, ATTEST_HOST
-from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved
+from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunMoved
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     DISABLE_SCHEDULE,
@@ -48,7 +49,7 @@ Form: TypeAlias = Mapping[str, str]
 DialogData: TypeAlias = Mapping[str, object]
 
 MAX_BULK: Final = 400
-"""Changes per bulk action; a credential's rate limit allows a burst of 500."""
+"""Schedules per bulk action; a credential's rate limit allows a burst of 500."""
 
 
 @dataclass(frozen=True)
@@ -72,42 +73,26 @@ class Action(Generic[B, T]):
     bulk_field: str | None = None
 
 
+@dataclass(frozen=True)
+class SelectionAction:
+    """A change to every run or job that matches a page's filter."""
+
+    name: str
+    verb: BulkAction
+
+    async def load(self, ctx: PageContext) -> DialogData:
+        return await bulk.load_dialog(self.verb, ctx)
+
+
+AnyAction: TypeAlias = Action[Any, Any] | SelectionAction
+
+
 # ---- dialog data
 
 
 async def _load_run(ctx: PageContext) -> DialogData:
     """Return dialog data with the run that `run_id` names, read through the cache; `run` is None if unavailable."""
     return {"run": (await ctx.read(api.run(ctx.params["run_id"]))).value}
-
-
-async def _load_cancellable(ctx: PageContext) -> DialogData:
-    """Fetch the bulk dialog's data: the IDs of cancellable runs that match the filter, including deliveries."""
-    return await _load_matching_runs(ctx, CANCELLABLE, lambda _: True)
-
-
-async def _load_rerunnable(ctx: PageContext) -> DialogData:
-    """Fetch the bulk dialog's data: the IDs of matching runs, except deliveries and work that reported success."""
-    return await _load_matching_runs(
-        ctx, RERUNNABLE, lambda run: not run.endpoint and run.reported_result != "succeeded"
-    )
-
-
-async def _load_matching_runs(
-    ctx: PageContext, states: Sequence[str], applies_to: Callable[[RunForm], bool]
-) -> DialogData:
-    """Fetch a bulk dialog's data: the IDs of up to `MAX_BULK` runs in `states` that match the URL's filter.
-
-    They are listed now, so that the action affects exactly the runs that the dialog counted.
-    """
-    query, run_ids, more = run_filter(ctx.params), list[str](), False
-    for state in [query["state"]] if query.get("state") in states else states:
-        fetched = await ctx.fetch(api.runs(limit=MAX_BULK + 1).with_query(**query | {"state": state}))
-        if fetched.value is None:
-            return _bulk_dialog_data("run_id", [], more=False, error=fetched.error)
-        runs = (row for row in fetched.rows if isinstance(row, RunForm))
-        run_ids += [run.run_id for run in runs if applies_to(run)]
-        more = more or fetched.next_page is not None
-    return _bulk_dialog_data("run_id", run_ids, more=more)
 
 
 async def _load_schedules(ctx: PageContext) -> DialogData:
@@ -281,14 +266,14 @@ def _describe_freeze(result: Frozen) -> str:
     return "No new runs start until the cluster is unfrozen." if result.frozen else "Due runs start now."
 
 
-ACTIONS: Final[Sequence[Action[Any, Any]]] = (
+ACTIONS: Final[Sequence[AnyAction]] = (
     Action("cancel", CANCEL_RUN, _cancel_body, _load_run, _describe_cancel),
-    Action("cancel-all", CANCEL_RUN, _cancel_body, _load_cancellable, bulk_field="run_id"),
+    SelectionAction("cancel-all", "cancel"),
     Action("cancel-job", CANCEL_JOB, lambda form: JobName(form["namespace"], form["id"]), None, _describe_job_cancel),
     Action("attest", ATTEST, attestation.attempt_body, attestation.load_attempt, attestation.describe_attempt),
     Action("attest-host", ATTEST_HOST, attestation.host_body, attestation.load_host, attestation.describe_host),
     Action("rerun", RERUN, _rerun_body, _load_run),
-    Action("rerun-all", RERUN, _rerun_body, _load_rerunnable, bulk_field="run_id"),
+    SelectionAction("rerun-all", "rerun"),
     Action("redeliver", REDELIVER, lambda form: RedeliverBody(form["run_id"]), _load_run),
     Action("redeliver-all", REDELIVER, _redeliver_all_body, _load_redelivery, _describe_redelivery),
     Action[ManualBody, Triggered](

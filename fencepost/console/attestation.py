@@ -6,7 +6,7 @@ from typing import Final
 
 from fencepost.client import api
 from fencepost.client.formatting import plural
-from fencepost.client.lost_hosts import attested_rows, format_row, preview_host
+from fencepost.client.lost_hosts import attested_rows, format_row, preview_host, rerun_command
 from fencepost.conditions import health
 from fencepost.console.context import PageContext
 from fencepost.models.common import MAX_ATTESTED
@@ -99,6 +99,7 @@ def describe_attempt(result: Attested) -> str:
 
 def describe_host(result: HostAttested) -> str:
     covered = f"Your attestation is recorded for {plural(len(result.attested), 'attempt')} on {result.host}."
+    covered += f" To rerun the work that you know was not done: `{rerun_command(result)}`."
     if not result.remaining:
         return covered
     return f"{covered} {plural(result.remaining, 'other attempt remains', 'other attempts remain')} unconfirmed there."

@@ -12,14 +12,16 @@ from fencepost.runner.ids import format_timestamp
 
 CANCELLABLE: Final = ("Pending", "Active")
 RERUNNABLE: Final = ("Failed", "Cancelled", "Quiesced")
+TEXT_FILTERS: Final = ("schedule", "namespace", "task", "prefix", "host", "worker", "state")
+TIME_FILTERS: Final = ("since", "until", "ended_since")
 SINCE_H: Final = (1, 6, 24, 72)
 MAX_CANDIDATES: Final = 20
 
 
-def run_filter(params: Mapping[str, str]) -> dict[str, str]:
-    """Return query parameters for `api.runs`. A time without an offset is in the zone that `in` names."""
-    query = {name: params[name].strip() for name in ("schedule", "worker", "state") if params.get(name, "").strip()}
-    for name in ("since", "until"):
+def selection_filter(params: Mapping[str, str]) -> dict[str, str]:
+    """Return query parameters for a list or a bulk action. A time without an offset is in the zone that `in` names."""
+    query = {name: params[name].strip() for name in TEXT_FILTERS if params.get(name, "").strip()}
+    for name in TIME_FILTERS:
         if text := params.get(name, "").strip():
             query[name] = to_utc(text, params.get("in"))
     return query

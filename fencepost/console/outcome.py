@@ -1,16 +1,17 @@
 """Performs an action and reports one of three outcomes: done, not done or unknown."""
 
 import asyncio
-import hashlib
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
 from fencepost.console.account import Account
-from fencepost.console.actions import Action
+from fencepost.console.actions import Action, AnyAction, SelectionAction
+from fencepost.console.bulk import BulkRun
 from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.recovery import Attested, HostAttested, SkippedMeanwhile
+from fencepost.models.uuid7 import derive_key
 
 CONCURRENCY: Final = 20
 MAX_REASONS: Final = 3
@@ -23,21 +24,25 @@ class Outcome:
     Attributes:
         skipped: after an attestation, the occurrences missed meanwhile.
         is_final: the outcome is unknown, and a retry cannot settle it.
+        fields: the form that continues a bulk action.
     """
 
-    kind: Literal["done", "not_done", "unknown"]
+    kind: Literal["done", "not_done", "unknown", "running"]
     title: str
     detail: str = ""
     skipped: Sequence[SkippedMeanwhile] = ()
     is_final: bool = False
+    fields: Mapping[str, str] | None = None
 
 
-async def perform(action: Action[Any, Any], fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+async def perform(action: AnyAction, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
     """Send the change or changes in a form. A repeat with the same key and fields applies each at most once.
 
     Raises:
         Unauthenticated: the credential is no longer valid.
     """
+    if isinstance(action, SelectionAction):
+        return await _perform_batch(action, fields, key, account)
     if action.bulk_field is None:
         return await _perform_one(action, fields, key, account)
     semaphore, bulk_field = asyncio.Semaphore(CONCURRENCY), action.bulk_field
@@ -50,10 +55,32 @@ async def perform(action: Action[Any, Any], fields: Mapping[str, str], key: str,
     return combine_outcomes(await asyncio.gather(*map(perform_item, fields.get(bulk_field, "").split(","))))
 
 
-def derive_key(key: str, value: str) -> str:
-    """Derive a stable UUIDv7 for one item of a bulk action, with the timestamp of `key`."""
-    digest = hashlib.sha256(f"{key} {value}".encode()).hexdigest()
-    return f"{key[:15]}{digest[:3]}{key[18:20]}{digest[3:6]}-{digest[6:18]}"  # replaces only random bits
+async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+    """Take one step of a bulk rerun or cancellation, and report the totals so far."""
+    try:
+        run = BulkRun(action.verb, fields)
+    except (TypeError, ValueError) as error:
+        return Outcome("not_done", "Not done.", f"Missing or invalid form field: {error}.")
+    verb, total = "Reran" if action.verb == "rerun" else "Cancelled", fields.get("total")
+
+    def progress() -> str:
+        return f"{verb} {run.done}{f' of {total}' if total else ''}"
+
+    try:
+        has_more = await run.advance(key, account)
+    except Unauthenticated:
+        raise
+    except Failure as error:
+        return Outcome(
+            "not_done", f"{progress()}, then stopped." if run.done else "Not done.", error.summary, fields=run.fields
+        )
+    except Uncertain as error:
+        title = f"{progress()}; the next batch is unconfirmed."
+        return Outcome("unknown", title, str(error), is_final=error.is_final, fields=run.fields)
+    if has_more:
+        return Outcome("running", f"{progress()} …", "Keep this dialog open until it finishes.", fields=run.fields)
+    detail = " ".join(f"{count} left: {reason}." for reason, count in run.left.most_common())
+    return Outcome("done", f"{progress()}.", detail)
 
 
 def combine_outcomes(outcomes: Sequence[Outcome]) -> Outcome:

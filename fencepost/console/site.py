@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote
 
 import structlog
@@ -16,7 +16,7 @@ from aiohttp import web
 
 from fencepost.client import api
 from fencepost.config.console_file import ConsoleConfig
-from fencepost.console.actions import ACTIONS, Action
+from fencepost.console.actions import ACTIONS, AnyAction
 from fencepost.console.api_proxy import ApiProxy, api_disabled
 from fencepost.console.context import PageContext
 from fencepost.console.frame import build_frame
@@ -197,28 +197,32 @@ class Site:
 
     # ---- changes
 
-    async def _serve_dialog(
-        self, action: Action[Any, Any], request: web.Request, session: Session
-    ) -> web.StreamResponse:
+    async def _serve_dialog(self, action: AnyAction, request: web.Request, session: Session) -> web.StreamResponse:
         """Fetch the data for an action's confirmation dialog, if any, and render it with a new idempotency key."""
         ctx = self._context(request, session)
-        data = {"action": action, "ctx": ctx, "times": ctx.times, "key": self.new_key(), "fields": ctx.params}
+        data: dict[str, object] = {
+            "action": action,
+            "ctx": ctx,
+            "times": ctx.times,
+            "key": self.new_key(),
+            "fields": ctx.params,
+        }
         data |= await action.load(ctx) if action.load else {}
         return _html_response(self.renderer.render(f"actions/{action.name}.html", self._common_data(request) | data))
 
-    async def _submit(self, action: Action[Any, Any], request: web.Request, session: Session) -> web.StreamResponse:
+    async def _submit(self, action: AnyAction, request: web.Request, session: Session) -> web.StreamResponse:
         """Perform a submitted action and render its outcome.
 
-        After a definite failure, the page gets a new idempotency key; otherwise a retry reuses the key.
+        After a definite failure, the page gets a new idempotency key; otherwise, and in a bulk action, it keeps the key.
         """
         form = await _read_form(request)
         key, credential = form.pop("key", ""), form.pop("credential", None)
         outcome = await self._perform_action(action, form, key, session, credential)
-        if outcome.kind == "not_done":
+        if outcome.kind == "not_done" and outcome.fields is None:
             key = self.new_key()  # the old key could replay the refusal
-        data = {
+        data: dict[str, object] = {
             "action": action,
-            "fields": form,
+            "fields": outcome.fields or form,
             "key": key,
             "outcome": outcome,
             "with_credential": credential is not None,
@@ -227,7 +231,7 @@ class Site:
         return _html_response(self.renderer.render("outcome.html", {**self._common_data(request), **data}))
 
     async def _perform_action(
-        self, action: Action[Any, Any], form: Mapping[str, str], key: str, session: Session, credential: str | None
+        self, action: AnyAction, form: Mapping[str, str], key: str, session: Session, credential: str | None
     ) -> Outcome:
         """Perform an action as the signed-in user, or with a `credential` that is used once and not stored."""
         if credential is None:

@@ -8,6 +8,7 @@ from mcp_types import Tool as Definition
 from mcp_types import ToolAnnotations
 
 from fencepost.cli.parser import Parser
+from fencepost.cli.selection import BULK_ARGUMENTS
 from fencepost.mcp.paging import REST
 
 PROPOSE: Final = "propose_attestation"
@@ -135,7 +136,7 @@ MUTATING_TOOLS: Final = (
     Tool(
         name="cancel",
         command="cancel",
-        without=frozenset({"schedule", "pending", "dry_run"}),
+        without=frozenset({*BULK_ARGUMENTS, "pending"}),
         also_required=("run",),
         changes=True,
         description="Cancel a run. `done` means that the request is recorded, not that the work has stopped; check with `show`.",

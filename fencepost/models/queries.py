@@ -7,6 +7,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct, field
 
+from fencepost.models.bulk import BulkAction, MatchesForm
 from fencepost.models.calls import ReadRoute
 from fencepost.models.cluster import WorkersForm
 from fencepost.models.common import MAX_ATTEMPT, RUN_STATES
@@ -91,25 +92,71 @@ class DeliveriesQuery(Struct, kw_only=True):
     limit: Limit = DEFAULT_ROWS
 
 
-class RunsQuery(Struct, kw_only=True):
+class FilterQuery(Struct, kw_only=True):
+    """The filters that lists and bulk actions share. A filtered page may be empty and yet have a next page.
+
+    Attributes:
+        namespace: Filter by namespace.
+        task: Only this task, or `endpoint:NAME` for webhooks.
+        prefix: Only one-off jobs whose ID starts with this.
+        host: Only work whose latest attempt was on this host.
+        since: Excludes work that was due earlier.
+        until: Excludes work that was due later.
+        ended_since: Only work that finished at or after this time.
+    """
+
+    namespace: str | None = None
+    task: str | None = None
+    prefix: str | None = None
+    host: str | None = None
+    since: PastTime | None = None
+    until: Time | None = None
+    ended_since: PastTime | None = None
+
+
+class RunsQuery(FilterQuery, kw_only=True):
     """Selects a page of runs and skipped ranges.
 
     Attributes:
         schedule: NAMESPACE/NAME: only runs of this schedule.
         exclude: Comma-separated schedules to exclude, each as NAMESPACE/NAME.
         worker: Only runs with an attempt on this worker.
-        since: Excludes earlier occurrences.
-        until: Excludes later occurrences.
     """
 
     schedule: FullName | None = None
     exclude: str | None = field(default=None, name="not")
     state: State | None = None
     worker: str | None = None
-    since: PastTime | None = None
-    until: Time | None = None
     before: Cursor | None = None
     limit: Limit = DEFAULT_ROWS
+
+
+class MatchesQuery(FilterQuery, kw_only=True):
+    """Selects a page of the runs and Scheduled jobs to rerun or cancel.
+
+    Attributes:
+        action: The change to preview.
+        schedule: NAMESPACE/NAME: only runs of this schedule. Notifications match only if this names their rule.
+        worker: Only runs with an attempt on this worker.
+        one_off: Only one-off jobs.
+        state: Comma-separated states. Defaults to Failed and Quiesced, or to Scheduled, Pending and Active.
+        succeeded: As in the batch of a rerun.
+        force: As in the batch of a rerun.
+        permanent: As in the batch of a rerun.
+        as_of: From the first page. Excludes runs that finished later from a rerun, and later work from a cancellation.
+        after: `next` of the previous page.
+    """
+
+    action: BulkAction
+    schedule: FullName | None = None
+    worker: str | None = None
+    one_off: bool = False
+    state: str | None = None
+    succeeded: bool = False
+    force: bool = False
+    permanent: bool = False
+    as_of: str | None = None
+    after: str | None = None
 
 
 class OutputQuery(Struct, kw_only=True):
@@ -223,16 +270,9 @@ class WhyQuery(Struct, kw_only=True):
     last: Time = field(name="to")
 
 
-class JobsQuery(Struct, kw_only=True):
-    """Selects a page of one-off jobs. A filtered page may be empty and yet have a next page.
+class JobsQuery(FilterQuery, kw_only=True):
+    """Selects a page of one-off jobs."""
 
-    Attributes:
-        namespace: Filter by namespace.
-        prefix: Only jobs whose ID starts with this.
-    """
-
-    namespace: str | None = None
-    prefix: str | None = None
     state: JobState | None = None
     after: NameCursor | None = None
     limit: Limit = DEFAULT_ROWS
@@ -302,3 +342,4 @@ LIST_UPCOMING: Final = ReadRoute("/v1/upcoming", UpcomingQuery, list[UpcomingFor
 EXPLAIN_RANGE: Final = ReadRoute("/v1/why", WhyQuery, list[WhyForm])
 LIST_JOBS: Final = ReadRoute("/v1/jobs", JobsQuery, list[JobForm])
 GET_JOB: Final = ReadRoute("/v1/job", JobQuery, JobForm)
+LIST_MATCHES: Final = ReadRoute("/v1/matches", MatchesQuery, MatchesForm)

@@ -128,6 +128,7 @@ class HostAttested(Decided):
     """The attested attempts of a lost host.
 
     Attributes:
+        at: when the attestation was committed.
         remaining: unconfirmed attempts on a host of this name that the attestation did not list.
         attesting_does_not: caveats on the meaning of an attestation.
     """
@@ -136,6 +137,7 @@ class HostAttested(Decided):
     attested: list[AttestedAttempt]
     retired: list[RetiredIncarnation]
     remaining: int
+    at: str
     attesting_does_not: list[str]
     skipped: list[SkippedMeanwhile] | UnsetType = UNSET
 

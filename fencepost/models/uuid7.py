@@ -1,5 +1,6 @@
 """UUIDv7, the format of idempotency keys and schedule IDs."""
 
+import hashlib
 import re
 from typing import Final, Protocol
 from uuid import UUID
@@ -24,3 +25,9 @@ def uuid7(now_ms: int, randomness: RandomBits) -> str:
 def uuid7_ms(text: str) -> int | None:
     """Return a canonical UUIDv7's timestamp; None for any other string."""
     return int(text[:8] + text[9:13], 16) if _CANONICAL.fullmatch(text) else None
+
+
+def derive_key(key: str, value: str) -> str:
+    """Derive a stable UUIDv7 for one item of a bulk action, with the timestamp of `key`."""
+    digest = hashlib.sha256(f"{key} {value}".encode()).hexdigest()
+    return f"{key[:15]}{digest[:3]}{key[18:20]}{digest[3:6]}-{digest[6:18]}"  # replaces only random bits

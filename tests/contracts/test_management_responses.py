@@ -259,6 +259,7 @@ async def changes(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(409, "POST /v1/cancel", {"run_id": runs["failed"]})
     await at.ask(200, "POST /v1/rerun", {"run_id": runs["failed"]})
     await at.ask(409, "POST /v1/rerun", {"run_id": runs["unknown"]})
+    await batches(at, runs)
     for path in ("freeze", "unfreeze", "clock/accept"):
         await at.ask(200, f"POST /v1/{path}", {})
     await at.ask(409, "POST /v1/clock/rewind", {})
@@ -374,6 +375,16 @@ async def attestations(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(200, "POST /v1/attest/incarnation", life)
 
 
+async def batches(at, runs):
+    """Select and send batches, also while the disks are full."""
+    await at.ask(200, "GET /v1/matches?action=rerun&state=Cancelled,Succeeded")
+    await at.ask(404, "GET /v1/matches?action=cancel&schedule=no/such")
+    for action, run_id in (("rerun", runs["waiting"]), ("cancel", runs["failed"])):
+        await at.ask(200, f"POST /v1/{action}/batch", {"run_ids": ["none"]})
+        with patch.object(at.voter.owner, "submit", side_effect=NotApplied(NotAppliedReason.STORE_LOW)):
+            await at.ask(409, f"POST /v1/{action}/batch", {"run_ids": [run_id]})
+
+
 async def invitations(at: Rig) -> None:
     """Hand a credential out, take it up, renew it and end it."""
     name = {"name": "worker7"}
@@ -454,7 +465,7 @@ async def refused_alike(at: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
         if method == "POST":
             text = request_bytes(method, path, right, b"Content-Type: text/plain", body=b"{}")
             assert (await at.raw(method, path, text)).status == 415
-            if path != "/v1/voters/replace":  # a change of the cluster itself: a repeat is answered as done
+            if path != "/v1/voters/replace" and not path.endswith("/batch"):  # these store no result under their key
                 await at.ask(422, f"POST {path}", BODIES[path], key=used)
 
 

@@ -226,6 +226,9 @@ class FakeOwner:
     def owner(self) -> str | None:
         return self.owned_by
 
+    async def submit_all(self, batch):
+        return tuple([await self.submit(op) for op in batch])
+
     async def submit(self, op: Op) -> OpResult:
         self.ops.append(op)
         if isinstance(self.answer, BaseException):

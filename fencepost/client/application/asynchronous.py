@@ -14,6 +14,7 @@ import aiohttp
 from fencepost.client.aio import run_steps, send_request
 from fencepost.client.application.arguments import Duration
 from fencepost.client.application.base import MAX_IDLE_S, BaseClient
+from fencepost.client.application.bulk import Filters
 from fencepost.client.application.operations import Operations
 from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, ResponseLost, Steps
 from fencepost.config.client_file import ClientConfig
@@ -186,6 +187,8 @@ class AsyncClient(BaseClient[SessionPool]):
     trigger = _method(Operations.trigger)
     cancel = _method(Operations.cancel)
     rerun = _method(Operations.rerun)
+    rerun_many = _method(Operations.rerun_many)
+    cancel_many = _method(Operations.cancel_many)
     get_run = _method(Operations.get_run)
     wait = _method(Operations.wait)
 
@@ -194,12 +197,23 @@ class AsyncClient(BaseClient[SessionPool]):
         return AsyncJob(self, namespace, id)
 
     async def jobs(
-        self, *, namespace: str | None = None, prefix: str | None = None, state: JobStateName | None = None
+        self,
+        *,
+        namespace: str | None = None,
+        prefix: str | None = None,
+        state: JobStateName | None = None,
+        task: str | None = None,
+        host: str | None = None,
+        since: datetime | None = None,
+        until: datetime | None = None,
+        ended_since: datetime | None = None,
     ) -> AsyncIterator[JobForm]:
         """Iterate over one-off jobs by namespace and ID, fetching pages on demand. `prefix` is the start of an ID."""
+        filters = Filters(namespace=namespace, task=task, prefix=prefix or None, host=host)
+        filters |= Filters(since=since, until=until, ended_since=ended_since)
         cursor: str | None = ""
         while cursor is not None:
-            jobs, cursor = await self._run(self._operations.page_of_jobs(namespace, prefix, state, cursor))
+            jobs, cursor = await self._run(self._operations.page_of_jobs(state, filters, cursor))
             for job in jobs:
                 yield job
 
@@ -210,11 +224,18 @@ class AsyncClient(BaseClient[SessionPool]):
         state: str | None = None,
         since: datetime | None = None,
         until: datetime | None = None,
+        namespace: str | None = None,
+        task: str | None = None,
+        prefix: str | None = None,
+        host: str | None = None,
+        ended_since: datetime | None = None,
     ) -> AsyncIterator[RunForm]:
         """Iterate over runs, newest first, fetching pages on demand."""
+        filters = Filters(namespace=namespace, task=task, prefix=prefix or None, host=host)
+        filters |= Filters(since=since, until=until, ended_since=ended_since)
         cursor: str | None = ""
         while cursor is not None:
-            runs, cursor = await self._run(self._operations.page_of_runs(schedule, state, since, until, cursor))
+            runs, cursor = await self._run(self._operations.page_of_runs(schedule, state, filters, cursor))
             for run in runs:
                 yield run
 

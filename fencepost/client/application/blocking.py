@@ -15,6 +15,7 @@ from typing import Concatenate, Final, NamedTuple, ParamSpec, Self, TypeVar
 
 from fencepost.client.application.arguments import Duration
 from fencepost.client.application.base import MAX_IDLE_S, BaseClient
+from fencepost.client.application.bulk import Filters
 from fencepost.client.application.operations import Operations
 from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, ResponseLost, Steps
 from fencepost.client.sync import open_connection, run_steps, send_request
@@ -190,6 +191,8 @@ class Client(BaseClient[ConnectionPool]):
     trigger = _method(Operations.trigger)
     cancel = _method(Operations.cancel)
     rerun = _method(Operations.rerun)
+    rerun_many = _method(Operations.rerun_many)
+    cancel_many = _method(Operations.cancel_many)
     get_run = _method(Operations.get_run)
     wait = _method(Operations.wait)
 
@@ -198,12 +201,23 @@ class Client(BaseClient[ConnectionPool]):
         return Job(self, namespace, id)
 
     def jobs(
-        self, *, namespace: str | None = None, prefix: str | None = None, state: JobStateName | None = None
+        self,
+        *,
+        namespace: str | None = None,
+        prefix: str | None = None,
+        state: JobStateName | None = None,
+        task: str | None = None,
+        host: str | None = None,
+        since: datetime | None = None,
+        until: datetime | None = None,
+        ended_since: datetime | None = None,
     ) -> Iterator[JobForm]:
         """Iterate over one-off jobs by namespace and ID, fetching pages on demand. `prefix` is the start of an ID."""
+        filters = Filters(namespace=namespace, task=task, prefix=prefix or None, host=host)
+        filters |= Filters(since=since, until=until, ended_since=ended_since)
         cursor: str | None = ""
         while cursor is not None:
-            jobs, cursor = self._run(self._operations.page_of_jobs(namespace, prefix, state, cursor))
+            jobs, cursor = self._run(self._operations.page_of_jobs(state, filters, cursor))
             yield from jobs
 
     def runs(
@@ -213,11 +227,18 @@ class Client(BaseClient[ConnectionPool]):
         state: str | None = None,
         since: datetime | None = None,
         until: datetime | None = None,
+        namespace: str | None = None,
+        task: str | None = None,
+        prefix: str | None = None,
+        host: str | None = None,
+        ended_since: datetime | None = None,
     ) -> Iterator[RunForm]:
         """Iterate over runs, newest first, fetching pages on demand."""
+        filters = Filters(namespace=namespace, task=task, prefix=prefix or None, host=host)
+        filters |= Filters(since=since, until=until, ended_since=ended_since)
         cursor: str | None = ""
         while cursor is not None:
-            runs, cursor = self._run(self._operations.page_of_runs(schedule, state, since, until, cursor))
+            runs, cursor = self._run(self._operations.page_of_runs(schedule, state, filters, cursor))
             yield from runs
 
     def close(self) -> None:

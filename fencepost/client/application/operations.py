@@ -23,11 +23,13 @@ from fencepost.client.application.arguments import (
     with_durations,
     without_none,
 )
+from fencepost.client.application.bulk import BulkOptions, Filters, bulk_steps, filter_query
 from fencepost.client.application.errors import Conflict, NotFound, OutcomeUnknown, Refused, Unavailable, WaitTimeout
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.task_arguments import base64_arguments
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import equals_json, to_json
+from fencepost.client.bulk import BulkResult
 from fencepost.client.failover import Steps
 from fencepost.models.calls import Change, Read
 from fencepost.models.common import JobStateName, ScheduleName
@@ -272,6 +274,20 @@ class Operations:
         """
         return self.retrier.change(RERUN.call(RerunBody(run_id, succeeded=succeeded, force=force)), key)
 
+    def rerun_many(
+        self, *, succeeded: bool = False, force: bool = False, permanent: bool = False, **options: Unpack[BulkOptions]
+    ) -> Steps[BulkResult]:
+        """Rerun each Failed or Quiesced run that matches, once. Those that `rerun` would refuse are in the result's `left`.
+
+        Args:
+            permanent: also rerun tasks that raised `PermanentError`.
+        """
+        return bulk_steps(self.retrier, "rerun", options, succeeded=succeeded, force=force, permanent=permanent)
+
+    def cancel_many(self, **options: Unpack[BulkOptions]) -> Steps[BulkResult]:
+        """Cancel each Scheduled job and each Pending or Active run that matches."""
+        return bulk_steps(self.retrier, "cancel", options)
+
     def get_run(self, run_id: str) -> Steps[ShowForm]:
         """Fetch a run with its attempts and audit events."""
         return (yield from self.retrier.read(api.run(run_id))).value
@@ -319,19 +335,19 @@ class Operations:
             delay_s = min(1.5 * delay_s, MAX_POLL_S)
 
     def page_of_runs(
-        self, schedule: str | None, state: str | None, since: datetime | None, until: datetime | None, cursor: str
+        self, schedule: str | None, state: str | None, filters: Filters, cursor: str
     ) -> Steps[tuple[list[RunForm], str | None]]:
         """Fetch the runs after `cursor` (empty at first) and the next cursor (None at the end), omitting skipped ranges."""
-        first, last = to_timestamp("since", since), to_timestamp("until", until)
-        call = api.runs(schedule=schedule, state=state, since=first, until=last, before=cursor or None, limit=PAGE_ROWS)
+        call = api.runs(schedule=schedule, state=state, before=cursor or None, limit=PAGE_ROWS)
+        call = call.with_query(**filter_query(filters))
         page = yield from self.retrier.read(call)
         return [row for row in page.value if isinstance(row, RunForm)], page.next_page
 
     def page_of_jobs(
-        self, namespace: str | None, prefix: str | None, state: JobStateName | None, cursor: str
+        self, state: JobStateName | None, filters: Filters, cursor: str
     ) -> Steps[tuple[list[JobForm], str | None]]:
         """Fetch the jobs after `cursor` (empty at first) and the next cursor (None at the end)."""
-        call = api.jobs(namespace=namespace, prefix=prefix or None, state=state, after=cursor or None, limit=PAGE_ROWS)
+        call = api.jobs(state=state, after=cursor or None, limit=PAGE_ROWS).with_query(**filter_query(filters))
         page = yield from self.retrier.read(call)
         return list(page.value), page.next_page
 

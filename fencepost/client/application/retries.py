@@ -153,15 +153,18 @@ class Retrier:
         """Fetch an up-to-date result within the client's timeout and `within_s`, or raise `NotDone`."""
         return self._repeat(_Tries(call, None, self.mono_s() + min(self._timeout_s, within_s)))
 
-    def change(self, call: Change[T], key: str | None) -> Steps[T]:
+    def change(self, call: Change[T], key: str | None, *, is_new: bool = False) -> Steps[T]:
         """Send a change, retrying under one idempotency key; return its result, or raise `NotDone` or `OutcomeUnknown`.
 
-        None generates a key. A given `key` counts as possibly sent before, and raises ValueError unless it is a UUIDv7.
+        None generates a key. A given `key` must be a UUIDv7, or this raises ValueError. Unless `is_new`, the change may
+        have been sent under it before.
         """
         key = None if key is None else str(key)  # a database may return a stored key as a UUID
         if key is not None and uuid7_ms(key) is None:
             raise ValueError("key must be a lower-case UUIDv7; use fencepost.new_key() or OutcomeUnknown.key")
-        tries = _Tries(call, key or new_key(), self.mono_s() + self._timeout_s, maybe_done=key is not None)
+        tries = _Tries(
+            call, key or new_key(), self.mono_s() + self._timeout_s, maybe_done=key is not None and not is_new
+        )
         return (yield from self._repeat(tries)).value
 
     def _repeat(self, tries: _Tries[T]) -> Steps[Result[T]]:

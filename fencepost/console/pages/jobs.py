@@ -6,22 +6,24 @@ from urllib.parse import urlencode
 
 from fencepost.client import api
 from fencepost.console.context import PageContext
-from fencepost.console.filters import RERUNNABLE
+from fencepost.console.filters import CANCELLABLE, RERUNNABLE, TIME_FILTERS, selection_filter
 from fencepost.models.common import RUN_STATES
 from fencepost.models.jobs import SCHEDULED
 
 ROWS: Final = 100
 FRESH_S: Final = 2.0
-FILTERS: Final = ("prefix", "namespace", "state")
+FILTERS: Final = ("prefix", "namespace", "task", "host", *TIME_FILTERS, "in", "state")
 
 
 async def jobs(ctx: PageContext) -> Mapping[str, object]:
     """Load one page of jobs, in order of namespace and ID."""
     filters = {name: value for name in FILTERS if (value := ctx.param(name))}
-    call = api.jobs(after=ctx.param("after"), limit=ROWS).with_query(**filters)
+    call = api.jobs(after=ctx.param("after"), limit=ROWS).with_query(**selection_filter(filters))
     return {
         "fetched": await ctx.read(call, fresh_s=FRESH_S),
         "chosen": filters,
+        "may_be_open": filters.get("state") in {None, SCHEDULED, *CANCELLABLE},
+        "may_run_again": filters.get("state") in RERUNNABLE,
         "states": [SCHEDULED, *RUN_STATES],
         "address": lambda **more: urlencode({name: value for name, value in (filters | more).items() if value}),
     }

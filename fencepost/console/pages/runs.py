@@ -9,7 +9,15 @@ from urllib.parse import urlencode
 from fencepost.client import api
 from fencepost.console.account import PAGE_WAIT_S, Fetched
 from fencepost.console.context import PageContext
-from fencepost.console.filters import CANCELLABLE, RERUNNABLE, resolve_schedule, run_filter, since_presets
+from fencepost.console.filters import (
+    CANCELLABLE,
+    RERUNNABLE,
+    TEXT_FILTERS,
+    TIME_FILTERS,
+    resolve_schedule,
+    selection_filter,
+    since_presets,
+)
 from fencepost.console.jobs import search_jobs
 from fencepost.console.output import fetch_failure_lines
 from fencepost.console.run_rows import run_rows
@@ -21,7 +29,7 @@ ROWS: Final = 100
 FRESH_S: Final = 2.0
 MAX_NEWER: Final = 50
 MAX_JOBS: Final = 10
-FILTERS: Final = ("schedule", "worker", "since", "until", "in", "state")
+FILTERS: Final = (*TEXT_FILTERS, *TIME_FILTERS, "in")
 
 
 async def runs(ctx: PageContext) -> Mapping[str, object]:
@@ -30,7 +38,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     Returns the template data of the filtered list of runs.
     """
     params, candidates = await resolve_schedule(ctx)
-    query = run_filter(params)
+    query = selection_filter(params)
     opened_at = params.get("top") or ctx.now.strftime("%Y-%m-%dT%H:%M:%SZ")
     is_newest = not params.get("before") and "until" not in query
     bounds = {"until": opened_at} if is_newest else {"before": params["before"]} if params.get("before") else {}

@@ -75,6 +75,10 @@
   document.addEventListener("htmx:sse:error", (event) => {
     if (event.detail.status === 401) location.reload(); // the session expired
   });
+  document.addEventListener("htmx:before:swap", (event) => {
+    const form = event.detail.ctx?.sourceElement;
+    if (form?.dataset.step !== undefined && !form.isConnected) event.preventDefault(); // a bulk action was stopped
+  });
   document.addEventListener("htmx:after:swap", () => {
     const question = find("#question");
     if (question?.childElementCount && !question.open) question.showModal();

@@ -80,7 +80,16 @@ def attest_host(commit: Commit, op: AttestHostOp) -> OpResult:
     detail = _quiesce_listed(commit, op, incarnations)
     retired = [{"worker": worker, "incarnation": incarnation} for worker, incarnation in incarnations]
     remaining = attestable.count_on_host(commit.tables, op.host)
-    return OpResult("done", detail={"host": op.host, **detail, "retired": retired, "remaining": remaining})
+    return OpResult(
+        "done",
+        detail={
+            "host": op.host,
+            **detail,
+            "retired": retired,
+            "remaining": remaining,
+            "at": format_timestamp(commit.now_ms),
+        },
+    )
 
 
 def _listed_attempts(commit: Commit, op: _GroupOp) -> Iterator[Attempt]:

@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 
@@ -23,14 +23,22 @@ def cancel(commit: Commit, op: CancelOp) -> OpResult:
         return OpResult("refused", NO_SUCH_RUN)
     run, history = found
     state = run.state
-    if op.only_pending and state is not RunState.PENDING:
-        return OpResult("refused", "not_pending", detail={"run_id": op.run_id, "state": state.value})
+    if (refusal := check_cancel(run, only_pending=op.only_pending is True)) is not None:
+        return refusal
     if state is not RunState.CANCELLING:
         after, status = run_states.step(history, run_states.Cancel(), now_ms=commit.now_ms)
         if status is None:
             return OpResult("refused", "terminal", detail={"run_id": op.run_id, "state": state.value})
         state = write_transition(commit, run, history, after, Cause(op.operation.principal, "cancel")).state
     return OpResult("done", detail={"run_id": op.run_id, "state": state.value})
+
+
+def check_cancel(run: Run, *, only_pending: bool) -> OpResult | None:
+    """Return the refusal that a run's state causes, or None."""
+    detail = {"run_id": run.run_id, "state": run.state.value}
+    if only_pending and run.state is not RunState.PENDING:
+        return OpResult("refused", "not_pending", detail=detail)
+    return OpResult("refused", "terminal", detail=detail) if run.state in run_states.TERMINAL else None
 
 
 def expire_run(commit: Commit, op: CloseOp) -> OpResult:

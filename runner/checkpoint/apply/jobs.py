@@ -185,7 +185,7 @@ def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
         commit.cache.db.execute(_CANCEL, (commit.now_ms, check_ms, job.spec.schedule_id))
         _audit(commit, job, Cause(op.operation.principal, "cancel_job"), RunState.CANCELLED.value)
     elif run is not None and run.state is not RunState.CANCELLED:
-        result = cancel.cancel(commit, CancelOp(op.operation, run.run_id))
+        result = cancel.cancel(commit, CancelOp(op.operation, run.run_id, op.only_pending))
         if result.kind != "done":
             return result
     return _job_result(commit, replace(job, is_scheduled=False))

@@ -23,7 +23,29 @@ from fencepost.worker.protocol import POSSIBLY_COMPLETE
 def rerun(commit: Commit, op: Rerun) -> OpResult:
     """Rerun an occurrence now, with the same scheduled time and key and a higher fencing token.
 
-    The retry count is reset. Refused while any attempt is unresolved; work that reported success needs an override.
+    The retry count is reset.
+    """
+    if (refusal := check_rerun(commit, op)) is not None:
+        return refusal
+    found = run_with_history(commit, op.run_id)
+    assert found is not None, "it was checked a moment ago"
+    run, history = found
+    schedule = commit.cache.schedule(run.schedule_id)
+    assert schedule is not None, "a schedule's row outlives its runs"
+    fact = Fact("rerun", "restored" if _is_from_backup(commit, run) else None, despite=op.despite)
+    closes_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else MAX_TIMESTAMP_MS
+    reopen = run_states.Reopen(closes_ms, skipped=commit.has(Feature.RERUN_SKIPPED))
+    return reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
+
+
+def _is_from_backup(commit: Commit, run: Run) -> bool:
+    return commit.has(Feature.RERUN_CHECKS_RESTORE) and predates_restore(commit.head, run)
+
+
+def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
+    """Return the refusal of a rerun, or None, without writing.
+
+    Refused while any attempt is unresolved; work that reported success needs an override.
     A result from before a restore needs an override too: the run may have been rerun after the backup.
     So does a job last seen alive. Webhook runs and runs of a deleted schedule are refused.
     """
@@ -38,7 +60,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     succeeded = any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts)
     if commit.has(Feature.STOP_RESULTS):
         succeeded = succeeded or POSSIBLY_COMPLETE in map(reason_if_cancelled, attempts)
-    is_stale = commit.has(Feature.RERUN_CHECKS_RESTORE) and predates_restore(commit.head, run)
+    is_stale = _is_from_backup(commit, run)
     violations = {
         "is_delivery": run.is_delivery,
         "uncertain": run.state in {RunState.UNKNOWN, RunState.CANCELLING},
@@ -53,10 +75,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         detail = {"run_id": op.run_id, "state": run.state.value}
         liveness = liveness_detail(commit.version, op.heard, alive) if reason == "still_alive" else {}
         return OpResult("refused", reason, detail=detail | liveness)
-    fact = Fact("rerun", "restored" if is_stale else None, despite=op.despite)
-    closes_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else MAX_TIMESTAMP_MS
-    reopen = run_states.Reopen(closes_ms, skipped=commit.has(Feature.RERUN_SKIPPED))
-    return reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
+    return None
 
 
 def reopen_run(

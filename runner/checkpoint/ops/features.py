@@ -125,3 +125,5 @@ class Feature(Enum):
     """The event `condition`, for everything that needs an operator."""
     ADOPTION = 4
     """Another worker of the pool can take over a lost worker's pods and remote jobs."""
+    CANCEL_JOB_IF_PENDING = 4
+    """A job's cancellation can be limited to one that is still Scheduled or Pending."""

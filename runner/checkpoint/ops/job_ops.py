@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.jobs import CANCEL_JOB
 from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operation
@@ -26,11 +26,16 @@ class SubmitJob(Struct, frozen=True, tag="submit_job"):
 
 
 class CancelJob(Struct, frozen=True, tag="cancel_job"):
-    """Cancel a job before it is due, or cancel its run."""
+    """Cancel a job before it is due, or cancel its run.
+
+    Attributes:
+        only_pending: as in `CancelOp`, if the job has a run.
+    """
 
     operation: Operation
     namespace: str
     name: str
+    only_pending: bool | UnsetType = UNSET
 
 
 class RescheduleJob(Struct, frozen=True, tag="reschedule_job"):

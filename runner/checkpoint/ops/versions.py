@@ -89,6 +89,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Finish, "permanent"): Feature.PERMANENT_FAILURES,
     (SetEnabled, "hold"): Feature.HELD_RUNS,
     (CancelOp, "only_pending"): Feature.CANCEL_IF_PENDING,
+    (CancelJob, "only_pending"): Feature.CANCEL_JOB_IF_PENDING,
     (ClaimOp, "host"): Feature.HOSTS,
     **{(report, "host"): Feature.HOSTS for report in get_args(AnyReport)},
     AdoptOp: Feature.ADOPTION,

@@ -4,7 +4,6 @@ They are stored disabled and found through indexes, so neither the owner's memor
 """
 
 import sqlite3
-from collections.abc import Collection
 from itertools import islice, zip_longest
 from typing import Final
 
@@ -79,21 +78,6 @@ class Job(Struct, frozen=True, gc=False):
 def by_name(db: sqlite3.Connection, namespace: str, name: str) -> Job | None:
     """Return the job with this schedule name, or None."""
     return next(iter(_select(db, f"namespace = ? AND name = ? AND {IS_JOB}", namespace, name)), None)
-
-
-def page(
-    db: sqlite3.Connection, namespaces: Collection[str] | None, prefix: str, after: tuple[str, str], limit: int
-) -> list[Job]:
-    """Return the jobs after a namespace and name whose name starts with `prefix`, ordered by both."""
-    found: list[Job] = []
-    used = db.execute("SELECT namespace FROM stored WHERE namespace >= ? AND jobs > 0 ORDER BY namespace", after[:1])
-    for (namespace,) in used.fetchall():
-        if len(found) < limit and (namespaces is None or namespace in namespaces):
-            # Names are printable ASCII without spaces, so these bounds are exact.
-            first = max(prefix, f"{after[1]} ") if namespace == after[0] else prefix
-            where = "namespace = ? AND name >= ? AND name < ? ORDER BY name LIMIT ?"
-            found += _select(db, where, namespace, first, f"{prefix}\x7f", limit - len(found))
-    return found
 
 
 def usage(db: sqlite3.Connection, namespace: str) -> tuple[int, int]:

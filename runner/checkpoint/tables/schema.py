@@ -198,8 +198,6 @@ CONCURRENT: Final = "ended_ms IS NULL AND beside = 1 AND apart = 0"
 """SQL: the run is unfinished, runs concurrently without the slot, and counts toward overlap limits."""
 ATTESTABLE: Final = "(state = 'Unknown' OR (state = 'Cancelling' AND unresolved = 1))"
 """SQL: the attempt can be attested (`checkpoint.states.attempt.MOVES` and its guards say the same; a test compares them)."""
-ENDED_BADLY: Final = "state != 'Succeeded' AND ended_ms IS NOT NULL"
-"""SQL: the attempt finished without success. An index of these costs an ordinary run no write."""
 
 NEXT_ATTEMPT: Final = (
     "(SELECT MAX(1 + IFNULL((SELECT MAX(n) FROM attempts WHERE attempts.run_id = runs.run_id), 0),"  # noqa: S608 -- constants alone
@@ -346,7 +344,6 @@ _INDEXES: Final = (
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
     "CREATE INDEX attempts_open ON attempts (worker, incarnation) WHERE ended_ms IS NULL",
     f"CREATE INDEX attempts_attestable ON attempts (worker, incarnation, run_id, n) WHERE {ATTESTABLE}",
-    f"CREATE INDEX attempts_of_host ON attempts (host, run_id) WHERE {ENDED_BADLY} AND host IS NOT NULL",
     "CREATE INDEX operations_by_age ON operations (kept_from_ms)",
     "CREATE INDEX events_of_backups ON events (revision, ordinal) WHERE op = 'backup'",
     "CREATE INDEX events_of_deletions ON events (why, at_ms) WHERE op = 'delete'",

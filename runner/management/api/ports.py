@@ -1,5 +1,6 @@
 """Interfaces to the owner's loop, the Raft node and other voters."""
 
+import asyncio
 import sqlite3
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -254,4 +255,13 @@ class Voter(Protocol):
     @property
     def bearers(self) -> Authenticator:
         """The authenticator that maps bearer tokens to principals."""
+        ...
+
+    @property
+    def batch_lock(self) -> asyncio.Lock:
+        """Held while a bulk action's batch is submitted, so that many of them cannot fill the owner's queue."""
+        ...
+
+    async def confirm_leadership(self) -> bool:
+        """Return whether this voter still leads. If so, its tables contain every committed change."""
         ...

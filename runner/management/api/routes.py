@@ -18,6 +18,7 @@ from fencepost.runner.management.api import declared, probes
 from fencepost.runner.management.api.backup import get_backup
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources import (
+    bulk,
     cluster,
     credentials,
     events,
@@ -32,11 +33,20 @@ from fencepost.runner.management.api.retired import unless_retired
 from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.api.service import Management
 
-ENDPOINTS: Final = tuple(
-    endpoint
-    for resource in (cluster, credentials, declared, events, jobs, occurrences, recovery, runs, schedules, webhooks)
-    for endpoint in resource.router.endpoints
+_RESOURCES: Final = (
+    bulk,
+    cluster,
+    credentials,
+    declared,
+    events,
+    jobs,
+    occurrences,
+    recovery,
+    runs,
+    schedules,
+    webhooks,
 )
+ENDPOINTS: Final = tuple(endpoint for resource in _RESOURCES for endpoint in resource.router.endpoints)
 MAX_PARAMETERS: Final = 16
 
 OnRefusal = Callable[[Refusal], None]

@@ -91,6 +91,7 @@ class Management:
     certificates: Callable[[], Mapping[str, int]] = dict
     log_url: str | None = None
     failures: FailureCache = field(default_factory=FailureCache)
+    batch_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     dropped_log_lines: Callable[[], int] = int
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:

@@ -142,6 +142,7 @@ _ADVICE: Final = {
     ),
     "out_of_range": Advice("a number or timestamp is out of range"),
     "out_of_scope": Advice("this credential is limited to some targets", "use a credential with a wider scope"),
+    "permanent": Advice("the task raised PermanentError", "to rerun such failures too, pass --permanent"),
     "permit_unused": Advice(
         "the worker may still use its permit to launch the job", "attest once the permit has expired"
     ),

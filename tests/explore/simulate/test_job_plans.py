@@ -30,6 +30,7 @@ def test_fixed_seeds():
         *("unfinished and due at a restore", "runs with an attempt that did not start"),
         *("rescheduled", "rescheduling refused: job_already_due", "rescheduling refused: job_due_later"),
         *("reruns with --succeeded", "reruns of Quiesced", "rerun refused: has_succeeded"),
+        *("bulk rerun", "bulk rerun: not repeated", "bulk rerun: refused", "bulk cancel"),
         "unconfirmed timeouts",
     }
 

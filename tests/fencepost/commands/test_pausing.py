@@ -12,13 +12,14 @@ from random import Random
 import pytest
 
 from fencepost.cli.shell import Shell
+from fencepost.client import bulk
 from fencepost.client.sync import Client
-from fencepost.commands import cancel
 from fencepost.errors import Failure, InputError, OutputError, Uncertain
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
+from fencepost.runner.management.api.resources import bulk as routes
 from fencepost.worker.protocol import Finish
 from tests.fencepost.console.test_schedule_pages import said
 from tests.support import incident
@@ -118,7 +119,7 @@ def test_before_cluster_version_3_the_warning_names_a_command_that_works(queue):
 
 
 def test_a_dry_run_lists_every_page_in_the_order_of_cancellation_and_changes_nothing(queue, monkeypatch):
-    monkeypatch.setattr(cancel, "PAGE", 2)
+    monkeypatch.setattr(routes, "MAX_BATCH", 2)
     assert queue.cli(f"{CANCEL} --pending --dry-run").endswith("would cancel 3 runs")
     listed = [run["run_id"] for run in json.loads(queue.cli(f"{CANCEL} --dry-run --json"))]
     assert (listed, queue.states()) == (queue.runs[::-1], ["Active", "Pending", "Pending", "Pending"])
@@ -134,7 +135,7 @@ def test_a_run_that_starts_after_it_was_listed_is_not_stopped(queue):
 
     queue.before_each_cancel(start_the_next_run)
     (warning,) = queue.warnings(f"{CANCEL} --pending")
-    assert warning.startswith(f"run {queue.runs[1]} was not cancelled")
+    assert warning.startswith(f"left run {queue.runs[1]}: the run is not Pending")
     assert queue.states() == ["Succeeded", "Active", "Cancelled", "Cancelled"]
 
 
@@ -148,12 +149,12 @@ def test_an_error_reports_the_progress(queue, monkeypatch, error):
         return change(*args)
 
     monkeypatch.setattr(Client, "change", fail_the_third)
+    monkeypatch.setattr(bulk, "MAX_BATCH", 1)
     if isinstance(error, Failure):
-        assert queue.warnings(CANCEL) == ["stopped after 2 of 4 runs; repeat the command for the rest: no owner"]
+        assert re.fullmatch("stopped after 2 of 4 runs; .* --key .*: no owner", queue.warnings(CANCEL)[-1])
     else:
-        with pytest.raises(Uncertain, match=f"after 2 of 4 runs, cancelling {queue.runs[1]} is unconfirmed") as raised:
+        with pytest.raises(Uncertain, match="after 2 of 4 runs, and the next batch is unconfirmed"):
             queue.cli(CANCEL)
-        assert "--key" not in raised.value.advice()
     assert queue.cli(CANCEL).endswith("cancelled 2 runs")
 
 
@@ -168,10 +169,9 @@ def test_a_closed_pipe_does_not_hide_the_cancellations(queue, monkeypatch):
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("cancel", "RUN --schedule is required"),
+        ("cancel", "RUN or a filter is required"),
         (f"{CANCEL} accb96c4", "not allowed with"),
-        ("cancel accb96c4 --dry-run", "--dry-run needs --schedule"),
-        (f"{CANCEL} --key 019b76da-a800-7000-8000-000000000001", "--key applies to one run"),
+        ("cancel accb96c4 --dry-run", "need filters"),
         ("cancel --schedule tick", "NAME"),
     ],
 )

@@ -6,8 +6,9 @@ from html import unescape
 
 import pytest
 
-from fencepost.console.filters import run_filter
+from fencepost.console.filters import selection_filter
 from fencepost.console.outcome import Outcome, combine_outcomes, derive_key
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.ids import uuid7_ms
 from tests.support import incident
 from tests.support.console import Console, console
@@ -81,8 +82,8 @@ async def test_a_partial_name_matches_or_lists_candidates(scenario: incident.Inc
 
 def test_a_time_is_read_in_the_zone_in_which_it_was_typed() -> None:
     asked = {"since": "2026-12-17T03:30", "in": "Europe/Berlin", "worker": " w1 ", "state": ""}
-    assert run_filter(asked) == {"since": "2026-12-17T02:30:00Z", "worker": "w1"}
-    assert run_filter({"since": "yesterday"}) == {"since": "yesterday"}, "the voters say what is wrong with it"
+    assert selection_filter(asked) == {"since": "2026-12-17T02:30:00Z", "worker": "w1"}
+    assert selection_filter({"since": "yesterday"}) == {"since": "yesterday"}, "the voters say what is wrong with it"
 
 
 async def test_the_next_page_continues_where_the_previous_one_ended(
@@ -111,13 +112,14 @@ async def test_cancel_all_confirms_the_number_of_matching_runs(
     scenario: incident.IncidentDriver,
 ) -> None:
     voters = incident.voters(scenario.db)
+    voters[0].owner.answer = OpResult("done", detail={"state": "Cancelled"})
     async with console(voters) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=media/transcode")
         assert "Cancel 2 matching runs?" in question
-        fields = dict(re.findall(r'name="(run_id|key)" value="([^"]+)"', question))
+        fields = dict(re.findall(r'name="(\w+)" value="([^"]+)"', question))
         answer = await said(site, **fields, because="wrong rates")
-        assert "All 2 done." in answer
+        assert "Cancelled 2 of 2." in answer
         asked = {op.run_id for op in voters[0].owner.ops}
         listed = decoded(await voters[0].ask("GET", "/v1/runs", schedule="media/transcode", state="Pending"))
         assert asked == {row["run_id"] for row in listed}
@@ -139,7 +141,7 @@ async def test_rerun_all_covers_failed_runs_except_webhooks() -> None:
         assert "No matching run can be rerun" in await site.get("act/rerun-all?state=Cancelled")
         question = await site.get("act/rerun-all?state=Failed")
         assert "Rerun 2 matching runs?" in question
-        fields = dict(re.findall(r'name="(run_id|key)" value="([^"]+)"', question))
+        fields = dict(re.findall(r'name="(\w+)" value="([^"]+)"', question))
         await site.post("act/rerun-all", **fields, because="the bank is back")
         assert {op.run_id for op in voters[0].owner.ops} == {later, told.runs["failed"]}
 
@@ -159,7 +161,7 @@ async def test_bulk_actions_are_not_offered_without_matches_or_permission(scenar
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=billing/invoices")
-        assert "No matching run is pending or active" in question
+        assert "No matching work is scheduled, pending or active" in question
         assert "because" not in question
         await site.sign_in(VIEWER)
         assert "Cancel all" not in await site.get("runs")

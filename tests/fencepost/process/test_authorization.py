@@ -51,6 +51,8 @@ CHANGES: Final[dict[str, Any]] = {
     "/v1/jobs/cancel": {"namespace": "NS", "id": "Order-42"},
     "/v1/cancel": {"run_id": "RUN"},
     "/v1/rerun": {"run_id": "RUN"},
+    "/v1/cancel/batch": {"run_ids": ["RUN"]},
+    "/v1/rerun/batch": {"run_ids": ["RUN"]},
     "/v1/redeliver": {"run_id": "RUN"},
     "/v1/drain": {"worker": "w1"},
     "/v1/undrain": {"worker": "w1"},
@@ -107,6 +109,7 @@ class Server:
         path += f"?namespace={namespace}&name=tick" if path in {"/v1/next", "/v1/why"} else ""
         path += "&to=2026-12-01T00:00:00Z" if path.startswith("/v1/why") else ""
         path += f"?namespace={namespace}&id=Order-42" if path == "/v1/job" else ""
+        path += "?action=cancel" if path == "/v1/matches" else ""
         body = None
         if method == "POST" and listener == "management":
             body = msgspec.json.encode(CHANGES.get(path, {"namespace": "NS", "name": "tick"})).decode()
@@ -233,7 +236,7 @@ def told(method: str, status: int, text: str, foreign: Sequence[str]) -> str:
     if status == 403:
         return "refused"
     has_none = method == "GET" and status == 200 and foreign and not any(word in text for word in foreign)
-    return "not there" if status == 404 or has_none else "let in"
+    return "not there" if status == 404 or has_none or '"code":"no_such_run"' in text else "let in"
 
 
 @pytest.mark.slow

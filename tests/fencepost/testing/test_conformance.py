@@ -9,6 +9,7 @@ from uuid import uuid4
 import pytest
 
 import fencepost
+from fencepost.client import bulk
 from fencepost.client.application import operations
 from tests.support.processes import HANG_S, Cluster, wait_for
 
@@ -137,6 +138,26 @@ def test_a_failed_job_is_rerun_and_a_successful_one_only_on_request(client, shop
     assert raised.value.code == "has_succeeded"
     client.rerun(failed.run_id, succeeded=True)
     assert [each.state for each in attempts(client, job)] == ["Failed", "Succeeded", "Succeeded"]
+
+
+def test_failed_jobs_are_rerun_and_scheduled_ones_cancelled_in_bulk(client, shop, space, monkeypatch):
+    monkeypatch.setattr(bulk, "MAX_BATCH", 2)
+    jobs = [client.submit(fencepost.call(shop.flaky, 2), namespace=space, id=f"now-{n}") for n in range(3)]
+    client.submit(fencepost.call(shop.flaky, 2), namespace=space, id="later", delay=3600)
+    (task,) = {job.wait(HANG_S).task for job in jobs}
+    assert len(list(client.jobs(namespace=space, task=task, state="Failed"))) == 3
+    assert len(client.rerun_many(namespace=space, dry_run=True).changed) == 3
+    seen = []
+    result = client.rerun_many(namespace=space, task=task, progress=lambda so_far: seen.append(len(so_far.changed)))
+    assert (result.matched, seen, [job.wait(HANG_S).state for job in jobs]) == (3, [2, 3], ["Failed"] * 3)
+    assert [each.again for each in client.rerun_many(namespace=space, key=result.key).changed] == [True] * 3
+    assert [len(attempts(client, job)) for job in jobs] == [2] * 3
+    assert [(each.job, each.state) for each in client.cancel_many(namespace=space).changed] == [
+        (f"{space}/later", "Cancelled")
+    ]
+    for arguments in ({}, {"namespace": None}, {"namespace": space, "tsak": task}):
+        with pytest.raises(TypeError):
+            client.cancel_many(**arguments)
 
 
 def test_a_key_replays_its_result(client, shop, space):

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, Rerun
-from fencepost.runner.checkpoint.tables import hosts, queries
+from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept, CannotTell
 from tests.support.checkpoint import rendered_events
 from tests.support.lost_hosts import ON_WEB_1, lost_host, quiesced, rows_of
@@ -115,15 +115,3 @@ def test_an_earlier_version_of_that_command_is_replayed_with_its_pods():
     rows = rows_of(driver, runs, ("close", "report", "pod-away", "remote"))
     with patch.object(ops, "VERSION", 3):
         assert attest_incarnation(driver, rows).kind == "done"
-
-
-def test_attested_runs_are_found_by_the_host_of_their_latest_attempt():
-    driver, runs = lost_host()
-    attest(driver, rows_of(driver, runs, ON_WEB_1))
-    driver.do(Rerun(driver.operation(), runs["close"]))
-    assert driver.claim(runs["close"], 2, "other/c", host="web-2").kind == "claimed"
-    expected = sorted(runs[name] for name in ("report", "sync", "pod-here"))
-    assert hosts.unsuccessful_run_ids(driver.db, "web-1", "", 9) == expected
-    assert hosts.unsuccessful_run_ids(driver.db, "web-1", expected[0], 1) == expected[1:2]
-    on_host = driver.db.execute(f"SELECT run_id FROM runs WHERE {hosts.ON_HOST}", {"host": "web-2"})
-    assert {run_id for (run_id,) in on_host} == {runs["close"], runs["neighbour"]}

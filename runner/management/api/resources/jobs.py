@@ -1,5 +1,6 @@
 """One-off jobs: submit, reschedule, get and list."""
 
+import dataclasses
 import sqlite3
 from collections.abc import Collection, Mapping
 from functools import partial
@@ -19,12 +20,14 @@ from fencepost.models.jobs import (
     JobForm,
     RescheduleBody,
 )
-from fencepost.models.queries import GET_JOB, LIST_JOBS, MAX_ROWS, JobQuery, JobsQuery, SubmitQuery
+from fencepost.models.queries import GET_JOB, LIST_JOBS, JobQuery, JobsQuery, SubmitQuery
 from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
+from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs
 from fencepost.runner.ids import format_timestamp, job_id, job_name
 from fencepost.runner.management.api import parameters
+from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import decode_query, name_parts
 from fencepost.runner.management.api.permissions import may_access, may_read_arguments, require_access
 from fencepost.runner.management.api.replies import TITLES, not_found
@@ -118,13 +121,10 @@ def _submission_warnings(spec: ScheduleSpec, result: Mapping[str, Any], diagnose
 
 @router.get(LIST_JOBS)
 def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
-    namespaces: Collection[str] | None = request.principal.namespaces
-    if (namespace := query.namespace) is not None:
-        namespaces = [namespace] if may_access(request.principal, namespace) else []
-    prefix, after = query.prefix or "", name_parts(query.after) or ("", "")
-    return Read(
-        partial(list_jobs, namespaces=namespaces, prefix=prefix, state=query.state, after=after, limit=query.limit)
+    selection = dataclasses.replace(
+        selection_of(query, request.principal), states=None if query.state is None else (query.state,)
     )
+    return Read(partial(list_jobs, selection=selection, after=name_parts(query.after) or ("", ""), limit=query.limit))
 
 
 def find_job(
@@ -134,7 +134,7 @@ def find_job(
     job = jobs.by_name(db, namespace, job_name(caller_id)) if may_access(principal, namespace) else None
     if job is None:
         raise not_found("job", f"{namespace}/{caller_id}")
-    form = _job_form(db, queries.head(db).cluster_id, job)
+    form = job_form(db, queries.head(db).cluster_id, job)
     target = queries.verified_target(db, job.digest)
     if diagnose is not None and form.state in {SCHEDULED, "Pending"}:
         problem = diagnose(target, form.pool, namespace)
@@ -143,27 +143,15 @@ def find_job(
     return replace(form, call=target) if is_shown else form
 
 
-def list_jobs(
-    db: sqlite3.Connection,
-    namespaces: Collection[str] | None,
-    prefix: str,
-    state: str | None,
-    after: tuple[str, str],
-    limit: int,
-) -> Page:
-    """Return a page of jobs. A `state` filter examines at most `MAX_ROWS`, so a short page may not be the last."""
-    examined = limit if state is None else MAX_ROWS
-    cluster_id, found = queries.head(db).cluster_id, list[JobForm]()
-    for n, job in enumerate(jobs.page(db, namespaces, job_name(prefix), after, examined), 1):
-        form = _job_form(db, cluster_id, job)
-        if state in {None, form.state}:
-            found.append(form)
-        if len(found) == limit or n == examined:
-            return Page(found, f"{job.spec.namespace}/{job.spec.name}", CHEAP_ROWS_PER_STEP)
-    return Page(found, None, CHEAP_ROWS_PER_STEP)
+def list_jobs(db: sqlite3.Connection, selection: Selection, after: tuple[str, str], limit: int) -> Page:
+    """Return a page of jobs. A short page may not be the last."""
+    names, following = page_of_jobs(db, selection, after, limit)
+    cluster_id = queries.head(db).cluster_id
+    forms = [job_form(db, cluster_id, job) for name in names if (job := jobs.by_name(db, *name)) is not None]
+    return Page(forms, None if following is None else "/".join(following), CHEAP_ROWS_PER_STEP)
 
 
-def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm:
+def job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm:
     spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
     ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
     form = JobForm(

@@ -1,5 +1,6 @@
 """Runs: list, show, output, history and rerun."""
 
+import dataclasses
 import sqlite3
 from collections.abc import Sequence
 from functools import partial
@@ -43,9 +44,11 @@ from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivere
 from fencepost.runner.checkpoint.tables.history import count_buckets
 from fencepost.runner.checkpoint.tables.planned import scopes_with_work
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
+from fencepost.runner.checkpoint.tables.selection import Selection, matching_run_ids
 from fencepost.runner.checkpoint.tables.time_jumps import present_ms
-from fencepost.runner.ids import format_timestamp, is_worker_listed
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import parameters, run_output
+from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
@@ -90,9 +93,8 @@ def get_runs(request: Request, query: RunsQuery) -> ParsedRequest:
             state=None if query.state is None else RunState(query.state),
             before=parse_before(query.before, RunCursor.parse),
             limit=query.limit,
-            span_ms=(time_ms(query.since), time_ms(query.until)),
             without=() if without is None else [parameters.split_name(each, "not") for each in without.split(",")],
-            worker=query.worker,
+            selection=dataclasses.replace(selection_of(query, request.principal), worker=query.worker),
         )
     )
 
@@ -142,15 +144,14 @@ def list_runs(
     state: RunState | None,
     before: RunCursor | None,
     limit: int,
-    span_ms: tuple[int | None, int | None] = (None, None),
+    selection: Selection,
     without: Sequence[tuple[str, str]] = (),
-    worker: str | None = None,
 ) -> Page:
-    """Return runs and skip ranges, newest first. With `worker`, a page examines at most 1,000 runs.
+    """Return runs and skip ranges, newest first. With a filter that no index serves, a page examines at most 1,000 runs.
 
     Args:
-        span_ms: inclusive time bounds; None for no bound. Runs that are dated in the future, because the clock was
-            rewound, are then left out, unless an unfinished state is asked for.
+        selection: without `until_ms`, runs that are dated in the future, because the clock was rewound, are left
+            out, unless an unfinished state is asked for.
         without: schedules that are left out; may include `ALL_JOBS`.
 
     Raises:
@@ -159,29 +160,27 @@ def list_runs(
     schedule_id = None if full_name is None else _filter_id(db, principal, full_name)
     excluded = [each for each in without if "/".join(each) != ALL_JOBS]
     left_out = {_filter_id(db, principal, each) for each in excluded}
-    is_bounded_by_now = span_ms[1] is None and (state is None or state in TERMINAL)
+    unindexed = dataclasses.replace(selection, namespaces=None, since_ms=None, until_ms=None)
+    is_scan = unindexed != Selection()
+    is_bounded_by_now = selection.until_ms is None and (state is None or state in TERMINAL)
     rows = queries.runs(
         db,
         schedule_id=schedule_id,
         state=state,
-        limit=limit if worker is None else MAX_ROWS,
-        namespaces=principal.namespaces if full_name is None else None,
+        limit=MAX_ROWS if is_scan else limit,
+        namespaces=None if full_name and full_name[0] in (selection.namespaces or ()) else selection.namespaces,
         before=before,
-        since_ms=span_ms[0],
-        until_ms=present_ms(db) if is_bounded_by_now else span_ms[1],
+        since_ms=selection.since_ms,
+        until_ms=present_ms(db) if is_bounded_by_now else selection.until_ms,
         without=left_out,
         with_jobs=len(excluded) == len(without),
     )
-    attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
-    last = rows[-1] if len(rows) == (limit if worker is None else MAX_ROWS) else None
-    if worker is not None:
-        on_worker = {
-            run_id
-            for run_id, found in attempts.items()
-            if any(is_worker_listed(each.worker, {worker}) for each in found)
-        }
-        rows = [row for row in rows if isinstance(row, Run) and row.run_id in on_worker]
+    last = rows[-1] if len(rows) == (MAX_ROWS if is_scan else limit) else None
+    if is_scan:
+        matching = matching_run_ids(db, unindexed, [row.run_id for row in rows if isinstance(row, Run)])
+        rows = [row for row in rows if isinstance(row, Run) and row.run_id in matching]
         rows, last = rows[:limit], rows[limit - 1] if len(rows) > limit else last
+    attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
     zones = timezones(db, {row.schedule_id for row in rows})
     forms = (
         range_form(row, zones[row.schedule_id])

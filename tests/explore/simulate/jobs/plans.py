@@ -28,6 +28,7 @@ def draw_jobs(seed):
                 steps.append((at_s, *step))
             at_s += step[1] if step[0] == "wait" else random.randrange(1, 18)
     steps += _reschedulings(Random(f"{seed} reschedulings"), steps)
+    steps += _bulk_actions(Random(f"{seed} bulk actions"))
     actions = (Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
     return Plan(seed, "jobs", actions=tuple(actions))
 
@@ -40,6 +41,20 @@ def _reschedulings(random, steps):
         for at_s, job_id in delayed
         for _ in range(random.choice((0, 1, 2)))
     ]
+
+
+def _bulk_actions(random):
+    """Rerun or cancel by ID prefix, and repeat each action twice under its key."""
+    choices = (
+        *(("rerun", "Failed,Quiesced"), ("rerun", "Failed,Quiesced,Cancelled,Skipped,Succeeded")),
+        *(("cancel", "Scheduled,Pending"), ("cancel", "Scheduled,Pending,Active")),
+    )
+    steps = []
+    for n, at_s in enumerate(sorted(random.sample(range(1, LENGTH_S), random.choice((0, 1, 3))))):
+        action, state = random.choice(choices)
+        steps.append((at_s, "bulk", action, random.choice(("Order-", "Order-1")), state))
+        steps += [(at_s + random.randrange(1, 200), "resume_bulk", n) for _ in range(2)]
+    return steps
 
 
 def _workflows(random, job_id, tokens, *, restores):

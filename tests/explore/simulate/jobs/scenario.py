@@ -17,7 +17,7 @@ class JobScenario(Deployment):
         return Oracle(self.cluster.now_s, self.report)
 
     async def _set_up(self):
-        self._requests, self._backup = [], None
+        self._requests, self._backup, self._bulk_actions = [], None, []
         await self._require("apply", {"endpoints": [endpoint("shop")]})
         for name in WORKERS:
             self._add_worker(name, 30)
@@ -106,6 +106,42 @@ class JobScenario(Deployment):
                 self.oracle.reran(job_id, shown, overrides=overrides)
             else:
                 self.oracle.counts[f"rerun refused: {reply.get('reason')}"] += 1
+
+    async def do_bulk(self, action, prefix, state):
+        """Rerun or cancel every match under a new key."""
+        self._bulk_actions.append((action, prefix, state, self.cluster.new_key(), set()))
+        await self._send_bulk(*self._bulk_actions[-1])
+
+    async def do_resume_bulk(self, n):
+        """Repeat an earlier bulk action under its key, with a new selection."""
+        if self._bulk_actions:
+            await self._send_bulk(*self._bulk_actions[n % len(self._bulk_actions)])
+
+    async def _send_bulk(self, action, prefix, state, key, changed):
+        """Select and post one batch. `changed` collects the runs and jobs that were changed under the key."""
+        _, page = await self.cluster.get("/v1/matches", action=action, prefix=prefix, state=state)
+        jobs = [each["job"]["id"] for each in page["matches"] if each["job"]]
+        runs = {run["run_id"]: run["schedule"].removeprefix("job:") for each in page["matches"] if (run := each["run"])}
+        shown, body = {run_id: await self._run_details(run_id) for run_id in runs}, {"run_ids": list(runs)}
+        if action == "cancel":
+            body |= {"jobs": [{"namespace": NAMESPACE, "id": each} for each in jobs]}
+            body |= {"only_pending": "Active" not in state}
+        _, reply = await self._post(f"{action}/batch", body, key)
+        subjects = [*zip(jobs, jobs, strict=True), *runs.items()]
+        for (subject, job_id), result in zip(subjects, reply["results"], strict=True) if "results" in reply else ():
+            self.oracle.require(job_id.startswith(prefix), f"a bulk {action} of {prefix} selected {job_id}")
+            if result["refusal"] or result["again"]:
+                self.oracle.counts[f"bulk {action}: {'refused' if result['refusal'] else 'not repeated'}"] += 1
+                continue
+            self.oracle.require(subject not in changed, f"a bulk {action} changed {job_id} twice under one key")
+            changed.add(subject)
+            self.oracle.counts[f"bulk {action}"] += 1
+            if action == "rerun":
+                self.oracle.reran(job_id, shown[subject], overrides=False)
+            else:
+                is_allowed = result["state"] == "Cancelled" or not body["only_pending"]
+                self.oracle.require(is_allowed, f"a cancellation of waiting work left {job_id} {result['state']}")
+                self.oracle.cancelled(job_id, result["state"])
 
     async def do_attest(self):
         await super().do_attest()

@@ -1,0 +1,60 @@
+"""The time that the CLI takes to cancel and rerun many one-off jobs, at the default rate limit."""
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from bench.support import noop_tasks, runners
+from bench.support.member import leader_of
+from bench.support.processes import Failed
+from bench.support.product import TIMEOUT_S, Product
+from bench.support.submit import RATE_LIMIT, submit_jobs
+from bench.support.table import table
+from fencepost.models.jobs import JobBody
+from fencepost.worker.protocol import TaskTarget
+
+TARGET_S: Final = 30
+SLOTS: Final = 200
+_HEADINGS: Final = ("command", "jobs", "seconds", "elections", f"within {TARGET_S} s, no election")
+
+
+def run(folder: Path, jobs: int) -> None:
+    """Fail `jobs` jobs and schedule as many, then time one command for each set while a worker runs the reruns."""
+    with runners.running(folder / "bulk", rate_limit=RATE_LIMIT) as voters:
+        product = Product(voters, SLOTS, noop_tasks.WORKER)
+        submit_jobs(voters, _jobs("failing", jobs, delay_ms=0))
+        submit_jobs(voters, _jobs("later", jobs, delay_ms=86_400_000))
+        voters.processes.wait_for("the failures", lambda: product.run_counts()["Failed"] == jobs, TIMEOUT_S, 1)
+        config = _join_with_default_rate_limit(voters)
+        commands = ("cancel --prefix later --state Scheduled", "rerun --task bench.fails_once")
+        table(_HEADINGS, [_measure(voters, command, config, jobs) for command in commands])
+        voters.processes.wait_for("the reruns", lambda: product.run_counts()["Succeeded"] == jobs, TIMEOUT_S, 1)
+
+
+def _jobs(prefix: str, jobs: int, delay_ms: int) -> Iterator[JobBody]:
+    call = TaskTarget("bench.fails_once", {})
+    return (JobBody("bench", f"{prefix}-{n}", call=call, delay_ms=delay_ms) for n in range(jobs))
+
+
+def _join_with_default_rate_limit(voters: runners.Runners) -> Path:
+    """Create a second operator, whose rate limit is not raised, and return its configuration."""
+    operator, folder = voters.cluster / "operator.toml", voters.cluster.parent / "on-call"
+    invitation = runners.call("credential", "add", "on-call", "--role", "operator", "--config", str(operator))
+    runners.call("join", str(folder), stdin=invitation)
+    return folder / "operator.toml"
+
+
+def _measure(voters: runners.Runners, command: str, config: Path, jobs: int) -> list[str]:
+    """Run a command and return its row. Raises `Failed` unless it changed every job."""
+    term, start_s = _term(voters), time.perf_counter()
+    summary = runners.call(*command.split(), "--config", str(config)).splitlines()[-1]
+    elapsed_s, elections = time.perf_counter() - start_s, _term(voters) - term
+    if summary.split()[1] != str(jobs):
+        raise Failed(f"`{command}` printed: {summary}")
+    is_met = elapsed_s <= TARGET_S and not elections
+    return [f"`{command}`", f"{jobs:,}", f"{elapsed_s:.1f}", str(elections), "yes" if is_met else "NO"]
+
+
+def _term(voters: runners.Runners) -> int:
+    return int(voters.get_json(leader_of(voters), "/v1/status")["term"])

@@ -1,0 +1,166 @@
+"""The options that select runs and jobs, and the bulk form of `rerun` and `cancel`."""
+
+from argparse import Namespace
+from collections.abc import Sequence
+from typing import Final
+
+from fencepost.cli import output, run_text
+from fencepost.cli.arguments import query_time, schedule_or_job_name
+from fencepost.cli.parser import Parser, text_argument
+from fencepost.cli.shell import Shell, add_output_options
+from fencepost.client import api, bulk
+from fencepost.client.bulk import BulkResult
+from fencepost.client.formatting import plural
+from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
+from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BulkAction, MatchesForm, MatchForm
+from fencepost.models.calls import Read
+
+PROGRESS_INTERVAL_MS: Final = 1_000
+
+_TIME_FORMS: Final = "today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
+_FILTERS: Final = {
+    "namespace": ("NS", "only this namespace"),
+    "task": ("NAME", "only this task, or endpoint:NAME for webhooks"),
+    "prefix": ("TEXT", "only one-off jobs whose ID starts with this"),
+    "host": ("HOST", "only work whose latest attempt was on this host"),
+    "since": ("TIME", f"earliest due time: {_TIME_FORMS}"),
+    "until": ("TIME", "latest due time: as for --since, but write a duration as '18h ago'"),
+    "ended_since": ("TIME", "only work that finished at or after this time, written as for --since"),
+}
+_TIMES: Final = ("since", "until", "ended_since")
+_SELECTORS: Final = ("schedule", *_FILTERS, "one_off", "state")
+BULK_ARGUMENTS: Final = (*_SELECTORS, "dry_run", "as_of")
+_DONE: Final = {"rerun": "reran", "cancel": "cancelled"}
+
+
+def _option(name: str) -> str:
+    return f"--{name.replace('_', '-')}"
+
+
+def add_filters(command: Parser) -> None:
+    """Add the filters that lists and bulk actions share."""
+    for name, (metavar, description) in _FILTERS.items():
+        command.add_argument(_option(name), metavar=metavar, type=text_argument, help=description)
+
+
+def filters(arguments: Namespace, shell: Shell) -> dict[str, str | None]:
+    """Return the options of `add_filters` as query parameters."""
+    values = {name: getattr(arguments, name) for name in _FILTERS}
+    return values | {name: query_time(values[name], shell.now_ms(), _option(name)) for name in _TIMES}
+
+
+def add_bulk_options(command: Parser, action: BulkAction) -> None:
+    """Add the options that select and preview many runs in place of RUN."""
+    command.add_argument("--schedule", metavar="NS/NAME", help="only runs of this schedule")
+    add_filters(command)
+    command.add_argument("--one-off", action="store_true", help="only one-off jobs, and no runs of schedules")
+    description = f"only this state; repeatable (default: {', '.join(DEFAULT_STATES[action])})"
+    command.add_argument("--state", action="append", type=str.capitalize, choices=STATES[action], help=description)
+    command.add_argument("--dry-run", action="store_true", help="list the matches without changing them")
+    description = "with --key, resume an interrupted command without adding later matches"
+    command.add_argument("--as-of", metavar="MARK", type=text_argument, help=description)
+    add_output_options(command, " (with filters)")
+
+
+def is_bulk(arguments: Namespace) -> bool:
+    """Return whether a command has filters in place of RUN. Raises InputError unless it has exactly one of them."""
+    given = [name for name in _SELECTORS if getattr(arguments, name) not in (None, False)]
+    if arguments.run is None and not given:
+        raise InputError("RUN or a filter is required, such as --schedule NS/NAME or --namespace NS")
+    if arguments.run is not None and given:
+        raise InputError(f"{_option(given[0])} is not allowed with RUN; give one run, or filters")
+    if arguments.run is not None and (arguments.dry_run or arguments.as_of):
+        raise InputError("--dry-run and --as-of need filters; to inspect one run, use `fencepost show RUN`")
+    return arguments.run is None
+
+
+def run_bulk_action(
+    action: BulkAction, states: Sequence[str] | None, arguments: Namespace, shell: Shell, **options: bool
+) -> Exit:
+    """List a selection and, unless it is a dry run, change it in batches. Exits with 1 if a safeguard left a match."""
+    selection = api.matches(
+        action=action,
+        schedule=None if arguments.schedule is None else schedule_or_job_name(arguments.schedule),
+        state=",".join(states) if states else None,
+        one_off=arguments.one_off,
+        as_of=arguments.as_of,
+    ).with_query(**filters(arguments, shell), **options)
+    key, found = shell.key(arguments), _list_matches(selection, shell)
+    result = BulkResult(key, len(found.matches))
+    if arguments.dry_run:
+        result.add(map(bulk.preview, found.matches))
+        _warn_of_refusals(result, shell)
+        accepted = [each for each in found.matches if each.refusal is None]
+        page = [*_tables(accepted), f"would {action} {plural(len(accepted), 'run')}"]
+        return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
+    is_complete = _send_batches(selection, found, result, arguments, shell)
+    _print_changes(result, _DONE[action], arguments, shell)
+    is_refused = any(refusal.code not in bulk.EXPECTED_REFUSALS for refusal, _ in result.refusals())
+    return Exit.DONE if is_complete and not is_refused else Exit.REFUSED
+
+
+def _list_matches(selection: Read[MatchesForm], shell: Shell) -> MatchesForm:
+    listing = bulk.Listing(selection)
+    while (call := listing.next_call()) is not None:
+        listing.add(shell.read(call))
+    return listing.result()
+
+
+def _send_batches(
+    selection: Read[MatchesForm], found: MatchesForm, result: BulkResult, arguments: Namespace, shell: Shell
+) -> bool:
+    """Send every batch, adding to `result` and printing progress. Return False if an error stopped it partway."""
+    resume, shown_ms = f"--key {result.key} --as-of {found.as_of}", shell.now_ms()
+
+    def progress() -> str:
+        return f"{len(result.changed) + len(result.left):,} of {result.matched:,} runs"
+
+    if result.matched > MAX_BATCH:  # the process may be killed before it can print this
+        shell.warn(f"{result.matched:,} runs match; if this is interrupted, repeat it with {resume}")
+    try:
+        for call in bulk.batches(selection, found.matches):
+            if shell.now_ms() - shown_ms >= PROGRESS_INTERVAL_MS:
+                shell.warn(f"{progress()} done")
+                shown_ms = shell.now_ms()
+            result.add(shell.client.change(call, result.key, arguments.because).value.results)
+    except (Uncertain, KeyboardInterrupt) as error:
+        reason = f"stopped after {progress()}, and the next batch is unconfirmed: {str(error) or 'interrupted'}"
+        is_final = isinstance(error, Uncertain) and error.is_final
+        raise Uncertain(result.key, reason, {"as_of": [found.as_of]}, is_final=is_final) from error
+    except Failure as error:
+        if not result.changed:
+            raise
+        shell.warn(f"stopped after {progress()}; for the rest, repeat with {resume}: {error}")
+        return False
+    return True
+
+
+def _print_changes(result: BulkResult, verb: str, arguments: Namespace, shell: Shell) -> None:
+    """Print each changed run and the totals. A failure to print only warns, because the changes are made."""
+    _warn_of_refusals(result, shell)
+    summary = f"{verb} {plural(len(result.changed), 'run')}"
+    if earlier := sum(each.again for each in result.changed):
+        summary += f", {earlier:,} of them in an earlier try with this key"
+    lines = [f"{each.run_id or each.job} {each.state}" for each in result.changed]
+    value = [
+        {"run_id": each.run_id, "state": each.state} | ({"job": each.job} if each.job else {})
+        for each in result.changed
+    ]
+    try:
+        shell.show_local(arguments, value, [*lines, summary])
+    except OutputError as error:
+        shell.warn(f"{summary}, but {error}")
+
+
+def _warn_of_refusals(result: BulkResult, shell: Shell) -> None:
+    for refusal, count in result.refusals():
+        first = next(each.run_id or each.job for each in result.left if each.refusal == refusal)
+        shell.warn(f"left {f'run {first}' if count == 1 else f'{count:,} runs, such as {first}'}: {refusal.message}")
+
+
+def _tables(matches: Sequence[MatchForm]) -> output.Page:
+    """Format the Scheduled jobs and the runs among the matches."""
+    jobs = [(job.at, job.task or job.endpoint, f"{job.namespace}/{job.id}") for each in matches if (job := each.job)]
+    runs = [each.run for each in matches if each.run is not None]
+    scheduled = [output.Table(("DUE", "TARGET", "SCHEDULED JOB"), jobs)] if jobs else []
+    return [*scheduled, *(run_text.runs(runs, is_filtered=True) if runs else ())]

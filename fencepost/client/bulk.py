@@ -1,0 +1,109 @@
+"""Builds the requests of a bulk rerun or cancellation, for the CLI, the console and the Python client to send."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import unquote
+
+from fencepost.client.records import schedule_of
+from fencepost.models.bulk import (
+    CANCEL_BATCH,
+    MAX_BATCH,
+    RERUN_BATCH,
+    BatchResult,
+    CancelBatchBody,
+    ItemResult,
+    MatchesForm,
+    MatchForm,
+    RefusalForm,
+    RerunBatchBody,
+)
+from fencepost.models.calls import Change, Read
+from fencepost.models.jobs import JobName
+
+EXPECTED_REFUSALS: Final = frozenset(
+    {"terminal", "not_pending", "not_ended", "no_such_run", "no_such_job", "permanent"}
+)
+"""Codes of work that has moved on since it was listed, or that the caller did not ask for."""
+
+
+@dataclass(slots=True)
+class BulkResult:
+    """The progress or result of a bulk action.
+
+    Attributes:
+        key: pass it to the same call to resume the action.
+        matched: the number of runs and jobs that the selection found.
+        changed: those that were rerun or cancelled under this key; in a dry run, those that would be.
+        left: those that were refused, each with its `refusal`.
+    """
+
+    key: str
+    matched: int
+    changed: list[ItemResult] = field(default_factory=list)
+    left: list[ItemResult] = field(default_factory=list)
+
+    def add(self, results: Iterable[ItemResult]) -> None:
+        for each in results:
+            (self.changed if each.refusal is None else self.left).append(each)
+
+    def refusals(self) -> list[tuple[RefusalForm, int]]:
+        """Return each refusal with its count, the most frequent first."""
+        return Counter(each.refusal for each in self.left if each.refusal is not None).most_common()
+
+
+class Listing:
+    """Collects the pages of a selection. Work that changes state between two pages appears once."""
+
+    def __init__(self, selection: Read[MatchesForm]) -> None:
+        self._selection = selection
+        self._last: MatchesForm | None = None
+        self._found: dict[str, MatchForm] = {}
+
+    def next_call(self) -> Read[MatchesForm] | None:
+        """Return the request for the next page, or None after the last."""
+        if (last := self._last) is None:
+            return self._selection
+        return None if last.next is None else self._selection.with_query(as_of=last.as_of, after=last.next)
+
+    def add(self, page: MatchesForm) -> None:
+        self._last = page
+        for match in page.matches:
+            self._found.setdefault(_identity(match), match)
+
+    def result(self) -> MatchesForm:
+        """Return the pages so far as one."""
+        assert self._last is not None, "a selection has at least one page"
+        return MatchesForm(list(self._found.values()), self._last.as_of, self._last.next)
+
+
+def _identity(match: MatchForm) -> str:
+    """Return a one-off job's name, which it keeps when it gets a run, or another run's ID."""
+    if match.job is not None:
+        return f"{match.job.namespace}/job:{match.job.id}"
+    assert match.run is not None, "a match is a job or a run"
+    return unquote(schedule_of(match.run)) if match.run.schedule.startswith("job:") else match.run.run_id
+
+
+def preview(match: MatchForm) -> ItemResult:
+    """Return a match as the result of a dry run, with its current state."""
+    if match.job is not None:
+        return ItemResult(job=f"{match.job.namespace}/{match.job.id}", state=match.job.state, refusal=match.refusal)
+    assert match.run is not None, "a match is a job or a run"
+    return ItemResult(run_id=match.run.run_id, state=match.run.state, refusal=match.refusal)
+
+
+def batches(selection: Read[MatchesForm], matches: Sequence[MatchForm]) -> Iterator[Change[BatchResult]]:
+    """Yield the requests that apply a selection's action to its matches. Send all of them under one key."""
+    query = selection.query
+    only_pending = "Active" not in str(query.get("state") or "Active")
+    for start in range(0, len(matches), MAX_BATCH):
+        batch = matches[start : start + MAX_BATCH]
+        run_ids = [each.run.run_id for each in batch if each.run is not None]
+        if query["action"] == "rerun":
+            options = {name: bool(query.get(name)) for name in ("succeeded", "force", "permanent")}
+            yield RERUN_BATCH.call(RerunBatchBody(run_ids, **options))
+        else:
+            jobs = [JobName(each.job.namespace, each.job.id) for each in batch if each.job is not None]
+            yield CANCEL_BATCH.call(CancelBatchBody(run_ids, jobs, only_pending))

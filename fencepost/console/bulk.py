@@ -1,0 +1,81 @@
+"""Reruns or cancels every match of a page's filter. Each request sends one batch, so the dialog can show progress."""
+
+import json
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final
+
+from fencepost.client import api, bulk
+from fencepost.console.account import Account
+from fencepost.console.context import PageContext
+from fencepost.console.filters import selection_filter
+from fencepost.errors import Failure
+from fencepost.models.bulk import CANCEL_BATCH, RERUN_BATCH, BatchResult, BulkAction, MatchesForm
+from fencepost.models.calls import Change, Read
+
+MAX_COUNTED_PAGES: Final = 100
+"""The dialog counts no further. The action itself has no limit."""
+
+
+def _selection(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesForm]:
+    call = api.matches(action=action, one_off=form.get("one_off") == "true", as_of=form.get("as_of") or None)
+    return call.with_query(**selection_filter(form))
+
+
+async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, object]:
+    """Count the matches and the refusals. The form keeps `as_of`, so the action affects nothing newer."""
+    listing = bulk.Listing(_selection(action, ctx.params))
+    for _ in range(MAX_COUNTED_PAGES):
+        if (call := listing.next_call()) is None:
+            break
+        fetched = await ctx.fetch(call)
+        if fetched.value is None or fetched.stale:
+            return {"count": 0, "error": fetched.error or "No owner is reachable."}
+        listing.add(fetched.value)
+    found = listing.result()
+    result, more = bulk.BulkResult("", len(found.matches)), found.next is not None
+    result.add(map(bulk.preview, found.matches))
+    filters = selection_filter(ctx.params) | ({"one_off": "true"} if ctx.param("one_off") == "true" else {})
+    return {
+        "fields": filters | {"as_of": found.as_of, "total": "" if more else str(len(result.changed))},
+        "filters": filters,
+        "count": len(result.changed),
+        "more": more,
+        "refusals": result.refusals(),
+        "error": None,
+    }
+
+
+class BulkRun:
+    """The position and counts of an action, which the browser carries from one request to the next in `fields`."""
+
+    def __init__(self, action: BulkAction, form: Mapping[str, str]) -> None:
+        """Raise ValueError or TypeError if the form's counts are malformed."""
+        self._action, self._form = action, form
+        self._after, self._batch = form.get("after") or None, form.get("batch", "").encode()
+        self.done = int(form.get("done", "0"))
+        self.left = Counter({str(why): int(n) for why, n in dict(json.loads(form.get("left", "{}"))).items()})
+
+    @property
+    def fields(self) -> dict[str, str]:
+        """The form of the next request. It includes an unconfirmed batch, whose runs may no longer match."""
+        position = {"after": self._after or "", "batch": self._batch.decode()}
+        return {**self._form, **position, "done": str(self.done), "left": json.dumps(self.left)}
+
+    async def advance(self, key: str, account: Account) -> bool:
+        """Send the unconfirmed batch or the next page, and return whether more follow. Raises Failure or Uncertain."""
+        if not self._batch:
+            selection = _selection(self._action, self._form)
+            fetched = await account.fetch(selection.with_query(after=self._after))
+            if fetched.value is None or fetched.stale:
+                raise Failure(fetched.error or "No owner is reachable.")
+            self._after = fetched.value.next
+            self._batch = next((call.body for call in bulk.batches(selection, fetched.value.matches)), b"")
+        if self._batch:
+            path = (RERUN_BATCH if self._action == "rerun" else CANCEL_BATCH).path
+            because = self._form.get("because", "").strip()
+            results = (await account.change(Change(path, BatchResult, body=self._batch), key, because)).value.results
+            self.done += sum(each.refusal is None for each in results)
+            self.left.update(each.refusal.message for each in results if each.refusal is not None)
+            self._batch = b""
+        return self._after is not None

@@ -1,0 +1,112 @@
+"""Requests and responses for rerunning and cancelling many runs (docs/how-to/rerun-and-cancel-in-bulk.md)."""
+
+from typing import Annotated, Final, Literal, TypeAlias
+
+from msgspec import Meta, Struct
+
+from fencepost.models.calls import Mutation
+from fencepost.models.common import JobStateName, RunId
+from fencepost.models.jobs import SCHEDULED, JobForm, JobName
+from fencepost.models.runs import RunForm
+
+BulkAction: TypeAlias = Literal["rerun", "cancel"]
+
+MAX_BATCH: Final = 200
+STATES: Final = {
+    "rerun": ("Failed", "Quiesced", "Cancelled", "Skipped", "Succeeded"),
+    "cancel": (SCHEDULED, "Pending", "Active"),
+}
+"""The states that each action can select."""
+DEFAULT_STATES: Final = {"rerun": ("Failed", "Quiesced"), "cancel": STATES["cancel"]}
+
+
+class RefusalForm(Struct, frozen=True):
+    """Why a run or job is left unchanged.
+
+    Attributes:
+        code: the error code of the same change to one run or job, or `permanent`.
+    """
+
+    code: str
+    message: str
+
+
+class MatchForm(Struct, frozen=True, kw_only=True):
+    """A run, or a Scheduled job, that matches a selection.
+
+    Attributes:
+        run: null for a Scheduled job.
+        job: null for a run.
+        refusal: why the action would be refused now; null if it would not.
+    """
+
+    run: RunForm | None = None
+    job: JobForm | None = None
+    refusal: RefusalForm | None = None
+
+
+class MatchesForm(Struct, frozen=True):
+    """A page of a selection. It may be empty and yet have a next page.
+
+    Attributes:
+        as_of: identifies the moment of the selection; pass it with every later page.
+        next: the next page's `after`; null on the last page.
+    """
+
+    matches: list[MatchForm]
+    as_of: str
+    next: str | None
+
+
+class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/rerun/batch.
+
+    Attributes:
+        succeeded: also rerun work that reported success.
+        force: also rerun runs whose result was restored from a backup.
+        permanent: also rerun runs that failed with `PermanentError`.
+    """
+
+    run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
+    succeeded: bool = False
+    force: bool = False
+    permanent: bool = False
+
+
+class CancelBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/cancel/batch.
+
+    Attributes:
+        only_pending: leave whatever is neither Scheduled nor Pending when its turn comes.
+    """
+
+    run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)] = []
+    jobs: Annotated[list[JobName], Meta(max_length=MAX_BATCH)] = []
+    only_pending: bool = False
+
+
+class ItemResult(Struct, frozen=True, kw_only=True):
+    """What happened to one run or job.
+
+    Attributes:
+        run_id: null for a job that has no run.
+        job: NAMESPACE/ID, if it was named as a job.
+        state: its state after the change; null if it was refused.
+        again: an earlier request with the same Idempotency-Key decided this.
+    """
+
+    run_id: str | None = None
+    job: str | None = None
+    state: JobStateName | None = None
+    refusal: RefusalForm | None = None
+    again: bool = False
+
+
+class BatchResult(Struct, frozen=True):
+    """The results of a batch, in the order of the request, jobs first."""
+
+    results: list[ItemResult]
+
+
+RERUN_BATCH: Final = Mutation("/v1/rerun/batch", RerunBatchBody, BatchResult)
+CANCEL_BATCH: Final = Mutation("/v1/cancel/batch", CancelBatchBody, BatchResult)

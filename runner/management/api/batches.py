@@ -1,0 +1,142 @@
+"""Applies a batch of reruns or cancellations as the operations that single requests use.
+
+Each operation's idempotency key derives from the request's key and its run or job. All batches of one bulk action share
+a key, so no run is changed twice under it, however the action is divided, retried or resumed.
+"""
+
+import hashlib
+import sqlite3
+from collections.abc import Sequence
+from functools import partial
+from typing import TypeAlias
+
+from msgspec.structs import replace
+
+from fencepost.cluster.errors import NotApplied, OutcomeUnknown
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Reply
+from fencepost.models.bulk import BatchResult, ItemResult, RefusalForm
+from fencepost.models.common import LOST_RESULT_CODES
+from fencepost.models.uuid7 import derive_key
+from fencepost.runner.checkpoint.apply import cancel, reopen
+from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
+from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation, Rerun
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import job_id
+from fencepost.runner.management.api.idempotency_key import reject_lost_key
+from fencepost.runner.management.api.permissions import may_access
+from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.replies import (
+    json_reply,
+    not_applied,
+    outcome_unknown,
+    refusal_problem,
+    unavailable,
+)
+from fencepost.runner.management.forms.refusal_text import explain_refusal
+from fencepost.worker.protocol import PERMANENT
+
+Item: TypeAlias = Rerun | CancelOp | CancelJob
+
+
+def operation_for(request: Operation, action: str, subject: str) -> Operation:
+    """Return the caller and key for one run or job. They depend neither on the batch nor on the options."""
+    change = f"{action} {subject}"
+    return replace(request, key=derive_key(request.key, change), digest=hashlib.sha256(change.encode()).hexdigest())
+
+
+def predict_refusal(commit: Commit, op: Item, principal: Principal, *, permanent: bool) -> OpResult | None:
+    """Return the refusal that an operation would get now, or None. Without `permanent`, such failures are left too."""
+    if isinstance(op, CancelJob):
+        if (
+            not may_access(principal, op.namespace)
+            or (job := jobs.by_name(commit.tables, op.namespace, op.name)) is None
+        ):
+            return OpResult("refused", NO_SUCH_JOB)
+        run = commit.cache.run(job.run_id(commit.head.cluster_id))
+    elif (run := commit.cache.run(op.run_id)) is None or not may_access(principal, run.namespace):
+        return OpResult("refused", cancel.NO_SUCH_RUN)
+    if principal.targets is not None and (refusal := ScopeCheck(commit, principal.targets).check_change(op)):
+        return refusal
+    if run is None:
+        return None
+    if not isinstance(op, Rerun):
+        return cancel.check_cancel(run, only_pending=op.only_pending is True)
+    is_left = run.reason == PERMANENT and not permanent
+    return reopen.check_rerun(commit, op) or (OpResult("refused", PERMANENT) if is_left else None)
+
+
+def refusal_form(result: OpResult | None) -> RefusalForm | None:
+    """Describe a refusal without naming its run, so that equal refusals can be counted; None for any other result."""
+    if result is None or result.kind == "done":
+        return None
+    code = result.reason or result.kind
+    if code == "still_alive":  # only a single rerun has the override
+        return RefusalForm(code, "the job may still be running; check it with `fencepost show`, and rerun it by its ID")
+    return RefusalForm(code, str(explain_refusal(code, {})))
+
+
+async def submit_batch(
+    voter: Voter, request: Operation, ops: Sequence[Item], principal: Principal, *, permanent: bool = False
+) -> Reply:
+    """Submit a batch and return each result. Foreseen refusals are not submitted, so they store nothing.
+
+    Raises:
+        Problem: the batch was not done, or parts of it may have been.
+    """
+    async with voter.batch_lock:
+        if not await voter.confirm_leadership():
+            raise unavailable("This voter could not confirm that it still leads")
+        check = partial(_known_results, request=request, ops=ops, principal=principal, permanent=permanent)
+        known = await voter.node.read(partial(check, version=voter.node.status().cluster_version))
+        submitted = iter(await _submit(voter, [op for op, result in zip(ops, known, strict=True) if result is None]))
+    results = [result or next(submitted) for result in known]
+    if lost := next((each.reason for each in results if each.reason in LOST_RESULT_CODES), None):
+        raise refusal_problem(lost)
+    return json_reply(BatchResult(list(map(_item_result, ops, results))))
+
+
+def _known_results(
+    db: sqlite3.Connection,
+    *,
+    request: Operation,
+    ops: Sequence[Item],
+    principal: Principal,
+    permanent: bool,
+    version: int,
+) -> list[OpResult | None]:
+    """Return each operation's foreseen refusal; None if it has none, or has a stored result to fetch."""
+    reject_lost_key(db, operation=request)
+    commit = Commit.read_only(db, 0, version)
+    return [
+        None
+        if queries.stored_result(db, op.operation.key) is not None
+        else predict_refusal(commit, op, principal, permanent=permanent)
+        for op in ops
+    ]
+
+
+async def _submit(voter: Voter, ops: Sequence[Item]) -> Sequence[OpResult]:
+    """Submit operations, which may commit in several commands."""
+    try:
+        return await voter.owner.submit_all(ops) if ops else ()
+    except (NotApplied, OutcomeUnknown) as error:
+        is_partial = await voter.node.read(lambda db: any(queries.stored_result(db, op.operation.key) for op in ops))
+        if isinstance(error, NotApplied) and not is_partial:
+            raise not_applied(error) from error
+        raise outcome_unknown(f"Part of the batch may have been applied ({error})") from error
+
+
+def _item_result(op: Item, result: OpResult) -> ItemResult:
+    refusal = refusal_form(result)
+    return ItemResult(
+        run_id=result.detail.get("run_id") if isinstance(op, CancelJob) else op.run_id,
+        job=f"{op.namespace}/{job_id(op.name)}" if isinstance(op, CancelJob) else None,
+        state=None if refusal else result.detail["state"],
+        refusal=refusal,
+        again=result.again,
+    )

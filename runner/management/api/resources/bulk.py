@@ -1,0 +1,168 @@
+"""Bulk actions: select the runs and jobs, and rerun or cancel them in batches."""
+
+import re
+import sqlite3
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from msgspec import UNSET
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.models.bulk import (
+    CANCEL_BATCH,
+    DEFAULT_STATES,
+    MAX_BATCH,
+    RERUN_BATCH,
+    STATES,
+    CancelBatchBody,
+    MatchesForm,
+    MatchForm,
+    RerunBatchBody,
+)
+from fencepost.models.jobs import SCHEDULED
+from fencepost.models.queries import LIST_MATCHES, MatchesQuery
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
+from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables.schedule_zones import timezones
+from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_runs
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import job_name
+from fencepost.runner.management.api.batches import Item, operation_for, predict_refusal, refusal_form, submit_batch
+from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.api.filters import selection_of
+from fencepost.runner.management.api.idempotency_key import operation_of
+from fencepost.runner.management.api.parameters import bad_request, body_without_query, name_parts
+from fencepost.runner.management.api.permissions import require_access, visible_schedule
+from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
+from fencepost.runner.management.api.resources.jobs import job_form
+from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.forms.runs import run_form
+
+router: Final = Router()
+
+_AS_OF: Final = re.compile(r"([0-9]{1,18})\.([0-9]{1,15})")
+_CURSOR: Final = re.compile(r"([0-2]):([!-~]*)")
+
+
+@router.get(LIST_MATCHES)
+def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
+    """Parse a request for a page of a bulk action's matches. An empty filter is refused, because it is often a slip."""
+    if empty := [name for name, value in request.query.items() if not value]:
+        raise bad_request(f"{empty[0]} is empty; give it a value, or leave it out.")
+    states = DEFAULT_STATES[query.action] if query.state is None else tuple(dict.fromkeys(query.state.split(",")))
+    if other := [state for state in states if state not in STATES[query.action]]:
+        raise bad_request(f"state is {other[0]!r}; to {query.action}, write any of: {', '.join(STATES[query.action])}.")
+    if query.as_of is not None and _AS_OF.fullmatch(query.as_of) is None:
+        raise bad_request(f"as_of is {query.as_of[:100]!r}; use the value from the first page or try.")
+    if query.namespace is not None:
+        require_access(request.principal, query.namespace)
+    selection = replace(selection_of(query, request.principal), states=states, worker=query.worker)
+    selection = replace(selection, prefix=query.prefix or "") if query.one_off else selection
+    return Read(partial(list_matches, query=query, selection=selection, principal=request.principal), needs_commit=True)
+
+
+@router.post(RERUN_BATCH)
+def post_rerun_batch(request: Request) -> ParsedRequest:
+    body, operation = body_without_query(request, RerunBatchBody), operation_of(request)
+    ops = [
+        Rerun(operation_for(operation, "rerun", run_id), run_id, body.succeeded, force=body.force or UNSET)
+        for run_id in body.run_ids
+    ]
+    submit = partial(submit_batch, request=operation, ops=ops, principal=request.principal, permanent=body.permanent)
+    return OwnerRequest(submit, is_change=True)
+
+
+@router.post(CANCEL_BATCH)
+def post_cancel_batch(request: Request) -> ParsedRequest:
+    body, operation = body_without_query(request, CancelBatchBody), operation_of(request)
+    ops: list[Item] = []
+    for job in body.jobs:
+        own = operation_for(operation, "cancel", f"{job.namespace}/{job_name(job.id)}")
+        ops.append(CancelJob(own, job.namespace, job_name(job.id), body.only_pending or UNSET))
+    ops += [
+        CancelOp(operation_for(operation, "cancel", each), each, body.only_pending or UNSET) for each in body.run_ids
+    ]
+    return OwnerRequest(partial(submit_batch, request=operation, ops=ops, principal=request.principal), is_change=True)
+
+
+def list_matches(
+    db: sqlite3.Connection, *, query: MatchesQuery, selection: Selection, principal: Principal, commit: Commit
+) -> MatchesForm:
+    """Return a page of matches, each with the refusal that it would get. Raises a 404 for an unknown schedule."""
+    if (name := name_parts(query.schedule)) is None:
+        selection = replace(selection, without_notifications=True)
+    else:
+        schedule_id = visible_schedule(db, principal, name).schedule_id
+        is_selected = selection.namespaces is None or name[0] in selection.namespaces
+        selection = replace(selection, schedule_id=schedule_id, namespaces=[name[0]])
+        selection = selection if is_selected else replace(selection, states=())
+    head = queries.head(db)
+    as_of = query.as_of or f"{head.revision}.{head.now_ms}"
+    passes = _passes(query, selection, *map(int, as_of.split(".")))
+    cursor = _CURSOR.fullmatch(query.after or "0:")
+    if cursor is None or int(cursor[1]) >= len(passes):
+        raise bad_request(f"after is {(query.after or '')[:100]!r}; use `next` of the previous page.")
+    index, position = int(cursor[1]), cursor[2]
+    matches: list[MatchForm] = []
+    while True:
+        find = _job_matches if passes[index].states == (SCHEDULED,) else _run_matches
+        found, following = find(commit, query, passes[index], principal, position, MAX_BATCH - len(matches))
+        matches += found
+        if following is not None or index + 1 == len(passes):
+            return MatchesForm(matches, as_of, None if following is None else f"{index}:{following}")
+        index, position = index + 1, ""
+
+
+def _passes(query: MatchesQuery, selection: Selection, revision: int, at_ms: int) -> Sequence[Selection]:
+    """Divide a selection into the scans that find its matches as of a revision and time, in the order to act on them.
+
+    A cancellation takes waiting work first, so that none starts in a slot that a cancelled run frees. Its last scan also
+    finds runs that were Active during the scan before, and now await a retry.
+    """
+    if query.action == "rerun":
+        return [replace(selection, ended_by=(revision, at_ms))]
+    states, selection = selection.states or (), replace(selection, created_by_ms=at_ms)
+    has_jobs = SCHEDULED in states and (query.schedule is None or f"/{job_name('')}" in query.schedule)
+    pending = ("Pending",) if "Pending" in states else ()
+    return [
+        replace(selection, states=(SCHEDULED,) if has_jobs else ()),
+        replace(selection, states=pending),
+        replace(selection, states=("Active", *pending) if "Active" in states else (), changed_after=revision),
+    ]
+
+
+def _job_matches(
+    commit: Commit, _: MatchesQuery, selection: Selection, principal: Principal, after: str, limit: int
+) -> tuple[list[MatchForm], str | None]:
+    """Return a page of Scheduled jobs, and the position of the next."""
+    db, (namespace, _slash, name) = commit.tables, after.partition("/")
+    names, following = page_of_jobs(db, selection, (namespace, name), limit)
+    matches = [
+        MatchForm(
+            job=job_form(db, commit.head.cluster_id, job),
+            refusal=refusal_form(predict_refusal(commit, CancelJob(UNSENT, *each), principal, permanent=False)),
+        )
+        for each in names
+        if (job := jobs.by_name(db, *each)) is not None
+    ]
+    return matches, None if following is None else "/".join(following)
+
+
+def _run_matches(
+    commit: Commit, query: MatchesQuery, selection: Selection, principal: Principal, before: str, limit: int
+) -> tuple[list[MatchForm], str | None]:
+    """Return a page of runs, and the position of the next."""
+    run_ids, following = page_of_runs(commit.tables, selection, before or None, limit)
+    runs = [run for run_id in run_ids if (run := commit.cache.run(run_id)) is not None]
+    zones, matches = timezones(commit.tables, {run.schedule_id for run in runs}), list[MatchForm]()
+    for run in runs:
+        rerun = Rerun(UNSENT, run.run_id, query.succeeded, force=query.force or UNSET)
+        op = rerun if query.action == "rerun" else CancelOp(UNSENT, run.run_id)
+        refusal = refusal_form(predict_refusal(commit, op, principal, permanent=query.permanent))
+        form = run_form(run, commit.cache.attempts(run.run_id), zones[run.schedule_id])
+        matches.append(MatchForm(run=form, refusal=refusal))
+    return matches, following

@@ -1,0 +1,108 @@
+"""Rerun all and Cancel all, over several batches."""
+
+import asyncio
+import html
+import re
+
+import pytest
+
+from fencepost.cluster.errors import OutcomeUnknown
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api.resources import bulk as routes
+from tests.fencepost.commands.test_bulk import Shop
+from tests.fencepost.console.test_job_pages import browser_sign_in
+from tests.fencepost.console.test_schedule_pages import said as submit
+from tests.support.browser import accessibility_violations, browser, page
+from tests.support.console import console
+
+
+@pytest.fixture
+def shop(monkeypatch):
+    """Five failed charges and a permanent one, with a failure of another task and one in another namespace."""
+    monkeypatch.setattr(routes, "MAX_BATCH", 2)
+    shop = Shop()
+    shop.failed = [shop.run(shop.submit(f"shop/{n}")) for n in range(5)]
+    shop.run(shop.submit("shop/declined"), permanent=True)
+    shop.others = [shop.run(shop.submit("shop/mail", "mail")), shop.run(shop.submit("crm/0"))]
+    for n in range(3):
+        shop.submit(f"shop/import-{n}", delay_ms=60_000)
+    return shop
+
+
+def serve(shop):
+    return console((shop.owner, shop.follower), now_ms=lambda: shop.owner.clock.now_ms)
+
+
+def states(shop, run_ids):
+    return [queries.run(shop.owner.db, run_id).state.value for run_id in run_ids]
+
+
+def hidden_fields(text):
+    return {name: html.unescape(value) for name, value in re.findall(r'hidden" name="(\w+)" value="([^"]*)"', text)}
+
+
+async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_is_lost(shop):
+    commit, losses = shop.live.submit, [shop.failed[2]]
+
+    async def fail_again_at_once(op):
+        result = await commit(op)
+        if not result.again:
+            shop.run(op.run_id)
+        if op.run_id in losses:
+            losses.clear()
+            raise OutcomeUnknown
+        return result
+
+    shop.live.submit = fail_again_at_once
+    async with serve(shop) as site:
+        await site.sign_in()
+        text = await site.get("act/rerun-all?state=Failed&namespace=shop&task=charge")
+        assert "Rerun 5 matching runs?" in text
+        assert "Leaves 1 run: the task raised PermanentError" in text
+        titles = []
+        while not titles or "…" in titles[-1] or "unconfirmed" in titles[-1]:
+            text = await submit(site, "rerun-all", **hidden_fields(text) | {"because": "fixed"})
+            titles += re.findall(r"(Reran.*)</h2>", text)
+    assert titles[:3] == ["Reran 1 of 5 …", "Reran 1 of 5; the next batch is unconfirmed.", "Reran 3 of 5 …"]
+    assert titles[-1] == "Reran 5 of 5."
+    assert [len(queries.attempts(shop.owner.db, each)) for each in shop.failed + shop.others] == [2] * 5 + [1] * 2
+
+
+async def confirm(window, url, button):
+    await window.goto(url)
+    await window.click(f"text={button}")
+    await window.fill("#question input[name=because]", "the bank is back")
+    await window.screenshot(path=f"/tmp/bulk_{button[:3]}.png")
+    await window.keyboard.press("Enter")
+
+
+@pytest.mark.host
+@pytest.mark.timeout(240)
+async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
+    commit, gate = shop.live.submit, asyncio.Semaphore(1)
+
+    async def wait_for_gate(op):
+        await gate.acquire()
+        return await commit(op)
+
+    shop.live.submit = wait_for_gate
+    async with serve(shop) as site, browser() as chromium, page(chromium, site.url) as window:
+        await browser_sign_in(window, site.url)
+        failed = f"{site.url}jobs?state=Failed&namespace=shop&task=charge"
+        await confirm(window, failed, "Rerun all")
+        await window.wait_for_selector("#question >> text=Reran 1 of 5 …")
+        assert await accessibility_violations(window) == []
+        await window.screenshot(path="/tmp/bulk_progress.png")
+        await window.click("#question >> text=Stop")
+        async with window.expect_event("requestfinished", lambda request: "act/rerun-all" in request.url):
+            for _ in range(9):
+                gate.release()
+        await window.click("nav >> text=Pending")
+        assert states(shop, shop.failed) == ["Failed"] * 2 + ["Pending"] * 3
+        await confirm(window, failed, "Rerun all")
+        await window.wait_for_selector("#question >> text=Reran 2 of 2.")
+        await confirm(window, f"{site.url}jobs?state=Scheduled", "Cancel all")
+        await window.wait_for_selector("#question >> text=Cancelled 3 of 3.")
+        await window.goto(f"{site.url}runs?state=Failed")
+        await window.screenshot(path="/tmp/bulk_runs.png")
+    assert states(shop, shop.failed + shop.others) == ["Pending"] * 5 + ["Failed"] * 2
