@@ -1,5 +1,6 @@
 """Conditions of schedules, jobs, runs, endpoints and notification rules."""
 
+import shlex
 from collections.abc import Iterator
 from datetime import date, datetime, timedelta
 from functools import cache, partial
@@ -9,6 +10,7 @@ from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.health import WorkerState
 from fencepost.models.cluster import StatusForm, StrandedForm
+from fencepost.models.conditions import FailingTaskForm
 from fencepost.models.wording import plural
 
 QUOTA_WARNING: Final = 0.8
@@ -124,7 +126,7 @@ def _past_timeout(status: StatusForm) -> Iterator[Finding]:
     subject="task, or `endpoint:NAME`",
     cause="One-off jobs of a task failed in the last 24 hours and were not rerun: 1,000 or more, or at least 10 that"
     " made up a tenth of its jobs at the time.",
-    next_step="Fix the cause, and rerun the jobs that `fencepost jobs --state Failed` lists.",
+    next_step="Fix the cause, and run the `fencepost rerun` command that it prints, or `redeliver` for webhooks.",
     notify_after_s=SOON_S,
 )
 def _task_failing(status: StatusForm) -> Iterator[Finding]:
@@ -134,15 +136,21 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
         what = each.task.replace("endpoint:", "endpoint ", 1) if ":" in each.task else f"task {each.task}"
         # Backticks would present the job's text as a suggested command.
         error = f", the latest with: {each.error.removesuffix('.')}".replace("`", "'") if each.error else ""
-        listing = f"fencepost jobs --namespace {each.namespace} --state Failed"
         yield Finding(
             f"{each.failed:,} jobs of {what} in {each.namespace} failed{error}.",
             each.task,
             each.namespace,
-            next_step=f"See `fencepost show {each.run_id}`. Once the cause is fixed, rerun those in `{listing}`.",
+            next_step=f"See `fencepost show {each.run_id}`. Once the cause is fixed, run `{_recovery_command(each)}`.",
             count=each.failed,
             is_symptom=f"{each.namespace}/{each.task}" in explained,
         )
+
+
+def _recovery_command(failing: FailingTaskForm) -> str:
+    if (endpoint := failing.task.removeprefix("endpoint:")) != failing.task:
+        return f"fencepost redeliver --endpoint {failing.namespace}/{endpoint} --since TIME"
+    selection = f"--namespace {failing.namespace} --task {shlex.quote(failing.task)} --one-off --state Failed"
+    return f"fencepost rerun {selection} --ended-since 24h"
 
 
 def _work_of_failing_workers(status: StatusForm) -> set[str]:

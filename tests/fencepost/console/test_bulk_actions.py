@@ -72,7 +72,6 @@ async def confirm(window, url, button):
     await window.goto(url)
     await window.click(f"text={button}")
     await window.fill("#question input[name=because]", "the bank is back")
-    await window.screenshot(path=f"/tmp/bulk_{button[:3]}.png")
     await window.keyboard.press("Enter")
 
 
@@ -92,7 +91,6 @@ async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
         await confirm(window, failed, "Rerun all")
         await window.wait_for_selector("#question >> text=Reran 1 of 5 …")
         assert await accessibility_violations(window) == []
-        await window.screenshot(path="/tmp/bulk_progress.png")
         await window.click("#question >> text=Stop")
         async with window.expect_event("requestfinished", lambda request: "act/rerun-all" in request.url):
             for _ in range(9):
@@ -103,6 +101,4 @@ async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
         await window.wait_for_selector("#question >> text=Reran 2 of 2.")
         await confirm(window, f"{site.url}jobs?state=Scheduled", "Cancel all")
         await window.wait_for_selector("#question >> text=Cancelled 3 of 3.")
-        await window.goto(f"{site.url}runs?state=Failed")
-        await window.screenshot(path="/tmp/bulk_runs.png")
     assert states(shop, shop.failed + shop.others) == ["Pending"] * 5 + ["Failed"] * 2
