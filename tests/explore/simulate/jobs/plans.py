@@ -28,7 +28,7 @@ def draw_jobs(seed):
                 steps.append((at_s, *step))
             at_s += step[1] if step[0] == "wait" else random.randrange(1, 18)
     steps += _reschedulings(Random(f"{seed} reschedulings"), steps)
-    steps += _bulk_actions(Random(f"{seed} bulk actions"))
+    steps += _bulk_actions(Random(f"{seed} bulk actions"), tokens)
     actions = (Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
     return Plan(seed, "jobs", actions=tuple(actions))
 
@@ -43,15 +43,17 @@ def _reschedulings(random, steps):
     ]
 
 
-def _bulk_actions(random):
-    """Rerun or cancel by ID prefix, and repeat each action twice under its key."""
+def _bulk_actions(random, tokens):
+    """Rerun or cancel by ID prefix, and repeat each action twice under its key. One match keeps failing."""
     choices = (
         *(("rerun", "Failed,Quiesced"), ("rerun", "Failed,Quiesced,Cancelled,Skipped,Succeeded")),
         *(("cancel", "Scheduled,Pending"), ("cancel", "Scheduled,Pending,Active")),
     )
     steps = []
-    for n, at_s in enumerate(sorted(random.sample(range(1, LENGTH_S), random.choice((0, 1, 3))))):
+    for n, at_s in enumerate(sorted(random.sample(range(60, LENGTH_S), random.choice((0, 1, 3))))):
         action, state = random.choice(choices)
+        failing = {"kind": "async", "script": ["fails", "fails", "fails", "quick"], "attempts": 1}
+        steps.append((at_s - 50, "submit", f"Order-10{n}", _job(random, next(tokens), 0) | failing, False))
         steps.append((at_s, "bulk", action, random.choice(("Order-", "Order-1")), state))
         steps += [(at_s + random.randrange(1, 200), "resume_bulk", n) for _ in range(2)]
     return steps
