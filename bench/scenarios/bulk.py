@@ -16,7 +16,7 @@ from fencepost.worker.protocol import TaskTarget
 
 TARGET_S: Final = 30
 SLOTS: Final = 200
-_HEADINGS: Final = ("command", "jobs", "seconds", "elections", f"within {TARGET_S} s, no election")
+_HEADINGS: Final = ("command", "jobs", "seconds", "owner CPU s", "elections", f"within {TARGET_S} s, no election")
 
 
 def run(folder: Path, jobs: int) -> None:
@@ -47,13 +47,15 @@ def _join_with_default_rate_limit(voters: runners.Runners) -> Path:
 
 def _measure(voters: runners.Runners, command: str, config: Path, jobs: int) -> list[str]:
     """Run a command and return its row. Raises `Failed` unless it changed every job."""
-    term, start_s = _term(voters), time.perf_counter()
+    owner = leader_of(voters)
+    term, cpu_s, start_s = _term(voters), voters.processes.cpu_s(owner), time.perf_counter()
     summary = runners.call(*command.split(), "--config", str(config)).splitlines()[-1]
     elapsed_s, elections = time.perf_counter() - start_s, _term(voters) - term
+    cpu_s = voters.processes.cpu_s(owner) - cpu_s
     if summary.split()[1] != str(jobs):
         raise Failed(f"`{command}` printed: {summary}")
     is_met = elapsed_s <= TARGET_S and not elections
-    return [f"`{command}`", f"{jobs:,}", f"{elapsed_s:.1f}", str(elections), "yes" if is_met else "NO"]
+    return [f"`{command}`", f"{jobs:,}", f"{elapsed_s:.1f}", f"{cpu_s:.1f}", str(elections), "yes" if is_met else "NO"]
 
 
 def _term(voters: runners.Runners) -> int:

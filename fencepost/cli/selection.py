@@ -102,7 +102,12 @@ def run_bulk_action(
 def _list_matches(selection: Read[MatchesForm], shell: Shell) -> MatchesForm:
     listing = bulk.Listing(selection)
     while (call := listing.next_call()) is not None:
-        listing.add(shell.read(call))
+        try:
+            listing.add(shell.read(call))
+        except Failure as error:
+            if error.code != "not_found":  # the route; a missing schedule has another code
+                raise
+            raise Failure("the voters are older than 0.4.0; upgrade them, or give one RUN at a time") from error
     return listing.result()
 
 

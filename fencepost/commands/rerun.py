@@ -12,7 +12,7 @@ from fencepost.models.runs import RERUN, RerunBody
 
 
 def register(commands: Commands) -> None:
-    description = "Start a new attempt of a finished run, or of all that match filters. Keeps the scheduled time and idempotency key."
+    description = "Start a finished run again, or all that match filters. Keeps the scheduled time and idempotency key."
     rerun = add_change(commands, "rerun", description, _rerun)
     rerun.add_argument("run", nargs="?", metavar="RUN", type=text_argument, help=RUN_HELP)
     rerun.add_argument(

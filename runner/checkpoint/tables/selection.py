@@ -14,7 +14,7 @@ from dataclasses import dataclass, fields
 from typing import Final
 
 from fencepost.models.jobs import SCHEDULED
-from fencepost.runner.checkpoint.tables.schema import IS_JOB
+from fencepost.runner.checkpoint.tables.schema import IS_JOB, IS_RULE
 from fencepost.runner.ids import job_name
 
 MAX_EXAMINED: Final = 2_000
@@ -40,7 +40,7 @@ _FILTERS: Final[Mapping[str, str]] = {
     "created_by_ms": f"IIF({IS_JOB}, schedules.created_ms, runs.created_ms) <= :created_by_ms",
     "ended_by": "(runs.revision <= :ended_by_revision OR runs.ended_ms < :ended_by_ms)",
     "changed_after": "(runs.state != 'Pending' OR runs.revision > :changed_after)",
-    "without_notifications": "listens <= 0",
+    "without_notifications": f"NOT {IS_RULE}",
 }
 _RUN_AND_SCHEDULE: Final = "CROSS JOIN schedules ON schedules.schedule_id = runs.schedule_id"
 

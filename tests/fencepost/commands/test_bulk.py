@@ -16,6 +16,7 @@ from fencepost.client.sync import Client
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.auth import Principal
 from fencepost.errors import InputError, Uncertain
+from fencepost.main import main
 from fencepost.models.recovery import HostAttested
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, LoseOp, ReportOp
@@ -27,6 +28,7 @@ from fencepost.worker.protocol import Finish
 from tests.support import incident
 from tests.support.live_management import live_cluster
 from tests.support.management import RECOVERY, TOKENS, decoded
+from tests.support.scripted_voter import ScriptedVoter, responds_json, write_operator_config
 
 
 class Shop:
@@ -77,6 +79,7 @@ def shop(monkeypatch):
     return Shop()
 
 
+@pytest.mark.slow
 def test_lists_and_reruns_select_the_same_jobs(shop):
     runs, times = {}, {}
     for name, task, host in [
@@ -286,3 +289,28 @@ def test_an_empty_or_malformed_filter_cancels_nothing(shop, filters):
     shop.submit("shop/a")
     assert re.search("is empty|as_of is", shop.cli(f"cancel {filters}"))
     assert shop.ids("Pending") == ["a"]
+
+
+@pytest.mark.parametrize(("refusal", "exit_code"), [("permanent", 0), ("not_ended", 0), ("may_have_run", 1)])
+def test_the_exit_code_reports_work_that_a_safeguard_left(tmp_path, capsys, refusal, exit_code):
+    shop = Shop()
+    shop.run(shop.submit("shop/a"))
+    page = decoded(asyncio.run(shop.owner.ask("GET", "/v1/matches", action="rerun")))
+    results = {"results": [{"run_id": "r1", "refusal": {"code": refusal, "message": "the reason"}}]}
+    with ScriptedVoter(responds_json(200, page), responds_json(200, results)) as voter:
+        assert main(["rerun", "--task", "charge", "--config", write_operator_config(tmp_path, voter.url)]) == exit_code
+    assert "left run r1: the reason" in capsys.readouterr().err
+
+
+def test_voters_without_bulk_routes_give_advice(tmp_path, capsys):
+    with ScriptedVoter(responds_json(404, {"code": "not_found", "certainty": "not_done"})) as voter:
+        assert main(["cancel", "--schedule", "demo/tick", "--config", write_operator_config(tmp_path, voter.url)]) == 1
+    assert "older than 0.4.0" in capsys.readouterr().err
+
+
+def test_notifications_are_cancelled_only_by_naming_their_rule(shop):
+    rule = {"namespace": "shop", "name": "page", "on": ["failed"], "command": {"argv": ["true"]}}
+    assert shop.post("/v1/apply", {"notify": [rule]}).status == 200
+    shop.run(shop.submit("shop/a"))
+    assert shop.cli("cancel --namespace shop") == "cancelled 0 runs"
+    assert shop.cli("cancel --schedule shop/page").endswith("cancelled 1 run")
