@@ -34,6 +34,7 @@ from bench.scenarios import (
     tls,
     waiting,
     webhooks,
+    worker_start,
 )
 from bench.support import host
 from bench.support.budget import time_limit
@@ -59,6 +60,7 @@ OPTIONAL_SCENARIOS = (
     "schedules",
     "listing",
     "cold-start",
+    "worker-start",
     "soak",
     "submissions",
     "retained",
@@ -118,6 +120,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--peer-timeout", type=int, default=240, help="path: seconds allowed per peer and round")
     parser.add_argument("--runs", type=int, nargs="+", default=[200_000], help="cold-start: numbers of retained runs")
     parser.add_argument("--listed", type=int, default=100_000, help="listing: number of schedules")
+    parser.add_argument("--ledger-rows", type=int, default=1_000_000, help="worker-start: rows in the ledger")
     options = parser.parse_args()
     if not set(options.scenarios) <= {*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS}:
         parser.error(f"unknown scenario; choose from {', '.join((*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS))}")
@@ -155,6 +158,11 @@ def measure(options: Namespace, folder: Path) -> None:
     if "stalls" in scenarios:
         print_line(f"\n## Longest stall during large requests, CPU time: median (min-max) of {options.rounds} rounds\n")
         stalls.run(folder, options.rounds)
+    if "worker-start" in scenarios:
+        print_line(
+            f"\n## Worker start with {options.ledger_rows:,} ledger rows: median (min-max) of {options.rounds}\n"
+        )
+        worker_start.run(folder, options.ledger_rows, options.rounds)
     _measure_end_to_end(options, folder)
     _measure_components(options, folder)
 

@@ -52,11 +52,13 @@ class _Entry:
     Attributes:
         unterminated: the bytes read beyond each stream's offset, which do not yet form a line.
         result: None while the attempt runs; empty if it has no result to log.
+        sizes: the final length of each stream, if known.
     """
 
     cursor: _Cursor
     unterminated: dict[str, bytes] = field(default_factory=dict)
     result: Fields | None = None
+    sizes: dict[str, int] = field(default_factory=dict)
 
 
 class OutputLog:
@@ -111,6 +113,7 @@ class OutputLog:
         if entry is None:
             return
         if row is not None and (outcome := row.outcome) is not None:
+            entry.sizes = dict(zip(("out", "err"), outcome.output_sizes, strict=True))
             entry.result = {
                 "outcome": "succeeded" if outcome.succeeded else "unknown" if outcome.is_interrupted else "failed",
                 "reason": outcome.reason,
@@ -169,6 +172,8 @@ class OutputLog:
         start, data = self._output.read(cursor.run_id, cursor.attempt, stream, offset, _CHUNK_BYTES)
         if not data and not is_complete:
             return False
+        if not data:  # the rest may have been evicted
+            start = max(start, entry.sizes.get(stream, 0))
         fields = self._build_event("job_output", cursor, stream=f"std{stream}")
         if held and (start > offset or not data):
             self._sink.write(_encode_lines(fields | {"message": held.decode(errors="replace")}))

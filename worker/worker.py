@@ -29,6 +29,7 @@ from fencepost.worker.ledger.row import Denied, LedgerRow, RecordStop, RowState
 from fencepost.worker.lost_work import LostWorkMonitor
 from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
 from fencepost.worker.output_log import OutputLog
+from fencepost.worker.output_retention import OutputRetention
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Stop
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
@@ -72,6 +73,7 @@ class Worker:
         hands_over: bool = False,
         host: Host | None = None,
         output_log: OutputLog | None = None,
+        output_retention: OutputRetention | None = None,
         pods: PodEngine | None = None,
     ) -> None:
         """Create the worker for an open ledger, which the caller closes after `run`.
@@ -91,7 +93,8 @@ class Worker:
         self._tasks: set[asyncio.Task[object]] = set()
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
         self._permits = PermitRequests(admission, me, backoff())
-        self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=engine.delete_files)
+        self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=self._delete_files)
+        self._output_retention = output_retention
         self._outputs = OutputSender(ledger, engine, admission, me, pods.refresh_log if pods else None)
         self._adopter = Adopter(engine, ledger) if isinstance(engine, Locator) else None
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing, self._adopter) if pods else None
@@ -143,7 +146,7 @@ class Worker:
                 for active in list(self._live.values()):
                     self._track_task(group.create_task(self._run_and_free_slot(active)))
                 parts = (self._poller, self._permits, self._reporter, self._pruner, self._lost_work, self._pods)
-                for part in (*parts, self._adopter):
+                for part in (*parts, self._adopter, self._output_retention):
                     if part is not None:
                         self._track_task(group.create_task(part.run()))
                 await self._drain_requested.wait()
@@ -262,6 +265,11 @@ class Worker:
             self._hands_over = False
             self.drain()
             self.plan = replace(self.plan, drain_s=None)
+
+    def _delete_files(self, run_id: str, attempt: int) -> None:
+        self._engine.delete_files(run_id, attempt)
+        if self._output_retention is not None:
+            self._output_retention.forget((run_id, attempt))
 
     def _occupy_slot(self, active: ActiveAttempt) -> None:
         """Register an attempt as live and count it against the notification reserve or the slots of its kind and pool."""

@@ -44,6 +44,7 @@ from fencepost.models.scope import RateLimit
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.forms.log_url import check_log_url
 from fencepost.runner.settings import Timing as RunnerTiming
+from fencepost.worker.engine.output_folder import OutputLimits
 from fencepost.worker.engine.pods.settings import KubernetesSettings
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.protocol import GRANT_EXPIRY_S, MAX_POLL_S
@@ -135,6 +136,7 @@ class WorkerConfig:
     copies: bool = False
     host_id: str | None = None
     log_output: bool = False
+    output_limits: OutputLimits = field(default_factory=OutputLimits)
     networks: tuple[Network, ...] = ()
     proxy: Proxy | None = None
     kubernetes: KubernetesSettings | None = None
@@ -203,6 +205,8 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     copies: bool = False
     host_id: str | None = None
     log_output: bool = False
+    max_output_mib: int = OutputLimits().max_bytes >> 20
+    max_output_files: int = OutputLimits().max_files
     secrets: str = "secrets"
     networks: list[str] = []
     proxy: ProxyForm | None = None
@@ -297,12 +301,20 @@ def load_worker(path: Path) -> WorkerConfig:
         copies=form.copies,
         host_id=resolve_host_id(file, form.host_id, os.environ, socket.gethostname()),
         log_output=form.log_output,
+        output_limits=_parse_output_limits(file, form),
         secrets=resolve_path(file, ("secrets",), form.secrets),
         networks=tuple(_parse_network(file, ("networks", i), text) for i, text in enumerate(form.networks)),
         proxy=None if form.proxy is None else load_proxy(file, form.proxy),
         kubernetes=None if form.kubernetes is None else load_kubernetes(file, form.kubernetes),
         tls=_load_worker_tls(file, form, urls),
     )
+
+
+def _parse_output_limits(file: TomlFile, form: _WorkerForm) -> OutputLimits:
+    for key, value in (("max_output_mib", form.max_output_mib), ("max_output_files", form.max_output_files)):
+        if value < 1:
+            raise file.error_at((key,), f"{key} = {value} would keep no output; use 1 or more, or remove the key")
+    return OutputLimits(form.max_output_mib << 20, form.max_output_files)
 
 
 def _load_node_tls(

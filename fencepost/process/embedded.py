@@ -30,6 +30,7 @@ from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.output_log import OutputLog
+from fencepost.worker.output_retention import OutputRetention
 from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.task import registered
@@ -86,6 +87,7 @@ async def run_embedded(
                 host_id=settings.host_id,
                 host=identify_host(),
                 output_log=OutputLog(folder, ledger, clock) if settings.log_output else None,
+                output_retention=OutputRetention(folder, ledger, settings.output_limits, clock),
             )
             _log_start(settings, ledger.worker, tasks)
             worker_task = asyncio.get_running_loop().create_task(worker.run())

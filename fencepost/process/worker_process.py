@@ -49,6 +49,7 @@ from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.recovery import stuck_tasks
 from fencepost.worker.output_log import OutputLog
+from fencepost.worker.output_retention import OutputRetention
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS
 from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.worker import Worker
@@ -224,6 +225,7 @@ async def _run_worker(
                 host=this_host,
                 pods=pods,
                 output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
+                output_retention=OutputRetention(folder, ledger, config.output_limits, clock),
             )
             _drain_on_signal(worker, config, policy.scope)
             _log.info("working", incarnation=worker.incarnation, host=config.host_id, slots=config.slots.total)

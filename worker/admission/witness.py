@@ -5,6 +5,7 @@ from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.client import Admission, RequestFailed
+from fencepost.worker.ledger.compact import consumed_binding
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import contradicts, follows
@@ -57,7 +58,8 @@ class Witness:
         claimed = {} if self.is_stopped else {claim.binding.run_id: claim.binding for claim in claims}
         consumed = [row for row in self._ledger.rows_of_runs(claimed) if row.token is not None]
         for row in consumed:
-            if contradicts(binding := claimed[row.binding.run_id], row.binding, reply.epoch):
+            binding = claimed[row.binding.run_id]
+            if contradicts(binding, consumed_binding(row, binding), reply.epoch):
                 self._ledger.record_rollback(RollbackProof("claim", binding.run_id, binding.attempt))
         repeated = [row for row in consumed if follows(claimed[row.binding.run_id], row.binding) and _may_be_done(row)]
         unverified = await self._verify_permits(repeated) if repeated and not self.is_stopped else ()

@@ -29,7 +29,7 @@ from fencepost.worker.engine.command_tree import CommandTree
 from fencepost.worker.engine.deadline import KillTimer
 from fencepost.worker.engine.masking import mask_text
 from fencepost.worker.engine.output import Stream
-from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_MESSAGE_CHARS, STOP, Job, Limits, Record
+from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_MESSAGE_CHARS, RECORD_BYTES, STOP, Job, Limits, Record
 from fencepost.worker.engine.script_hints import script_hint
 from fencepost.worker.engine.spawn import NotStarted, spawn
 
@@ -117,7 +117,7 @@ class Keeper:
         record = Record(job.run_id, job.attempt, self._boot, self._key, job.started_ms)
         streams: list[Stream] = []
         try:
-            os.pwrite(self._file, record.encoded(), 0)
+            os.pwrite(self._file, record.encoded().ljust(RECORD_BYTES, b"\0"), 0)  # erases the previous job's tail
             self._check_may_start(job)
             self._start_timer.set(job.begin_by_s)  # a keeper that stalls here must not start the job late
             streams += [Stream(f"{job.output}/out", job.secrets), Stream(f"{job.output}/err", job.secrets)]

@@ -3,13 +3,31 @@
 import os
 import re
 import shutil
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 _TIMESTAMP_DIGITS: Final = 12  # a run ID starts with its scheduled time in milliseconds, as hex
 _PART_NAME: Final = re.compile(r"(?P<stream>[a-z]+)(?:\.(?P<offset>[0-9]+))?")
+_ATTEMPT_NAME: Final = re.compile(r"(?P<run_id>[\w-]{1,64})\.(?P<attempt>[0-9]{1,15})", re.ASCII)
+_BLOCK_BYTES: Final = 512
+
+
+class OutputLimits(NamedTuple):
+    """The limits on the output of finished attempts. Directories count as files."""
+
+    max_bytes: int = 1 << 30
+    max_files: int = 100_000
+
+
+class Usage(NamedTuple):
+    """The disk space and inodes of an attempt's directory, and when a file in it was last written."""
+
+    size: int
+    files: int
+    written_ms: int
 
 
 class OutputFolder:
@@ -74,6 +92,33 @@ class OutputFolder:
         shutil.rmtree(directory, ignore_errors=True)
         with suppress(OSError):
             directory.parent.rmdir()
+
+    def attempts(self) -> Iterator[tuple[str, int]]:
+        """Yield the run ID and attempt of each directory, in no order. Unreadable directories are skipped."""
+        for day in self._root.glob("*"):
+            with suppress(OSError), os.scandir(day) as entries:
+                names = (_ATTEMPT_NAME.fullmatch(entry.name) for entry in entries)
+                yield from ((name["run_id"], int(name["attempt"])) for name in names if name is not None)
+
+    def trim(self, run_id: str, attempt: int, unneeded: Collection[str]) -> Usage | None:
+        """Delete the named files of a finished attempt and measure the rest; None, and no directory, if none is left."""
+        directory, kept = self.directory(run_id, attempt), []
+        try:
+            with os.scandir(directory) as entries:
+                for entry in entries:
+                    if entry.name in unneeded:
+                        with suppress(OSError):
+                            os.unlink(entry)  # noqa: PTH108 - not a Path
+                    else:
+                        kept.append(entry.stat(follow_symlinks=False))
+            if not kept:
+                self.delete(run_id, attempt)
+                return None
+            # Some file systems report blocks only once they are written back.
+            size = sum(max(each.st_size, each.st_blocks * _BLOCK_BYTES) for each in (directory.stat(), *kept))
+        except OSError:
+            return None
+        return Usage(size, len(kept) + 1, max(each.st_mtime_ns for each in kept) // 1_000_000)
 
     def _list_parts(self, directory: Path, stream: str) -> dict[int, str]:
         """Return a stream's file names, such as `out` and `out.4096`, by start offset. Other files are ignored."""

@@ -1,7 +1,7 @@
 """Locks, validates and opens or creates the ledger's SQLite file.
 
 Checksums on each row and on the metadata detect corruption. A corrupt row is ignored, so its attempt is not reported
-and becomes Unknown.
+and becomes Unknown. SQLite's own check reads the whole file, so a large one gets it only after a corrupt page was met.
 """
 
 # ruff: noqa: S608 -- only constant column names are interpolated; values are always bound
@@ -21,6 +21,7 @@ import msgspec
 from fencepost.full_disk import full_disk_advice
 from fencepost.log import get_logger
 from fencepost.worker.errors import DataDirLocked, Unfit
+from fencepost.worker.ledger import compact
 from fencepost.worker.ledger.incarnation import random_id
 from fencepost.worker.ledger.legacy import flag_live_attempts
 from fencepost.worker.ledger.lineage import Lineage
@@ -29,6 +30,9 @@ from fencepost.worker.ports import Randomness
 from fencepost.worker.protocol.history import Witnessed
 
 FORMAT: Final = 3
+MAX_CHECKED_BYTES: Final = 8 << 20
+"""A larger file is checked at startup only if `SUSPECT` exists."""
+SUSPECT: Final = "ledger.suspect"
 
 _SCHEMA: Final = (
     "CREATE TABLE ledger (name TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID",
@@ -73,7 +77,6 @@ class OpenLedgerFile:
         life: the start counter, including this start.
         unanswered: rows without a final acknowledgement, by run ID (and so by time) and attempt.
         lost: rows whose outcome cannot be observed, acknowledged or not.
-        answered: the number of acknowledged rows.
     """
 
     db: sqlite3.Connection
@@ -84,7 +87,6 @@ class OpenLedgerFile:
     witnessed: Witnessed
     unanswered: Sequence[LedgerRow]
     lost: Sequence[LedgerRow]
-    answered: int
 
 
 def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> OpenLedgerFile:
@@ -100,6 +102,7 @@ def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: b
             _make_private(path)
             db = undoing.enter_context(closing(sqlite3.connect(path, isolation_level=None)))
             opened = _initialize_and_load(db, locks, worker, randomness)
+            (data_dir / SUSPECT).unlink(missing_ok=True)
             _sync_folder(data_dir)
         except msgspec.ValidationError as fault:
             raise Unfit(f"{path} contains an attempt from a newer version ({fault}): run that version") from fault
@@ -133,6 +136,13 @@ def has_unanswered_rows(data_dir: Path) -> bool:
         db = held.enter_context(_open_read_only(data_dir / "ledger.db"))
         return db.execute("SELECT 1 FROM attempt WHERE answered_ms IS NULL").fetchone() is not None
     return False
+
+
+def mark_if_corrupt(data_dir: Path, fault: Exception) -> None:
+    """After an error that reports a corrupt page, have the next start check the whole file."""
+    if getattr(fault, "sqlite_errorname", "").startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB")):
+        with suppress(OSError):
+            (data_dir / SUSPECT).touch(0o600)
 
 
 def _open_error_advice(fault: Exception, data_dir: Path) -> str:
@@ -242,7 +252,8 @@ def _check_existing(path: Path, worker: str) -> None:
             raise Unfit(f"{path} is the ledger of worker {owner!r}, not of {worker!r}: give each its own data_dir")
         checksum = db.execute("SELECT value FROM ledger WHERE name = 'sum'").fetchone()
         # A corrupt page would otherwise crash the worker at a later write.
-        damaged = db.execute("PRAGMA integrity_check(1)").fetchone() != ("ok",)
+        is_checked = path.stat().st_size <= MAX_CHECKED_BYTES or path.with_name(SUSPECT).exists()
+        damaged = is_checked and db.execute("PRAGMA integrity_check(1)").fetchone() != ("ok",)
         if damaged or (
             version == FORMAT
             and checksum is not None
@@ -257,6 +268,7 @@ def _initialize_and_load(
     """Enable durable commits, create or migrate the schema, increment the start counter and load the open rows."""
     db.execute("PRAGMA journal_mode = WAL")
     db.execute("PRAGMA synchronous = FULL")
+    db.execute("PRAGMA secure_delete = ON")  # a result or traceback can quote the job's arguments
     db.execute("BEGIN IMMEDIATE")
     if not db.execute("SELECT 1 FROM sqlite_schema").fetchone():
         for statement in _SCHEMA:
@@ -272,6 +284,7 @@ def _initialize_and_load(
             db.execute("ALTER TABLE attempt ADD COLUMN sum INTEGER")
         flag_live_attempts(db)
         db.execute(f"PRAGMA user_version = {FORMAT}")
+    db.execute(compact.SCHEMA)
     db.execute("UPDATE ledger SET value = CAST(value AS INTEGER) + 1 WHERE name = 'life'")
     update_metadata_checksum(db)
     values = dict(db.execute("SELECT name, value FROM ledger").fetchall())
@@ -279,12 +292,11 @@ def _initialize_and_load(
         db.execute(f"SELECT {COLUMNS} FROM attempt WHERE answered_ms IS NULL ORDER BY run_id, attempt")
     )
     lost = decode_valid_rows(db.execute(f"SELECT {COLUMNS} FROM attempt WHERE state = 'lost' ORDER BY run_id, attempt"))
-    (answered,) = db.execute("SELECT COUNT(*) FROM attempt WHERE answered_ms IS NOT NULL").fetchone()
     db.execute("COMMIT")
     lineage = Lineage(values["cluster_id"], int(values["generation"]))
     by_generation = msgspec.json.decode(values.get("witnessed", "{}"), type=dict[int, Witnessed])
     witnessed = by_generation.get(lineage.generation, Witnessed())
-    return OpenLedgerFile(db, locks, values["id"], int(values["life"]), lineage, witnessed, unanswered, lost, answered)
+    return OpenLedgerFile(db, locks, values["id"], int(values["life"]), lineage, witnessed, unanswered, lost)
 
 
 def _sync_folder(folder: Path) -> None:

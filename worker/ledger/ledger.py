@@ -8,10 +8,10 @@ Rows follow only `row.TRANSITIONS`, so a restart can never make a consumed permi
 import asyncio
 import os
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final, Self
+from typing import Any, Final, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -20,11 +20,13 @@ from fencepost.full_disk import full_disk_advice
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine import forks
 from fencepost.worker.errors import LedgerBroken
+from fencepost.worker.ledger import compact
 from fencepost.worker.ledger.file import (
     COLUMNS,
     OpenLedgerFile,
     decode_valid_rows,
     encode_row,
+    mark_if_corrupt,
     open_file,
     update_metadata_checksum,
     write_witnessed,
@@ -58,6 +60,12 @@ _SELECT_BY_KEYS: Final = (
     " WHERE run_id = json_extract(value, '$[0]') AND attempt = json_extract(value, '$[1]')"
 )
 _SELECT_BY_RUNS: Final = f"SELECT {COLUMNS} FROM json_each(?) CROSS JOIN attempt WHERE run_id = value"
+_SELECT_EXCESS: Final = (
+    f"SELECT {COLUMNS} FROM attempt WHERE state != 'lost' AND answered_ms <= (SELECT answered_ms FROM attempt"
+    " WHERE answered_ms IS NOT NULL ORDER BY answered_ms DESC LIMIT 1 OFFSET ?) ORDER BY answered_ms LIMIT ?"
+)
+_PUT_COMPACT: Final = "INSERT OR REPLACE INTO compact VALUES (?, ?, ?, ?)"
+_DELETE: Final = "DELETE FROM attempt WHERE run_id = ? AND attempt = ?"
 
 
 class Ledger:
@@ -72,7 +80,7 @@ class Ledger:
         life: the start counter, including this start; it orders incarnations.
         lineage: the ledger's cluster and the highest generation seen.
         witnessed: the history seen in that generation. It is on disk before any launch that follows from it.
-        answered_count: the number of rows with a final acknowledgement.
+        has_compact_rows: False only if there is none.
     """
 
     def __init__(self, file: OpenLedgerFile, clock: Clock, worker: str) -> None:
@@ -82,7 +90,7 @@ class Ledger:
         self.life = file.life
         self.lineage = file.lineage
         self.witnessed = self._stored_witnessed = file.witnessed
-        self.answered_count = file.answered
+        self.has_compact_rows = file.db.execute("SELECT 1 FROM compact").fetchone() is not None
         self._db = file.db
         self._data_dir = Path(file.db.execute("PRAGMA database_list").fetchone()[2]).parent
         self._locks = list(file.locks)
@@ -120,12 +128,19 @@ class Ledger:
         if known is not None:
             return known
         found = self._select_rows(f"SELECT {COLUMNS} FROM attempt WHERE run_id = ? AND attempt = ?", (run_id, attempt))
+        found = found or [row for row in self._compact_rows_of([run_id]) if row.binding.attempt == attempt]
         return found[0] if found else None
 
     def rows_of_runs(self, run_ids: Iterable[str]) -> list[LedgerRow]:
         """Return the rows of all attempts of these runs."""
         listed = list(run_ids)
-        return self._select_rows(_SELECT_BY_RUNS, (msgspec.json.encode(listed).decode(),)) if listed else []
+        full = self._select_rows(_SELECT_BY_RUNS, (msgspec.json.encode(listed).decode(),)) if listed else []
+        return [*full, *self._compact_rows_of(listed)]
+
+    def is_settled(self, key: Key) -> bool:
+        """Return whether an attempt has nothing left to report, and is known to have stopped. True without a row."""
+        lost = self._lost.get(key)
+        return key not in self._unanswered and (lost is None or lost.quiet)
 
     def unanswered(self) -> Sequence[LedgerRow]:
         """Return the rows without a final acknowledgement, oldest first."""
@@ -221,14 +236,49 @@ class Ledger:
         query = f"SELECT {COLUMNS} FROM attempt WHERE answered_ms < ? ORDER BY answered_ms, run_id, attempt LIMIT ?"
         return self._select_rows(query, (before_ms, limit))
 
+    def compact_oldest(self, *, keep: int, limit: int) -> int:
+        """Compact up to `limit` acknowledged rows beyond the `keep` newest, except lost ones; return how many."""
+        rows = self._select_rows(_SELECT_EXCESS, (keep, limit))
+        if rows:
+            with self._transaction():
+                self._db.executemany(_PUT_COMPACT, map(compact.encode, rows))
+                self._db.executemany(_DELETE, [(row.binding.run_id, row.binding.attempt) for row in rows])
+            self.has_compact_rows = True
+        return len(rows)
+
+    def compact_rows(self, *, after: Key | None, limit: int) -> list[LedgerRow]:
+        """Return up to `limit` compact rows that follow a key, or the first ones."""
+        run_id, attempt = after or ("", 0)
+        query = "SELECT * FROM compact WHERE (run, attempt) > (?, ?) ORDER BY run, attempt LIMIT ?"
+        return self._select_rows(query, (compact.run_key(run_id), attempt, limit), compact.decode_valid_rows)
+
+    def sweep(self) -> compact.Sweep:
+        """Return the stored progress of the pass over the compact rows."""
+        with self._reporting_failure():
+            (value,) = self._db.execute("SELECT value FROM ledger WHERE name = 'sweep'").fetchone() or ("{}",)
+        return msgspec.json.decode(value, type=compact.Sweep)
+
+    def store_sweep(self, sweep: compact.Sweep) -> None:
+        """Store that progress, so that frequent restarts do not keep a pass from finishing."""
+        with self._transaction():
+            value = msgspec.json.encode(sweep).decode()
+            self._db.execute("INSERT OR REPLACE INTO ledger VALUES ('sweep', ?)", (value,))
+            update_metadata_checksum(self._db)
+
     def delete_rows(self, keys: Iterable[Key]) -> None:
-        """Delete rows, except those with an unacknowledged report."""
+        """Delete rows, except those with an unacknowledged report, and their old versions in the WAL."""
         deletable = [key for key in keys if key not in self._unanswered]
         with self._transaction():
-            deleted = self._db.executemany("DELETE FROM attempt WHERE run_id = ? AND attempt = ?", deletable)
+            self._db.executemany(_DELETE, deletable)
+            compacted = [(compact.run_key(run_id), attempt) for run_id, attempt in deletable]
+            self._db.executemany("DELETE FROM compact WHERE run = ? AND attempt = ?", compacted)
         for key in deletable:
             self._lost.pop(key, None)
-        self.answered_count -= deleted.rowcount
+        with self._reporting_failure():
+            (timeout_ms,) = self._db.execute("PRAGMA busy_timeout").fetchone()
+            self._db.execute("PRAGMA busy_timeout = 0")  # never wait for a reader, such as a SQLite shell
+            self._db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+            self._db.execute(f"PRAGMA busy_timeout = {timeout_ms}")
 
     def _commit_queued(self) -> None:
         """Apply all queued commands in one transaction and wake their callers. On failure, all get LedgerBroken."""
@@ -256,7 +306,8 @@ class Ledger:
         """Read, in one query, the stored rows of those `keys` that are not cached."""
         uncached = [key for key in keys if key not in self._unanswered]
         found = self._select_rows(_SELECT_BY_KEYS, (msgspec.json.encode(uncached).decode(),)) if uncached else ()
-        return {(row.binding.run_id, row.binding.attempt): row for row in found}
+        compacted = self._compact_rows_of(run_id for run_id, _ in uncached)
+        return {(row.binding.run_id, row.binding.attempt): row for row in (*compacted, *found)}
 
     def _stage_command(
         self, rows: dict[Key, LedgerRow], acknowledged: Mapping[Key, LedgerRow], key: Key, command: Command, now_ms: int
@@ -277,7 +328,9 @@ class Ledger:
             if lineage is not None or self.witnessed != self._stored_witnessed:
                 write_witnessed(self._db, (lineage or self.lineage).generation, self.witnessed)
                 update_metadata_checksum(self._db)
-            stored = [encode_row(*key, row) for key, row in rows.items()]
+            if compacted := [compact.encode(row) for row in rows.values() if row.is_compact]:
+                self._db.executemany(_PUT_COMPACT, compacted)
+            stored = [encode_row(*key, row) for key, row in rows.items() if not row.is_compact]
             stay_open = rows.keys() <= self._unanswered.keys() and all(row.answered_ms is None for row in rows.values())
             if not stay_open or self._db.executemany(_UPDATE_OPEN, stored).rowcount != len(stored):
                 self._db.executemany(_UPSERT, stored)
@@ -285,29 +338,42 @@ class Ledger:
         for changed in self._subscribers:
             changed.update(rows)
         for key, row in rows.items():
-            before = self._lost.pop(key, None)
+            self._lost.pop(key, None)
             if row.state is RowState.LOST:
                 self._lost[key] = row
             if row.answered_ms is None:
-                self.answered_count -= before is not None and before.answered_ms is not None
                 self._unanswered[key] = row
-            elif self._unanswered.pop(key, None) is not None:
-                self.answered_count += 1
+            else:
+                self._unanswered.pop(key, None)
 
-    def _select_rows(self, query: str, values: tuple[object, ...]) -> list[LedgerRow]:
+    def _compact_rows_of(self, run_ids: Iterable[str]) -> list[LedgerRow]:
+        runs = [(compact.run_key(run_id),) for run_id in set(run_ids)] if self.has_compact_rows else ()
+        query = "SELECT * FROM compact WHERE run = ?"
+        return [row for run in runs for row in self._select_rows(query, run, compact.decode_valid_rows)]
+
+    def _select_rows(
+        self, query: str, values: tuple[object, ...], decode: Callable[[Any], list[LedgerRow]] = decode_valid_rows
+    ) -> list[LedgerRow]:
         """Run a query, logging and skipping corrupt rows; raise LedgerBroken if reading or decoding fails."""
         try:
-            return decode_valid_rows(self._db.execute(query, values))
+            return decode(self._db.execute(query, values))
         except (sqlite3.Error, msgspec.MsgspecError) as fault:
+            mark_if_corrupt(self._data_dir, fault)
             raise LedgerBroken(f"the ledger cannot be read: {fault}") from fault
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
         """Begin and commit a write transaction; an SQLite error raises `LedgerBroken`. Never rolls back."""
-        try:
+        with self._reporting_failure():
             self._db.execute("BEGIN IMMEDIATE")
             yield
             self._db.execute("COMMIT")
+
+    @contextmanager
+    def _reporting_failure(self) -> Iterator[None]:
+        try:
+            yield
         except sqlite3.Error as fault:
+            mark_if_corrupt(self._data_dir, fault)
             why = "; ".join(filter(None, (str(fault), full_disk_advice(self._data_dir))))
             raise LedgerBroken(f"a write to the ledger failed: {why}") from fault

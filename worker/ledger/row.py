@@ -16,6 +16,7 @@ from fencepost.worker.protocol import Binding, Claim
 from fencepost.worker.protocol.slots import KindName
 
 MAX_EVIDENCE: Final = 1024
+EVICTED: Final = "the output was evicted to make room on the worker's disk; see docs/how-to/job-logs.md to keep more"
 
 
 class RowState(Enum):
@@ -50,6 +51,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
         isolated_task: the work is a task under a keeper. Its `kind` is `command`, so that version 0.1, which ignores
             this field, resumes it instead of reporting it dead.
         history: observations that a pod's final status may no longer show, by subject. Reported if it has no result.
+        fingerprint: only in a compact row, a checksum of the original binding.
     """
 
     binding: Binding
@@ -73,6 +75,12 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
     answered_ms: int | None = None
     isolated_task: bool = False
     history: dict[str, str] | None = None
+    fingerprint: int | None = None
+
+    @property
+    def is_compact(self) -> bool:
+        """Whether most fields are blank (see `compact`)."""
+        return self.fingerprint is not None
 
 
 class Reserve(Struct, frozen=True):
@@ -190,6 +198,10 @@ class ExtendRetention(Struct, frozen=True):
     """Restart the row's retention period, because the owner still has the run."""
 
 
+class RecordEviction(Struct, frozen=True):
+    """The attempt's output was deleted to free disk space."""
+
+
 Command = (
     Reserve
     | Adopt
@@ -203,6 +215,7 @@ Command = (
     | MarkLost
     | AcknowledgeAccept
     | Acknowledge
+    | RecordEviction
     | ExtendRetention
 )
 
@@ -250,6 +263,7 @@ TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], Row
         (_R.ENDED, AcknowledgeAccept): _R.ENDED,
         (_R.ENDED, Acknowledge): _R.ENDED,
         (_R.ENDED, ExtendRetention): _R.ENDED,
+        (_R.ENDED, RecordEviction): _R.ENDED,
         (_R.FENCED, RecordStop): _R.FENCED,
         (_R.FENCED, RecordPermit): _R.FENCED,
         (_R.FENCED, Acknowledge): _R.FENCED,
@@ -260,6 +274,7 @@ TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], Row
         (_R.LOST, AcknowledgeAccept): _R.LOST,
         (_R.LOST, Acknowledge): _R.LOST,
         (_R.LOST, ExtendRetention): _R.LOST,
+        (_R.LOST, RecordEviction): _R.LOST,
     }
 )
 
@@ -280,7 +295,9 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
     # New evidence waits until the previous report is acknowledged, so that the two answers cannot be confused.
     is_lost = state is RowState.LOST
     is_update = is_lost and isinstance(command, StoreOutcome | MarkLost)
-    needs_answer = isinstance(command, ExtendRetention) or (is_lost and isinstance(command, RecordStop))
+    needs_answer = isinstance(command, ExtendRetention | RecordEviction) or (
+        is_lost and isinstance(command, RecordStop)
+    )
     if (row.answer is not None) is not (is_update or needs_answer):
         return row, Denied(Reason.SETTLED if row.answer is not None else Reason.ILLEGAL_MOVE, state)
     if is_update:
@@ -343,5 +360,7 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
             return replace(row, accept_answered=True)
         case ExtendRetention():
             return replace(row, answered_ms=now_ms)
+        case RecordEviction():
+            return replace(row, outcome=row.outcome and replace(row.outcome, output_loss=EVICTED))
         case _:
             assert_never(command)

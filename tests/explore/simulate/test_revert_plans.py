@@ -4,6 +4,8 @@ from collections import Counter
 
 import pytest
 
+from fencepost.worker.admission import pruning
+from tests.explore.simulate.plan import draw
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.reverts.plans import draw_reverts
 from tests.explore.simulate.scenario import run_plan
@@ -18,3 +20,13 @@ def test_fixed_seeds():
         assert not result.violations, result.plan.to_json()
         counts += result.oracle.counts
     assert counts.keys() >= {"halts", "stopped workers", "reverts of old voters", "reruns"}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("plan", [draw, draw_reverts])
+@pytest.mark.parametrize("seed", range(8))
+def test_compacting_every_settled_row_at_once_violates_nothing(monkeypatch, plan, seed):
+    monkeypatch.setattr(pruning, "MAX_FULL_ROWS", 0)
+    with logs_silenced():
+        result = run_plan(plan(seed))
+    assert not result.violations, result.plan.to_json()

@@ -41,6 +41,7 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
+from fencepost.worker.protocol.history import RollbackProof
 from fencepost.worker.timing import DAY_S, Timing
 from tests.support.clock import VirtualClock, VirtualLoop
 from tests.support.worker import START_MS, claim
@@ -68,7 +69,10 @@ class Owner:
         return self._answers(message.items, "fenced")
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
-        raise AssertionError(message)
+        self.lineages.add((message.cluster_id, message.generation))
+        self.said += message.items
+        runs = [each.binding.run_id for each in message.items]
+        return [Answer("denied", "no_such_run" if run_id in self.gone else "already_permitted") for run_id in runs]
 
     async def poll(self, message: Poll) -> PollReply:
         raise AssertionError(message)
@@ -201,33 +205,52 @@ def test_rows_are_pruned_in_batches(place: Place) -> None:
     assert len(place.owner.said) == 2 * BATCH + 1, "each was asked for once"
 
 
-def test_excess_rows_are_pruned_oldest_first_once_the_owner_has_pruned_them(
-    place: Place, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(pruning, "MAX_ANSWERED_ROWS", 10)
+def fill_beyond_limit(place, monkeypatch, ended=ENDED):
+    """Store 30 attempts, of which the pruner may keep 10 in full, and return their run IDs."""
+    monkeypatch.setattr(pruning, "MAX_FULL_ROWS", 10)
     monkeypatch.setattr(pruning, "BATCH", 4)
-    monkeypatch.setattr(place.forgetter, "_timing", Timing(retention_s=30 * DAY_S))  # the default scan interval
-    for n in range(30):
-        place.put(f"r{n:04d}", CONSUME, RECEIPT, ENDED)
-        place.pass_time(0.01)
-    assert place.ledger.answered_count == 30
-    place.owner.said.clear()
-    place.pass_time(600.0)
-    assert len(place.owner.said) <= 11 * 4, "the owner keeps them: one batch a minute asks"
-    place.owner.gone.update(f"r{n:04d}" for n in range(30))
-    place.pass_time(61.0)
-    assert place.ledger.answered_count == len(place.rows()) <= 10, "all that are too many, at once"
-    place.owner.said.clear()
-    place.pass_time(3_600.0)
-    assert place.owner.said == []
+    monkeypatch.setattr(pruning, "COMPACT_BATCH", 6)
+    runs = [f"r{n:04d}" for n in range(30)]
+    for run_id in runs:
+        place.put(run_id, CONSUME, RECEIPT, ended)
+        place.loop.run_until_complete(asyncio.sleep(0.01))
+    return runs
 
 
-def test_rows_are_recounted_when_a_ledger_is_opened(place: Place, folder: Path) -> None:
+def test_excess_rows_are_compacted_without_an_owner_and_none_is_dropped(place, monkeypatch):
+    place.put("lost", CONSUME, MarkLost("why"))
+    place.put("open", CONSUME, answer=None)
+    runs = fill_beyond_limit(place, monkeypatch)
+    place.owner.away = True
+    place.pass_time(10)
+    assert place.rows() == ["lost", "open", *runs[20:]]
+    assert [place.ledger.row(run_id, 1).is_compact for run_id in runs] == [True] * 20 + [False] * 10
+
+
+def test_compact_rows_are_deleted_only_once_the_owner_has_pruned_them(place, monkeypatch):
+    runs = fill_beyond_limit(place, monkeypatch)
+    place.owner.gone.update(runs[:20:2])
+    monkeypatch.setattr(place.forgetter, "_timing", Timing(prune_every_s=3_600))
+    place.pass_time(7.9 * DAY_S)
+    assert [run_id for run_id in runs if place.ledger.row(run_id, 1) is None] == runs[:20:2]
+    assert sorted(place.deleted) == [(run_id, 1) for run_id in runs[:20:2]]
+    asked = [each.binding.run_id for each in place.owner.said if not isinstance(each, Finish)]
+    assert sorted(asked) == runs[:20], "each is checked once in eight days"
+    assert place.owner.lineages == {("c", 3)}
+
+
+def test_compact_rows_with_output_are_checked_in_every_pass_across_restarts(place, monkeypatch):
+    runs = fill_beyond_limit(place, monkeypatch, StoreOutcome(replace(ENDED.outcome, output_sizes=(5, 0))))
+    place.owner.gone.add(runs[19])
+    for _ in range(10):
+        place.pass_time(0.9)
+    assert [each.binding.run_id for each in place.owner.said] == runs[:20]
+    assert place.deleted == [(runs[19], 1)]
+
+
+def test_nothing_is_pruned_after_a_rollback(place):
     place.put("r1", CONSUME, RECEIPT, ENDED)
-    place.put("r2", CONSUME, RECEIPT, ENDED)
-    place.put("r3", CONSUME, answer=None)
-    counted = place.ledger.answered_count
-    place.ledger.close()
-    again = Ledger.open(folder / "w1", worker="w1", clock=VirtualClock(START_MS, place.loop), randomness=Random(1))
-    assert again.answered_count == counted == 2
-    again.close()
+    place.owner.gone.add("r1")
+    place.ledger.record_rollback(RollbackProof("reported"))
+    place.pass_time(31 * DAY_S)
+    assert (place.rows(), place.deleted) == (["r1"], [])

@@ -17,6 +17,7 @@ from fencepost.worker.ledger.row import (
     LedgerRow,
     MarkLost,
     Reason,
+    RecordEviction,
     RecordHistory,
     RecordPermit,
     RecordStop,
@@ -45,6 +46,7 @@ COMMANDS: list[Command] = [
     MarkLost("gone"),
     AcknowledgeAccept(),
     Acknowledge("recorded"),
+    RecordEviction(),
     ExtendRetention(),
 ]
 ROW = LedgerRow(binding=BINDING, reservation="x1", reserved_ms=1)
@@ -102,7 +104,7 @@ def test_a_late_grant_is_dropped(waited_s: float, expected: object) -> None:
     assert expected in (decision, getattr(decision, "reason", None))
 
 
-@pytest.mark.parametrize("command", COMMANDS[:-1], ids=lambda command: type(command).__name__)
+@pytest.mark.parametrize("command", COMMANDS[:-2], ids=lambda command: type(command).__name__)
 def test_an_acknowledged_row_is_final_unless_a_lost_one_gets_new_evidence(command: Command) -> None:
     for row in ROWS[1:]:
         assert row is not None
