@@ -17,7 +17,9 @@ OUTPUT = "Bcc: other@example.com\n.\n~!id\n@everyone $(id) ž"
 
 
 def recipe(heading):
-    return re.search(rf"(?s)## {heading}\n.*?```toml\n(.*?)```", PAGE.read_text())[1]
+    """Return a documented rule with `failed` added, because a condition and its recovery take two minutes."""
+    rule = re.search(rf"(?s)## {heading}\n.*?```toml\n(.*?)```", PAGE.read_text())[1]
+    return rule.replace('on = ["condition"]', 'on = ["condition", "failed"]')
 
 
 def fail_a_job(cluster, fixed):
