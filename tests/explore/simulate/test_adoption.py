@@ -20,8 +20,8 @@ def adopted_attempts(plan):
 
 def test_the_work_of_lost_and_partitioned_workers_is_adopted():
     faults = (
-        Action(3.0, "wipe", ("worker1", 2.5)),
-        Action(6.0, "part", ("worker2", "both", "all", 3.0, 0)),
+        Action(5.5, "wipe", ("worker1", 0.5)),
+        Action(8.0, "part", ("worker2", "both", "all", 3.0, 0)),
     )
     plans = (Plan(seed, workers=2, slots=4, actions=(Action(1.5, APPLY), *faults)) for seed in (1, 2))
     adopted = [row for plan in plans for row in adopted_attempts(plan)]

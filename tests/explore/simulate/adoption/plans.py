@@ -9,6 +9,7 @@ from tests.explore.simulate.schedule_files import RETRIES
 from tests.explore.simulate.tenants import HOME
 
 APPLY = "apply elsewhere"
+P_LATE_WIPE = 0.7  # per plan; by then the first worker usually has running pods
 
 
 def draw_adoption(seed: int) -> Plan:
@@ -28,6 +29,8 @@ def draw_adoption(seed: int) -> Plan:
             )
         )
         added.append(Action(round(random.uniform(2.0, FAULTY_S), 3), kind, tuple(args)))
+    if random.random() < P_LATE_WIPE:
+        added.append(Action(round(random.uniform(6.0, FAULTY_S), 3), "wipe", ("worker1", 1.0)))
     actions = sorted((*plan.actions, *added), key=lambda action: action.at_s)
     return replace(plan, version=None, workers=workers, slots=8, actions=tuple(actions))
 
