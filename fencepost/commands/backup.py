@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import sqlite3
 from argparse import Namespace
 from base64 import b64encode
@@ -12,7 +13,7 @@ from datetime import UTC, datetime
 from hashlib import sha256
 from http import HTTPStatus
 from pathlib import Path
-from tempfile import NamedTemporaryFile
+from tempfile import NamedTemporaryFile, TemporaryDirectory
 from typing import IO, Any, Final
 
 import msgspec
@@ -24,7 +25,8 @@ from fencepost.client.failover import Response, ResponseLost
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import InvalidCopy
-from fencepost.cluster.storage import checkpoint_db_schema, raft_db_schema
+from fencepost.cluster.snapshot.stopped_voter import read_log_tail, replay_into
+from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity, require_disk
 from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
 from fencepost.cluster.storage.fsync import sync_folder
@@ -33,6 +35,7 @@ from fencepost.cluster.storage.sqlite import open_reader, open_unmodified
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.calls import Read
 from fencepost.models.cluster import RECORD_BACKUP, BackupBody
+from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.ids import format_timestamp
 
 MAX_KEPT: Final = 10_000
@@ -149,26 +152,34 @@ class _Download:
 def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
     """Lock and back up a stopped voter; return the file, its header, and whether it is both current and intact.
 
-    Prints a warning if it is not.
+    The tables lag the log, so the remaining entries are applied to a temporary copy. Warns if that fails.
     """
     require_disk(data_dir)
-    lock = FolderLock.take(data_dir)
-    try:
-        voter, tables = read_identity(data_dir).name, data_dir / checkpoint_db_schema.FILE_NAME
+    with ExitStack() as stack:
+        stack.callback(FolderLock.take(data_dir).release)
+        identity, tables = read_identity(data_dir), data_dir / checkpoint_db_schema.FILE_NAME
         with open_unmodified(tables) as db:
-            path, origin = _write_backup(folder, db, voter, _newest_change_ms(db, shell.now_ms()))
-        log, committed, corruption = data_dir / raft_db_schema.FILE_NAME, origin.applied_index + 1, None
-        with suppress(Unfit), open_unmodified(log) as db:
-            _, _, committed, _, corruption = raft_db_schema.read_raft_state(log, db)
+            entries, omission, corruption = read_log_tail(data_dir, identity, db)
+            source = db
+            if entries:
+                _check_integrity(db)
+                scratch = TemporaryDirectory(dir=folder, prefix=_TEMP_PREFIX, suffix=_TEMP_SUFFIX)
+                copy = Path(stack.enter_context(scratch), tables.name)
+                try:
+                    replay_into(copy, db, entries, identity, Checkpoint(identity.cluster_id))
+                    source = stack.enter_context(closing(open_reader(copy)))
+                except Unfit as error:
+                    omission = str(error)
+            path, origin = _write_backup(folder, source, identity.name, _newest_change_ms(source, shell.now_ms()))
         if corruption is None and not PageChecksums(tables).matches_file():
             corruption = "page checksum mismatch"
-    finally:
-        lock.release()
-    if committed > origin.applied_index:
-        shell.warn(f"the log of {voter} holds later changes: if it can start, even alone, back it up while it runs")
+    if omission is not None:
+        shell.warn(f"the backup may lack the latest changes, because the log cannot be replayed: {omission}")
     if corruption is not None:
-        shell.warn(f"use this backup only as a last resort: the database of {voter} may be corrupt ({corruption})")
-    return path, origin, corruption is None and committed <= origin.applied_index
+        shell.warn(
+            f"use this backup only as a last resort: the database of {origin.voter} may be corrupt ({corruption})"
+        )
+    return path, origin, corruption is None and omission is None
 
 
 def _newest_change_ms(db: sqlite3.Connection, now_ms: int) -> int:
@@ -273,7 +284,7 @@ def _delete_abandoned(folder: Path, now_s: float) -> None:
     for each in folder.glob(f"{_TEMP_PREFIX}*{_TEMP_SUFFIX}"):
         with suppress(OSError):  # another process finished or deleted it
             if now_s - each.stat().st_mtime > _ABANDONED_S:
-                each.unlink()
+                shutil.rmtree(each) if each.is_dir() else each.unlink()
 
 
 def verify(arguments: Namespace, shell: Shell) -> Exit:

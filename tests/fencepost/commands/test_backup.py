@@ -4,6 +4,7 @@ import json
 import os
 import sqlite3
 from base64 import b64encode
+from contextlib import closing
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -12,11 +13,13 @@ import pytest
 
 from fencepost.cli import remote
 from fencepost.client.sync import RetryPolicy
+from fencepost.cluster.entry import NO_OP
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.cluster.storage.raft_db import LogStore
+from fencepost.cluster.storage.raft_db_schema import entry_checksum, state_checksum
 from fencepost.commands import backup as backup_file
 from fencepost.main import main
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
@@ -298,6 +301,19 @@ def test_a_stopped_voters_backup_is_dated_by_its_newest_change(
     code, _, err = told("backup", "--from", str(old), "--into", str(into), "--config", config, capsys=capsys)
     assert (code, "has no data" in err) == (1, True)
     assert taken(into) == [path]
+
+
+def test_a_killed_voters_backup_includes_entries_beyond_its_tables_and_stored_commit_index(tmp_path, capsys):
+    data_dir, into = create_data_dir(tmp_path), tmp_path / "new"
+    CheckpointStore(data_dir / "checkpoint.db", identity(), Worked(identity().cluster_id)).close()
+    with closing(sqlite3.connect(data_dir / "raft.db")) as db, db:
+        db.executemany("INSERT INTO log VALUES (?, 1, ?, ?)", [(n, NO_OP, entry_checksum(n, 1, NO_OP)) for n in (2, 3)])
+        db.execute("UPDATE raft_state SET term = 1, sum = ?", (state_checksum((1, None, 1, 0, None)),))
+    config = write_operator_config(tmp_path, "http://127.0.0.1:1")
+    words = ("backup", "--from", str(data_dir), "--into", str(into), "--json", "--config", config)
+    code, out, err = told(*words, capsys=capsys)
+    (file,) = taken(into)
+    assert (code, json.loads(out), err) == (0, {"file": str(file), "voter": "node1", "applied_index": 3}, "")
 
 
 def test_a_stopped_voter_with_corrupt_rows_is_backed_up_with_a_warning(
