@@ -5,6 +5,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 from random import Random
 from statistics import median
@@ -21,7 +22,7 @@ from bench.support.table import print_line, print_progress, table
 from fencepost.config.files import load_worker
 from fencepost.worker.admission.pruning import MAX_FULL_ROWS
 from fencepost.worker.ledger import compact
-from fencepost.worker.ledger.file import COLUMNS, decode_valid_rows, encode_row
+from fencepost.worker.ledger.file import COLUMNS, decode_valid_rows, encode_row, update_metadata_checksum
 from fencepost.worker.ledger.row import LedgerRow
 
 TARGET_RATIO: Final = 1.5
@@ -43,9 +44,11 @@ def run(folder: Path, rows: int, rounds: int) -> None:
         sizes = {name: (path / "ledger.db").stat().st_size for name, path in ledgers.items()}
         data_dir.rename(folder / "original")
         times_s: dict[str, list[float]] = {name: [] for name in ledgers}
+        lives = count(10, 10)
         for _ in range(rounds):
             for name, path in ledgers.items():
                 path.rename(data_dir)
+                set_start_counter(data_dir, next(lives))
                 times_s[name].append(time_start(voters))
                 data_dir.rename(path)
                 print_progress(f"{name}: {times_s[name][-1]:.2f} s")
@@ -70,6 +73,13 @@ def copy_with_rows(source: Path, target: Path, rows: int, full_rows: int) -> Non
         db.executemany("INSERT INTO attempt VALUES (?, ?, ?, ?, ?, ?)", full)
         db.commit()
         db.execute("PRAGMA journal_mode = WAL")
+
+
+def set_start_counter(data_dir: Path, life: int) -> None:
+    """Make a ledger the newest copy. The owner makes an older one wait until the previous worker is out of contact."""
+    with closing(sqlite3.connect(data_dir / "ledger.db")) as db, db:
+        db.execute("UPDATE ledger SET value = ? WHERE name = 'life'", (str(life),))
+        update_metadata_checksum(db)
 
 
 def _copies(sample: LedgerRow, newest: int, oldest: int) -> Iterator[LedgerRow]:

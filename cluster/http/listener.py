@@ -102,6 +102,7 @@ class Request:
         content_type: media type in lower case without its parameters, "" if none was given.
         target: path and query exactly as sent, for a relay.
         address: the IP address that sent it; None if it was relayed or made in process.
+        lacks_certificate: the listener requires a client certificate, and left that to a route with `checks_holder`.
     """
 
     method: str
@@ -114,6 +115,7 @@ class Request:
     principal: Principal
     target: str = ""
     address: str | None = None
+    lacks_certificate: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,11 +135,16 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """A method (or `routing.ANY_METHOD`) and a path such as `/v1/runs/{id}`."""
+    """A method (or `routing.ANY_METHOD`) and a path such as `/v1/runs/{id}`.
+
+    Attributes:
+        checks_holder: the handler also gets requests without a client certificate, and must demand another proof.
+    """
 
     method: str
     path: str
     handler: Callable[[Request], Awaitable[Reply]]
+    checks_holder: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,6 +231,9 @@ class Listener:
         self._max_header_bytes = max_header_bytes
         self._limits = limits
         self._limiter = RequestLimiter(limits)
+        self._checking_holder = {
+            (each.method, each.path) for each in routes if isinstance(each, Route) and each.checks_holder
+        }
         assert access.keys() == {(each.method, each.path) for each in routes}, f"{name}: routes and access rules differ"
         self._table = RouteTable((each.method, each.path, (access[each.method, each.path], each)) for each in routes)
         self._public_routes = {
@@ -329,8 +339,12 @@ class Listener:
         The body is read in full, up to its size limit, before the request counts toward the limiter.
         """
         check_host_and_origin(_header_values(request, b"host"), _header_values(request, b"origin"), self._allowed_hosts)
+        lacks_certificate = False
         if self._tls is not None and self._tls.verify_mode is not ssl.CERT_NONE:
-            require_certificate(request.get_extra_info("peercert"), principal)
+            presented = request.get_extra_info("peercert")
+            lacks_certificate = not presented and (request.method, request.rel_url.raw_path) in self._checking_holder
+            if not lacks_certificate:
+                require_certificate(presented, principal)
         (access, route), params = self._table.find(_routed_method(request), request.rel_url.raw_path)
         access.authorize(principal)
         connection = request.protocol
@@ -340,7 +354,8 @@ class Listener:
         if isinstance(route, SocketRoute):
             return await _serve_socket(request, route, principal)
         with self._limiter.admitted(principal.account):
-            return _to_response(await route.handler(_to_request(request, params, principal, body)))
+            converted = _to_request(request, params, principal, body, lacks_certificate=lacks_certificate)
+            return _to_response(await route.handler(converted))
 
 
 def _routed_method(request: web.BaseRequest) -> str:
@@ -348,7 +363,14 @@ def _routed_method(request: web.BaseRequest) -> str:
     return "GET" if request.method == "HEAD" else request.method
 
 
-def _to_request(request: web.BaseRequest, params: Mapping[str, str], principal: Principal, body: bytes) -> Request:
+def _to_request(
+    request: web.BaseRequest,
+    params: Mapping[str, str],
+    principal: Principal,
+    body: bytes,
+    *,
+    lacks_certificate: bool = False,
+) -> Request:
     """Convert an aiohttp request for a route handler; raise a 400 `Problem` for a repeated query parameter."""
     return Request(
         method=_routed_method(request),
@@ -361,6 +383,7 @@ def _to_request(request: web.BaseRequest, params: Mapping[str, str], principal: 
         principal=principal,
         target=request.rel_url.raw_path_qs,
         address=request.remote,
+        lacks_certificate=lacks_certificate,
     )
 
 

@@ -196,10 +196,15 @@ def _credential_paths() -> dict[str, Any]:
         "summary": "List the pools that the credential may serve",
         "responses": {"200": {"description": "Success.", "content": as_json}, **errors},
     }
+    request = (
+        "A certificate signing request. Without a client certificate, append an earlier certificate of the worker, and"
+        " a `RENEWAL PROOF` block with one line of base64: its key's ECDSA-SHA256 signature of"
+        " `fencepost certificate renewal`, a zero byte and the requested key's DER SubjectPublicKeyInfo."
+    )
     certificate = {
         "operationId": "certificate",
         "summary": "Renew the worker's TLS certificate",
-        "requestBody": {"description": "A certificate signing request.", "required": True, "content": as_pem},
+        "requestBody": {"description": request, "required": True, "content": as_pem},
         "responses": {"200": {"description": "The certificate.", "content": as_pem}, **errors},
     }
     return {"/v1/scope": {"get": scope}, "/v1/certificate": {"post": certificate}}

@@ -347,7 +347,9 @@ paths:
       operationId: certificate
       summary: Renew the worker's TLS certificate
       requestBody:
-        description: A certificate signing request.
+        description: 'A certificate signing request. Without a client certificate, append an earlier certificate
+          of the worker, and a `RENEWAL PROOF` block with one line of base64: its key''s ECDSA-SHA256 signature
+          of `fencepost certificate renewal`, a zero byte and the requested key''s DER SubjectPublicKeyInfo.'
         required: true
         content:
           application/x-pem-file:

@@ -125,7 +125,7 @@ def _worker_disk(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="worker credential",
     cause=f"The certificate that a worker will use at its next start expires within {health.CERTIFICATE_WARNING_DAYS}"
-    " days. Renewal failed, or its result is not kept, as with an image or a Secret.",
+    " days. Renewal failed, or its result is not kept and a proxy or an older voter would refuse the expired one.",
     next_step="Check its log for renewal errors, or deploy a new certificate; see docs/how-to/tls.md.",
 )
 def _worker_certificate(status: StatusForm) -> Iterator[Finding]:

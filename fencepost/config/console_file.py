@@ -1,7 +1,6 @@
 """Loads and validates console.toml."""
 
 import re
-import ssl
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Literal
@@ -14,6 +13,7 @@ from fencepost.config.layout import MAX_DISPLAY_CHARS
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.values import parse_urls, resolve_path
+from fencepost.tls.certificate_files import CertificateFiles
 
 Colour = Literal["violet", "magenta", "teal", "brown", "slate"]
 """Accent colours: distinct from the run state colours, and dark enough for white text."""
@@ -40,7 +40,7 @@ class ConsoleConfig:
     colour: Colour
     public: str | None
     encrypted: bool
-    tls: ssl.SSLContext | None
+    tls: CertificateFiles | None
     api: bool = False
 
 
@@ -92,7 +92,7 @@ def load_console(path: Path) -> ConsoleConfig:
         colour=form.colour,
         public=public,
         encrypted=public is not None,
-        tls=None if form.tls is None else _load_tls_context(file, form.tls),
+        tls=None if form.tls is None else _load_certificate(file, form.tls),
         api=form.api,
     )
 
@@ -113,16 +113,14 @@ def _public_host(file: TomlFile, url: str) -> str:
     return parts.netloc.lower().removesuffix(f":{443 if port == 443 else ''}")  # noqa: PLR2004 -- the port of https
 
 
-def _load_tls_context(file: TomlFile, form: _TlsForm) -> ssl.SSLContext:
-    """Read the console's certificate and key into a server TLS context; raise InputError if they are unusable."""
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+def _load_certificate(file: TomlFile, form: _TlsForm) -> CertificateFiles:
+    """Read the console's certificate and key; raise InputError if they are unusable."""
     certificate, key = (
         resolve_path(file, ("tls", name), text) for name, text in (("certificate", form.certificate), ("key", form.key))
     )
     try:
-        context.load_cert_chain(certificate, key)
+        return CertificateFiles(certificate, key)
     except OSError as error:  # includes SSLError
         raise file.error_at(
             ("tls",), f"{certificate} and {key} are not a valid certificate and key: {error.strerror or error}"
         ) from None
-    return context

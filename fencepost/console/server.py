@@ -2,6 +2,8 @@
 
 import asyncio
 import secrets
+import signal
+from contextlib import suppress
 from secrets import SystemRandom
 
 import structlog
@@ -21,6 +23,7 @@ from fencepost.process.host_limits import reserve_listener_connections
 from fencepost.process.shutdown import on_signal
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
 from fencepost.runner.ids import uuid7
+from fencepost.tls.certificate_files import RELOAD_INTERVAL_S, CertificateFiles
 
 _log = structlog.get_logger("fencepost.console")
 
@@ -60,10 +63,20 @@ async def _serve(config: ConsoleConfig) -> None:
             )
             # This reserves three files per connection, which leaves two for its requests to the voters.
             max_connections = min(MAX_CONNECTIONS, reserve_listener_connections())
-            async with ConsoleListener(site.app(), max_connections).serving(socket, config.tls):
+            async with ConsoleListener(site.app(), max_connections).serving(socket, config.tls and config.tls.context):
                 on_signal(stopping.set)
                 _log.info("serving", address=local_url(config, port), max_connections=max_connections)
-                await stopping.wait()
+                await _reload_until(stopping, config.tls)
+
+
+async def _reload_until(stopping: asyncio.Event, tls: CertificateFiles | None) -> None:
+    """Check for a renewed certificate periodically and on SIGHUP, until `stopping` is set."""
+    reload = (lambda: None) if tls is None else tls.reload
+    asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload)
+    while not stopping.is_set():
+        with suppress(TimeoutError):
+            await asyncio.wait_for(stopping.wait(), RELOAD_INTERVAL_S)
+        reload()
 
 
 def local_url(config: ConsoleConfig, port: int) -> str:

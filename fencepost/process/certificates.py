@@ -2,8 +2,9 @@
 
 import asyncio
 import os
+import ssl
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from fencepost.tls.voter import VoterTls
 
 MAX_INODES: Final = 1 << 40
+_FIRST_RENEWAL_S: Final = 3.0
 
 
 async def load_voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> "VoterTls | None":
@@ -39,9 +41,12 @@ async def load_voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> "Vote
     hosts = [host for url in urls if (host := urlsplit(url).hostname)]
     try:
         tls = VoterTls(config.tls.ca, config.tls.key, name=config.name, hosts=hosts, now_ms=now_ms)
-        await tls.renewal.renew()
     except CertificateError as error:
         raise Unfit(f"[tls] of {config.name}: {error}; copy ca.pem and ca.key from another voter") from None
+    try:
+        await tls.renewal.renew()
+    except CertificateError as error:
+        raise Unfit(f"[tls] of {config.name}: {error}") from None
     return tls
 
 
@@ -79,10 +84,10 @@ async def _open_tls_admission(
     from fencepost.tls.renewal import NotIssued  # noqa: PLC0415 - the same
     from fencepost.tls.worker import install_worker_certificate  # noqa: PLC0415 - the same
 
-    async def issue(request: bytes) -> bytes:
+    async def issue(request: bytes, context: ssl.SSLContext | None = None) -> bytes:
         """Ask a voter to sign the certificate request; raise NotIssued if the call fails."""
         try:
-            return await admission.certificate(request)
+            return await admission.certificate(request, context)
         except RequestFailed as error:
             raise NotIssued(str(error)) from error
 
@@ -102,10 +107,15 @@ async def _open_tls_admission(
         )
         if tls.certificate is not None:
             content = read_pem(tls.certificate, secret=True)
-            renewal = install_worker_certificate(tls.certificate, content, contexts, issue, clock.wall_ms)
+            by_proof = partial(issue, context=contexts.anonymous_client)
+            renewal = install_worker_certificate(tls.certificate, content, contexts, issue, clock.wall_ms, by_proof)
     except CertificateError as error:
         raise Unfit(f"[tls] of {config.name}: {error}; copy its files from where `fencepost init` ran") from None
     async with admission:
+        if renewal is not None and renewal.is_invalid:  # the first poll would fail
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_FIRST_RENEWAL_S):
+                    await renewal.renew_if_due()
         renewal_task = None if renewal is None else asyncio.get_running_loop().create_task(renewal.run())
         try:
             yield admission

@@ -254,7 +254,7 @@ def _served_routes(
     tls: "VoterTls | None",
 ) -> _Served:
     relayed = relay_handler(management, credentials.callers, refusals.note)
-    renewal_route = certificate_route(None if tls is None else tls.issue_to_worker)
+    renewal_route = certificate_route(tls and tls.issue_to_worker, tls.is_from_worker if tls else lambda *_: False)
     scope = scope_route(management.join_config.admission_urls, node.read)
     for_voters = cluster_routes(
         node=node,

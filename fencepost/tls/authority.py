@@ -3,7 +3,10 @@
 Functions are pure, except that keys and serial numbers are random. Certificates, keys and requests are PEM bytes.
 """
 
+import re
+from base64 import b64decode, b64encode
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
@@ -17,6 +20,7 @@ from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
     PrivateFormat,
+    PublicFormat,
     load_pem_private_key,
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -30,6 +34,9 @@ BACKDATE_BY: Final = timedelta(days=1)
 """Certificates are valid this long before issue, because other hosts' clocks may be behind."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_PROOF: Final = b"-----BEGIN RENEWAL PROOF-----\n%s\n-----END RENEWAL PROOF-----\n"
+_PROOF_PATTERN: Final = re.compile(_PROOF % b"([A-Za-z0-9+/=]{1,200})")
+_PROOF_CONTEXT: Final = b"fencepost certificate renewal\0"
 
 
 class CertificateError(ValueError):
@@ -74,6 +81,15 @@ def new_key_and_csr() -> tuple[bytes, bytes]:
     return _key_pem(key), request.public_bytes(Encoding.PEM)
 
 
+def prove_holder(request: bytes, pem: bytes) -> bytes:
+    """Return a signing request, followed by the certificate in `pem` and its key's signature of the requested key.
+
+    This replaces the TLS handshake as proof, which fails with an expired certificate. Raises CertificateError.
+    """
+    signature = _load_key(pem, "worker's").sign(_signed_bytes(request), ec.ECDSA(hashes.SHA256()))
+    return request + _load_certificates(pem)[0].public_bytes(Encoding.PEM) + _PROOF % b64encode(signature)
+
+
 class Authority:
     """Issues certificates. Its key can impersonate any voter, so its repr omits it."""
 
@@ -83,15 +99,8 @@ class Authority:
         Raises:
             CertificateError: either is invalid, or no certificate matches the key.
         """
-        try:
-            loaded = load_pem_private_key(key, password=None)
-        except (ValueError, TypeError, UnsupportedAlgorithm):
-            raise CertificateError("the CA key is not an unencrypted PEM key") from None
-        if not isinstance(loaded, ec.EllipticCurvePrivateKey):
-            raise CertificateError("the CA key is not an EC key")
-        certificate = next(
-            (each for each in _load_certificates(certificates) if each.public_key() == loaded.public_key()), None
-        )
+        loaded, self._trusted = _load_key(key, "CA"), _load_certificates(certificates)
+        certificate = next((each for each in self._trusted if each.public_key() == loaded.public_key()), None)
         if certificate is None:
             raise CertificateError("the CA key does not match any CA certificate")
         self._key, self._certificate = loaded, certificate
@@ -113,6 +122,21 @@ class Authority:
     def ends_ms(self) -> int:
         """Unix time at which the CA certificate expires, and with it all issued certificates."""
         return _to_unix_ms(self._certificate.not_valid_after_utc)
+
+    def is_from_worker(self, request: bytes, name: str) -> bool:
+        """Return whether `prove_holder` made a request with a certificate of this worker from a trusted CA, of any age."""
+        invalid = (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion)
+        if (proof := _PROOF_PATTERN.search(request)) is None:
+            return False
+        for issuer in self._trusted:
+            with suppress(*invalid):
+                earlier = _load_certificates(request)[0]
+                earlier.verify_directly_issued_by(issuer)
+                key, subject = earlier.public_key(), _summarize(earlier)
+                if isinstance(key, ec.EllipticCurvePublicKey) and (subject.role, subject.name) == ("worker", name):
+                    key.verify(b64decode(proof[1]), _signed_bytes(request), ec.ECDSA(hashes.SHA256()))
+                    return True
+        return False
 
     def issue(
         self,
@@ -160,6 +184,21 @@ _PURPOSES: Final[dict[Role, Sequence[x509.ObjectIdentifier]]] = {
     "voter": (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),
     "worker": (ExtendedKeyUsageOID.CLIENT_AUTH,),
 }
+
+
+def _load_key(pem: bytes, holder: str) -> ec.EllipticCurvePrivateKey:
+    try:
+        loaded = load_pem_private_key(pem, password=None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        raise CertificateError(f"the {holder} key is not an unencrypted PEM key") from None
+    if not isinstance(loaded, ec.EllipticCurvePrivateKey):
+        raise CertificateError(f"the {holder} key is not an EC key")
+    return loaded
+
+
+def _signed_bytes(request: bytes) -> bytes:
+    """Return what a renewal proof signs. It names the new key, so that a recorded proof is of no use to another."""
+    return _PROOF_CONTEXT + _requested_key(request).public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
 def _load_certificates(pem: bytes) -> list[x509.Certificate]:

@@ -12,6 +12,7 @@ class TlsContexts:
 
     Attributes:
         client: for clients; verifies the server's certificate and name.
+        anonymous_client: the same, but it presents no certificate.
         for_voters: for a listener that requires a client certificate in the handshake.
         for_workers: verifies optional client certificates; the listener then decides who needs one.
         without_client_auth: for a listener that requests no client certificate.
@@ -20,6 +21,7 @@ class TlsContexts:
     def __init__(self, trusted: bytes) -> None:
         """Trust the CAs in PEM data, or raise `CertificateError` if it has none. `load_certificate` sets our own certificate."""
         self.client = _create_context(ssl.PROTOCOL_TLS_CLIENT, trusted, ssl.CERT_REQUIRED)
+        self.anonymous_client = _create_context(ssl.PROTOCOL_TLS_CLIENT, trusted, ssl.CERT_REQUIRED)
         self.for_voters = _create_context(ssl.PROTOCOL_TLS_SERVER, trusted, ssl.CERT_REQUIRED)
         self.for_workers = _create_context(ssl.PROTOCOL_TLS_SERVER, trusted, ssl.CERT_OPTIONAL)
         self.without_client_auth = _create_context(ssl.PROTOCOL_TLS_SERVER, trusted, ssl.CERT_NONE)

@@ -19,7 +19,7 @@ _UNKNOWN_ISSUER: Final = frozenset({7, 18, 19, 20, 21})  # OpenSSL's X509_V_ERR_
 _VERIFY: Final[Mapping[int, str]] = MappingProxyType(
     {  # OpenSSL's X509_V_ERR_…
         9: f"its certificate is not valid yet: {_CLOCK}",
-        10: f"its certificate has expired: {_CLOCK}; a worker that was off for most of a year needs a new one (docs/how-to/tls.md)",
+        10: f"its certificate has expired: {_CLOCK}; a worker that cannot renew its own needs a new one (docs/how-to/tls.md)",
         26: "it presented a client-only certificate: this is not a voter's address",
     }
 )

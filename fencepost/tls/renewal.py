@@ -5,13 +5,22 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
 
 from fencepost.log import get_logger
-from fencepost.tls.authority import BACKDATE_BY, Certificate, CertificateError, new_key_and_csr, parse_certificates
+from fencepost.tls.authority import (
+    BACKDATE_BY,
+    Certificate,
+    CertificateError,
+    new_key_and_csr,
+    parse_certificates,
+    prove_holder,
+)
 from fencepost.tls.contexts import TlsContexts
 
 CHECK_INTERVAL_S: Final = 10.0
 """Renewal check interval. It is short because a wrong clock may be corrected at any time."""
 SKEW_RETRY_S: Final = 3_600.0
 """Retry delay if a new certificate is already due by this host's clock, since the next would be no better."""
+ENDING_MS: Final = 90 * 86_400_000
+"""A worker that starts with less time left renews at once: the CA's expiry cut it short, and there may be a new CA."""
 RENEWAL_DIVISOR: Final = 3
 """A certificate is renewed after its lifetime divided by this."""
 
@@ -38,6 +47,7 @@ class Renewal:
         *,
         now_ms: Callable[[], int],
         save: Callable[[bytes], bool] = lambda _: False,
+        issue_by_proof: Callable[[bytes], Awaitable[bytes]] | None = None,
     ) -> None:
         """Start without a certificate; call `install` or `renew` to install one.
 
@@ -45,12 +55,14 @@ class Renewal:
             issue: signs a request, or raises `NotIssued`.
             now_ms: this host's wall clock.
             save: saves each new certificate and key for the next start, and returns whether it could.
+            issue_by_proof: like `issue`, for a result of `prove_holder`, on a connection without a certificate.
         """
         self._contexts, self._issue, self._now_ms, self._save = contexts, issue, now_ms, save
         self._certificate: Certificate | None = None
         self._last_failure = ""
         self._at_restart: Certificate | None = None
-        self._is_file_kept = True
+        self._is_file_kept, self._is_ending_at_start = True, False
+        self._issue_by_proof, self._pem = issue_by_proof, b""
 
     @property
     def certificate(self) -> Certificate | None:
@@ -59,7 +71,7 @@ class Renewal:
 
     @property
     def restart_ends_ms(self) -> int | None:
-        """When the certificate that the next start will use expires.
+        """When the certificate that the next start will use expires, unless that start can replace an expired one.
 
         A process that starts with a certificate that missed two renewals probably gets it from an image every time.
         """
@@ -73,29 +85,58 @@ class Renewal:
             left_ms = parsed.ends_ms - self._now_ms()
             self._at_restart = parsed
             self._is_file_kept = left_ms > (parsed.ends_ms - parsed.begins_ms) // RENEWAL_DIVISOR
-        self._certificate = parsed
+            self._is_ending_at_start = self._issue_by_proof is not None and left_ms < ENDING_MS
+        else:
+            self._is_ending_at_start = False
+        self._certificate, self._pem = parsed, certificate + key
 
     async def renew(self) -> None:
         """Obtain, install and save a certificate for a new key. On `NotIssued` or `CertificateError`, the old one remains."""
         key, request = new_key_and_csr()
-        certificate = await self._issue(request)
+        certificate, is_by_proof = await self._obtain(request)
         self.install(certificate, key)
-        if self._save(certificate + key) and self._is_file_kept:
+        self._is_file_kept &= self._save(certificate + key)
+        if self._is_file_kept or is_by_proof:
             self._at_restart = self._certificate
 
+    async def _obtain(self, request: bytes) -> tuple[bytes, bool]:
+        """Return a certificate, and whether it was issued by proof.
+
+        That is tried when the certificate is invalid, and when the next start may have an expired one. Voters before
+        0.4 refuse it, as does a proxy that requires a certificate.
+        """
+        if self._issue_by_proof is not None and (self.is_invalid or not self._is_file_kept):
+            try:
+                return await self._issue_by_proof(prove_holder(request, self._pem)), True
+            except (NotIssued, CertificateError):
+                if self.is_invalid:
+                    raise
+        return await self._issue(request), False
+
+    @property
+    def is_invalid(self) -> bool:
+        """Whether the certificate has expired or is not valid yet, by this host's clock."""
+        current = self._certificate
+        return current is not None and not current.begins_ms <= self._now_ms() < current.ends_ms
+
     async def run(self) -> NoReturn:
-        """Renew whenever it is due, until cancelled; a failure is logged once until its reason changes."""
+        """Renew whenever it is due, until cancelled."""
         while True:
-            is_skewed = False
-            if self._is_due():
-                try:
-                    await self.renew()
-                except (NotIssued, CertificateError) as error:
-                    self._log_failure_once(str(error))
-                else:
-                    is_skewed = self._is_due()
-                    self._log_renewed(is_skewed=is_skewed)
-            await asyncio.sleep(SKEW_RETRY_S if is_skewed else CHECK_INTERVAL_S)
+            delay_s = await self.renew_if_due()
+            await asyncio.sleep(delay_s)
+
+    async def renew_if_due(self) -> float:
+        """Renew if it is due, and return the seconds until the next check. A failure is logged once per reason."""
+        if not self._is_due() and not self._is_ending_at_start:
+            return CHECK_INTERVAL_S
+        try:
+            await self.renew()
+        except (NotIssued, CertificateError) as error:
+            self._log_failure_once(str(error))
+            return CHECK_INTERVAL_S
+        is_skewed = self._is_due()
+        self._log_renewed(is_skewed=is_skewed)
+        return SKEW_RETRY_S if is_skewed else CHECK_INTERVAL_S
 
     def _is_due(self) -> bool:
         """Return whether the certificate is missing or due for renewal."""

@@ -30,6 +30,10 @@ class VoterTls:
         """Sign a worker's request; raise `CertificateError` if it is invalid or the CA has expired."""
         return self._authority.issue(request, name=name, role="worker", now_ms=self._now_ms())
 
+    def is_from_worker(self, name: str, request: bytes) -> bool:
+        """Return whether a request proves that its sender has the key of an earlier certificate of that worker."""
+        return self._authority.is_from_worker(request, name)
+
     def expiry_times_ms(self) -> dict[str, int]:
         """Return the CA's expiry under "authority", and that of this voter's certificate, if any, under its name."""
         certificate = self.renewal.certificate

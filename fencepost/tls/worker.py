@@ -19,6 +19,7 @@ def install_worker_certificate(
     contexts: TlsContexts,
     issue: Callable[[bytes], Awaitable[bytes]],
     now_ms: Callable[[], int],
+    issue_by_proof: Callable[[bytes], Awaitable[bytes]] | None = None,
 ) -> Renewal:
     """Install a worker's certificate and return its `Renewal`.
 
@@ -26,11 +27,14 @@ def install_worker_certificate(
         path: the certificate and key file, overwritten on renewal.
         content: that file's current contents.
         issue: asks a voter to sign a request, or raises `NotIssued`.
+        issue_by_proof: as for `Renewal`.
 
     Raises:
         CertificateError: the file lacks a matching certificate and key.
     """
-    renewal = Renewal(contexts, issue, now_ms=now_ms, save=partial(save_certificate, path))
+    renewal = Renewal(
+        contexts, issue, now_ms=now_ms, save=partial(save_certificate, path), issue_by_proof=issue_by_proof
+    )
     renewal.install(content, b"")
     return renewal
 
@@ -49,7 +53,7 @@ def save_certificate(path: Path, content: bytes) -> bool:
             Path(draft).unlink(missing_ok=True)
             raise
     except OSError as error:
-        todo = "a restart will use the old certificate: make the directory writable, or renew the file manually"
+        todo = "each start will renew the old certificate again; make the directory writable to keep the new one"
         _log.warning("certificate not written", file=str(path), why=error.strerror, todo=todo)
         return False
     return True

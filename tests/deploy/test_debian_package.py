@@ -152,6 +152,18 @@ def test_the_console_service_serves_tls_as_documented(host):
     host.run("systemctl daemon-reload && systemctl restart fencepost-console")
     wait_for("the console with another key file", lambda: responds("https"))
     assert "cannot read" not in host.stdout_of("fencepost doctor")
+
+    host.put("recipe.sh", re.search(r"## Certificate renewal.*?```sh\n(.*?)```", page, re.DOTALL)[1].encode())
+    install = "install -m 640 console.pem /etc/fencepost-tls/site.pem"
+    host.run(f"sh -e recipe.sh && {install}")
+    host.run("sed -i -E 's,(console.pem|site.key),/etc/fencepost-tls/site.pem,g' /etc/fencepost/console.toml")
+    host.run("systemctl restart fencepost-console")
+    wait_for("the console with absolute paths", lambda: responds("https"))
+    process = host.stdout_of(main_pid := "systemctl show -P MainPID fencepost-console")
+    host.put("console.pem", subprocess.run(request.split(), check=True, capture_output=True).stdout)
+    host.run(install)
+    wait_for("the renewed certificate", lambda: responds("https"))
+    assert host.stdout_of(main_pid) == process
     host.run("systemctl disable --now fencepost-console")
 
 

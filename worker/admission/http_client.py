@@ -116,15 +116,15 @@ class HttpAdmission:
         """Send requested job output and return one answer per item; raise RequestFailed on failure."""
         return await self._send_batch("/v1/outputs", message)
 
-    async def certificate(self, request: bytes) -> bytes:
-        """Have any voter sign a PEM certificate request, and return the PEM certificate.
+    async def certificate(self, request: bytes, tls: ssl.SSLContext | None = None) -> bytes:
+        """Have any voter sign a PEM certificate request, over `tls` if it is given, and return the PEM certificate.
 
         May wait a few seconds per voter. Raises RequestFailed.
         """
         last_error: RequestFailed | None = None
         for url in self._route.order():
             try:
-                status, headers, raw = await self._post(url, "/v1/certificate", request, _REPLY_S)
+                status, headers, raw = await self._post(url, "/v1/certificate", request, _REPLY_S, tls)
                 if status == _OK:
                     return raw
                 raise _error_for_response(url, status, headers, raw)
@@ -171,7 +171,9 @@ class HttpAdmission:
         """POST once to one voter and decode the response with `decode`; raise RequestFailed on failure."""
         return self._decode_response(url, *await self._post(url, path, body, timeout_s), decode)
 
-    async def _post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, Mapping[str, str], bytes]:
+    async def _post(
+        self, url: str, path: str, body: bytes, timeout_s: float, tls: ssl.SSLContext | None = None
+    ) -> tuple[int, Mapping[str, str], bytes]:
         """POST to one voter and return status, headers and body. Retry a 401 if the token has been rotated.
 
         Raises Unreachable, and marks the URL as failed, if it cannot connect; ReplyLost if the request may have been
@@ -183,7 +185,7 @@ class HttpAdmission:
         bearer = {"Authorization": f"Bearer {token.decode('ascii')}"}
         try:
             async with self._session.post(
-                url + path, data=body, headers=bearer, timeout=limits, allow_redirects=False
+                url + path, data=body, headers=bearer, timeout=limits, allow_redirects=False, ssl=tls or True
             ) as reply:
                 status, headers, raw = reply.status, reply.headers, await _read_body(reply)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as fault:
@@ -197,7 +199,7 @@ class HttpAdmission:
             ) from fault
         if status == _UNAUTHORIZED and (reloaded := self._reload_token()) != token:
             self._token = reloaded
-            return await self._post(url, path, body, timeout_s)
+            return await self._post(url, path, body, timeout_s, tls)
         return status, headers, raw
 
     def _decode_response(
