@@ -231,13 +231,16 @@ def _describe_instances(name: str, shell: Shell) -> str | None:
 
 
 def _confirm_if_shared(name: str, shell: Shell) -> None:
-    """Ask before revoking a token that other hosts may have as their only one. Raises like `_confirm_if_busy`."""
+    """Ask before revoking a token that other hosts may have as their only one; raise Failure if declined.
+
+    Without a terminal it only warns, because a script that revokes a leaked token must not stop.
+    """
     if (sharing := _describe_instances(name, shell)) is None:
         return
     warning = f"{sharing}; any that lacks the new token is locked out, and its running jobs become Unknown"
     if shell.confirm is None:
-        raise InputError(f"{warning}; give each the new token, then add --yes")
-    if not shell.confirm(f"{warning}. {_NO_ROTATION_NEEDED}.\nRevoke the older token now? [y/N]"):
+        shell.warn(warning)
+    elif not shell.confirm(f"{warning}. {_NO_ROTATION_NEEDED}.\nRevoke the older token now? [y/N]"):
         raise Failure("nothing was changed")
 
 

@@ -123,9 +123,9 @@ def test_a_wrong_selection_attests_nothing(options, error, message):
 )
 def test_revoking_an_older_token_asks_first_if_instances_in_contact_share_it(worker, silent_s, asks):
     desk = Desk(WorkerContact(worker, "x", silent_s, host="web-2"))
-    sent = pytest.raises(Failure, match="no such shared credential")  # the voter's answer, so the request was sent
-    with pytest.raises(InputError, match=r"1 worker instance uses fleet, on web-2; .* add --yes") if asks else sent:
+    with pytest.raises(Failure, match="no such shared credential"):  # the voter's answer, so the request was sent
         desk.run("credential revoke fleet --older")
+    assert any("1 worker instance uses fleet, on web-2" in line for line in desk.screen) == asks
     with pytest.raises(Failure, match="nothing was changed" if asks else "no such shared credential"):
         desk.run("credential revoke fleet --older", answer=False)
     with pytest.raises(Failure, match="no such shared credential"):
