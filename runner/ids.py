@@ -8,6 +8,7 @@ from functools import lru_cache
 from typing import Final
 from urllib.parse import quote, unquote
 
+from fencepost.models.common import JOB_PREFIX as JOB_PREFIX  # noqa: PLC0414 - re-export
 from fencepost.models.uuid7 import uuid7 as uuid7  # noqa: PLC0414 - re-export
 from fencepost.models.uuid7 import uuid7_ms as uuid7_ms  # noqa: PLC0414 - re-export
 from fencepost.worker.protocol import COPY_PATTERN, NAME_PATTERN
@@ -22,8 +23,6 @@ MAX_TIMESTAMP_MS: Final = 253_402_300_799_999
 MIN_TIMESTAMP_MS: Final = -62_135_596_800_000
 """0001-01-01T00:00:00Z."""
 
-JOB_PREFIX: Final = "job:"
-"""The prefix of the schedule names of one-off jobs. It is invalid in any other name."""
 SCHEDULE_PREFIX: Final = "schedule:"
 """Selects a schedule where a one-off job has the same name. It is never stored."""
 

@@ -53,10 +53,10 @@ def schedule_or_job_name(text: str) -> str:
 
     Raises InputError if it is neither.
     """
-    job = parse_job_name(text)
-    if NAME.fullmatch(job.id.removeprefix(SCHEDULE_PREFIX)):
-        return text
-    return f"{job.namespace}/{job_name(job_ids_meant_by(job.id)[0])}"
+    namespace, _, name = text.partition("/")
+    if NAME.fullmatch(namespace) and name and not NAME.fullmatch(name.removeprefix(SCHEDULE_PREFIX)):
+        return f"{namespace}/{job_name(job_ids_meant_by(name)[0])}"
+    return full_name(text)
 
 
 def add_time_range(command: Parser) -> None:

@@ -7,11 +7,11 @@ from typing import Final
 from fencepost.cli.arguments import parse_job_name
 from fencepost.cli.shell import Shell
 from fencepost.client import api
-from fencepost.client.records import schedule_of
+from fencepost.client.records import is_of_job, schedule_of
 from fencepost.client.results import Result
 from fencepost.errors import Failure, InputError
 from fencepost.models.jobs import JobForm
-from fencepost.runner.ids import is_job, job_ids_meant_by
+from fencepost.runner.ids import job_ids_meant_by
 
 RUN_HELP: Final = "run ID, its last 8 digits, or NS/NAME for a one-off job or a schedule's latest run"
 _KEY_NEEDS_ID: Final = "--key requires the full run ID, as printed by the first try"
@@ -42,7 +42,7 @@ def resolve_run_for_change(reference: str, key: str | None, shell: Shell) -> str
         raise InputError(_KEY_NEEDS_ID)
     run = shell.read(api.run(reference))
     description = f"run {run.run_id} of {schedule_of(run)}, {run.state}"
-    if "/" in reference and not is_job(run.schedule):
+    if "/" in reference and not is_of_job(run):
         if key is not None:
             raise InputError(_KEY_NEEDS_ID)
         if shell.confirm is None:

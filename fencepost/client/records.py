@@ -4,6 +4,7 @@ import json
 from datetime import datetime
 from typing import Final, TypeAlias
 
+from fencepost.models.common import JOB_PREFIX
 from fencepost.models.runs import AttemptForm, AttemptInFull, RangeForm, RunForm, ShowForm
 
 AnyRun: TypeAlias = RunForm | ShowForm | RangeForm
@@ -14,6 +15,11 @@ IN_PROGRESS: Final = frozenset({"Pending", "Active", "Cancelling"})
 def schedule_of(run: AnyRun) -> str:
     """Return the schedule's `NAMESPACE/NAME`."""
     return f"{run.namespace}/{run.schedule}"
+
+
+def is_of_job(run: AnyRun) -> bool:
+    """Return whether the run is that of a one-off job."""
+    return run.schedule.startswith(JOB_PREFIX)
 
 
 def is_manual(run: AnyRun) -> bool:

@@ -40,7 +40,7 @@ def register(commands: Commands) -> None:
     attest = add_change(
         commands,
         "attest",
-        "Record a person's confirmation that an attempt, or the work of a lost host, has stopped. Requires the recovery role and cannot be undone.",
+        "Record a person's confirmation that work has stopped. Covers one attempt or a lost host. Requires the recovery role and cannot be undone.",
         _attest,
     )
     attest.usage = (

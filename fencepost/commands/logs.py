@@ -15,11 +15,10 @@ from fencepost.cli.run_lookup import resolve_run_id
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
 from fencepost.client.formatting import cell
-from fencepost.client.records import IN_PROGRESS, permitted_attempts, schedule_of
+from fencepost.client.records import IN_PROGRESS, is_of_job, permitted_attempts, schedule_of
 from fencepost.errors import Exit, Failure, Forbidden, InputError, NoResponse, Unauthenticated
 from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
-from fencepost.runner.ids import is_job
 from fencepost.worker.engine.output import MERGED_STDERR
 
 WAIT_HELP: Final = "stream the output until the run finishes; exit with 1 if it fails"
@@ -344,7 +343,7 @@ def _latest_started_run(shell: Shell, name: str) -> str:
     latest = shell.read(api.run(name))
     if permitted_attempts(latest):
         return latest.run_id
-    if is_job(latest.schedule):
+    if is_of_job(latest):
         raise Failure(f"the job has not started; see `fencepost show {latest.run_id}`")
     for run in shell.read(api.runs(schedule=schedule_of(latest), limit=SEARCHED_RUNS)):
         if run.run_id is not None and permitted_attempts(run):

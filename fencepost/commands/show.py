@@ -10,17 +10,18 @@ from fencepost.cli.run_lookup import read_job
 from fencepost.cli.shell import Shell, add_read
 from fencepost.cli.stdio import use_utf8_stdout
 from fencepost.client import api
+from fencepost.client.records import is_of_job
 from fencepost.client.results import UnexpectedResponse
 from fencepost.errors import Exit, Failure, Forbidden, NoResponse
 from fencepost.models.jobs import AMBIGUOUS_NAME, JOB_HAS_NO_RUN
 from fencepost.models.runs import ShowForm
-from fencepost.runner.ids import NAME, SCHEDULE_PREFIX, is_job
+from fencepost.runner.ids import NAME, SCHEDULE_PREFIX
 from fencepost.schedules.file_text import file_text
 
 
 def register(commands: Commands) -> None:
     description = (
-        "Show a run, a one-off job, or the definition of a schedule or endpoint. Definitions are printed in the format "
+        "Show a run, a job, or a schedule's or endpoint's definition. Definitions are printed in the format "
         "that `apply` reads."
     )
     show = add_read(commands, "show", description, _show)
@@ -44,7 +45,7 @@ def _show(arguments: Namespace, shell: Shell) -> Exit:
             return shell.show(arguments, read_job(arguments.run, shell), job_fields)
         if not may_be_defined or error.code == AMBIGUOUS_NAME or isinstance(error, NoResponse):
             raise
-    if run is None or (may_be_defined and not is_job(run.value.schedule)):
+    if run is None or (may_be_defined and not is_of_job(run.value)):
         return _show_definition(arguments, shell, f"{namespace}/{bare}", None if run is None else run.value)
     return shell.show(arguments, run, partial(run_text.run, recovery_config=shell.recovery_config()))
 

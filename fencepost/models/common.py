@@ -72,5 +72,7 @@ class Decided(Struct):
     again: bool
 
 
+JOB_PREFIX: Final = "job:"
+"""The prefix of the schedule names of one-off jobs. It is invalid in any other name."""
 LOST_RESULT_CODES: Final = frozenset({"job_outcome_unknown", "key_before_restore", "key_too_old"})
 """Error codes of a change whose result was pruned or lost in a restore. Its outcome is unknown, and stays so on a retry."""

@@ -308,7 +308,7 @@ def test_a_missing_config_error_suggests_an_existing_file(
 
 
 def test_a_forbidden_show_suggests_other_commands(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(problem(403, "not_done", "it needs: operator.")) as voter:
+    with ScriptedVoter(problem(404, "not_done"), problem(403, "not_done", "it needs: operator.")) as voter:
         assert main(["show", "ops/beat", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     assert "`fencepost schedules`, `next`, `why` and `runs` show a schedule" in capsys.readouterr().err
 
@@ -319,7 +319,7 @@ def test_show_schedule_mentions_the_latest_run_except_in_json(
     whole = responds_json(200, {"schedules": [{"namespace": "ops", "name": "beat", "every_s": 60}]})
     latest = responds(ShowForm, {"run_id": "r1", "namespace": "ops", "schedule": "beat", "state": "Failed"})
     words = ["show", "ops/beat", "--config"]
-    with ScriptedVoter(whole, latest, whole, problem(404, "not_done"), whole) as voter:
+    with ScriptedVoter(latest, whole, problem(404, "not_done"), whole, latest, whole) as voter:
         config = write_operator_config(tmp_path, voter.url)
         assert main([*words, config]) == 0
         assert capsys.readouterr().err == "fencepost: latest run: Failed; see `fencepost show r1`\n"
@@ -327,7 +327,7 @@ def test_show_schedule_mentions_the_latest_run_except_in_json(
         assert capsys.readouterr().err == "", "it never ran"
         assert main([*words, config, "--json"]) == 0
     assert capsys.readouterr().err == ""
-    assert [each.line.split()[1] for each in voter.requests][:2] == ["/v1/schedules/ops/beat", "/v1/runs/ops%2Fbeat"]
+    assert [each.line.split()[1] for each in voter.requests][:2] == ["/v1/runs/ops%2Fbeat", "/v1/schedules/ops/beat"]
 
 
 def test_the_packaged_configuration_is_the_default_on_its_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -153,6 +153,8 @@ async def test_status_reports_this_voters_local_view(port: int) -> None:
                 "low": False,
                 "version": 0,
                 "tzdata": "",
+                "behind": False,
+                "disk_bytes": None,
             },
             {
                 "name": "node2",
@@ -164,6 +166,8 @@ async def test_status_reports_this_voters_local_view(port: int) -> None:
                 "low": False,
                 "version": 0,
                 "tzdata": "",
+                "behind": False,
+                "disk_bytes": None,
             },
         ],
         "trouble": None,

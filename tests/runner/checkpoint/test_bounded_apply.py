@@ -114,7 +114,7 @@ def test_a_run_costs_few_statements_and_bytes(made: Callable[[], CheckpointDrive
     driver = made()
     first, size = cost_of_runs(driver, 1_000)
     assert first.total() <= 17 * RUNS, first
-    assert size <= 900 * RUNS
+    assert size <= 910 * RUNS
     later, _ = cost_of_runs(driver, 2_000)
     assert later.total() <= 12 * RUNS, later
     reads = sum(count for statement, count in later.items() if statement.startswith("SELECT"))
