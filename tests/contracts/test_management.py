@@ -95,7 +95,11 @@ def test_documented_parameter_limits_are_enforced() -> None:
     looked = set()
     for method, path, operation in operations():
         stated = parameters(operation, "query")
-        needed = {name: "2026-12-01T00:00:00Z" for name, each in stated.items() if each["required"]}
+        needed = {
+            name: each["schema"].get("enum", ["2026-12-01T00:00:00Z"])[0]
+            for name, each in stated.items()
+            if each["required"]
+        }
         if (method, path) not in PARSERS or method == "POST":
             continue
         assert refusal(method, path, needed) is None, path

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
-from fencepost.cluster.http.listener import Reply
+from fencepost.cluster.http.listener import Reply, Request
 from fencepost.models.bulk import BatchResult, ItemResult, RefusalForm
 from fencepost.models.common import LOST_RESULT_CODES
 from fencepost.models.uuid7 import derive_key
@@ -27,7 +27,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_id
-from fencepost.runner.management.api.idempotency_key import reject_lost_key
+from fencepost.runner.management.api.idempotency_key import operation_of, reject_lost_key
 from fencepost.runner.management.api.permissions import may_access
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import (
@@ -43,10 +43,12 @@ from fencepost.worker.protocol import PERMANENT
 Item: TypeAlias = Rerun | CancelOp | CancelJob
 
 
-def operation_for(request: Operation, action: str, subject: str) -> Operation:
-    """Return the caller and key for one run or job. They depend neither on the batch nor on the options."""
-    change = f"{action} {subject}"
-    return replace(request, key=derive_key(request.key, change), digest=hashlib.sha256(change.encode()).hexdigest())
+def _with_own_key(op: Item, request: Operation) -> Item:
+    """Give an operation the request's caller and a key of its own, which depends neither on the batch nor on options."""
+    subject = f"{op.namespace}/{op.name}" if isinstance(op, CancelJob) else op.run_id
+    change = f"{'rerun' if isinstance(op, Rerun) else 'cancel'} {subject}"
+    digest = hashlib.sha256(change.encode()).hexdigest()
+    return replace(op, operation=replace(request, key=derive_key(request.key, change), digest=digest))
 
 
 def predict_refusal(commit: Commit, op: Item, principal: Principal, *, permanent: bool) -> OpResult | None:
@@ -80,18 +82,18 @@ def refusal_form(result: OpResult | None) -> RefusalForm | None:
     return RefusalForm(code, str(explain_refusal(code, {})))
 
 
-async def submit_batch(
-    voter: Voter, request: Operation, ops: Sequence[Item], principal: Principal, *, permanent: bool = False
-) -> Reply:
+async def submit_batch(voter: Voter, request: Request, items: Sequence[Item], *, permanent: bool = False) -> Reply:
     """Submit a batch and return each result. Foreseen refusals are not submitted, so they store nothing.
 
     Raises:
         Problem: the batch was not done, or parts of it may have been.
     """
+    operation, principal = operation_of(request), request.principal
+    ops = [_with_own_key(each, operation) for each in items]
     async with voter.batch_lock:
         if not await voter.confirm_leadership():
             raise unavailable("This voter could not confirm that it still leads")
-        check = partial(_known_results, request=request, ops=ops, principal=principal, permanent=permanent)
+        check = partial(_known_results, request=operation, ops=ops, principal=principal, permanent=permanent)
         known = await voter.node.read(partial(check, version=voter.node.status().cluster_version))
         submitted = iter(await _submit(voter, [op for op, result in zip(ops, known, strict=True) if result is None]))
     results = [result or next(submitted) for result in known]

@@ -83,7 +83,7 @@ def test_help_does_not_exit_the_process(line: str) -> None:
     ("line", "why"),
     [
         (b"stauts", 'invalid command "stauts"; did you mean "status"?'),
-        (b"cancel", "RUN --schedule is required"),
+        (b"logs", "RUN"),
         (b"cancel r1 r2", 'unexpected argument "r2"'),
         (b"cancel r1 --force yes", 'unknown option "--force" for cancel'),
         (b"cancel r1 --key", "--key: expected one argument"),
@@ -107,7 +107,7 @@ def test_help_does_not_exit_the_process(line: str) -> None:
         (b'{"command": ' + b"[" * 5000 + b"}", "not one JSON object"),
         (b"{}", '"command" is missing or is not a string'),
         (b'{"command": 1}', '"command" is missing or is not a string'),
-        (b'{"command": "cancel"}', "RUN --schedule is required"),
+        (b'{"command": "logs"}', "RUN"),
         (b'{"command": "cancel r1"}', "only the command name"),
         (b'{"command": "cancel", "run": {}}', "run: expected one line of plain text"),
         (b'{"command": "cancel", "run": "a\\nb"}', "run: expected one line of plain text"),

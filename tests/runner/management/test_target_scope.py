@@ -108,7 +108,7 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
         if method == "POST" and "operator" in access.roles and access.scope is not NamespaceScope.CLUSTER_WIDE
     }
     others = {"/v1/redeliver", "/v1/endpoints/delete", "/v1/endpoints/enable"}
-    others |= {"/v1/jobs", "/v1/jobs/cancel", "/v1/jobs/reschedule"}
+    others |= {"/v1/jobs", "/v1/jobs/cancel", "/v1/jobs/reschedule", "/v1/cancel/batch", "/v1/rerun/batch"}
     assert routes == changes_of("", "").keys() | others
 
 
@@ -128,6 +128,23 @@ async def test_other_targets_cannot_be_defined_or_changed(api, kind):
     for dry_run in ("true", "false"):
         for body in (schedule("new", FORBIDDEN[kind]), schedule("theirs", CHARGE)):
             assert await api.violation("/v1/apply", body, dry_run=dry_run) == "target"
+
+
+@pytest.mark.parametrize("kind", FORBIDDEN)
+async def test_a_batch_changes_only_what_is_within_the_scope(api, kind):
+    async def outcomes(path, body, principal=APP):
+        results = (await api.done(path, body, principal))["results"]
+        return [each["state"] or each["refusal"]["code"] for each in results]
+
+    for task in ("other", CHARGE["call"]["task"]):
+        await api.done(
+            "/v1/jobs", {"namespace": named("")["namespace"], "id": task, "call": {"task": task}, "delay_ms": 9}
+        )
+    jobs = [{"namespace": named("")["namespace"], "id": task} for task in ("other", CHARGE["call"]["task"])]
+    runs = {"run_ids": [await api.start("theirs", FORBIDDEN[kind]), await api.start("mine", CHARGE)]}
+    assert await outcomes("/v1/cancel/batch", runs | {"jobs": jobs}) == ["out_of_scope", "Cancelled"] * 2
+    assert await outcomes("/v1/cancel/batch", runs, OPERATOR) == ["Cancelled", "terminal"]
+    assert await outcomes("/v1/rerun/batch", runs) == ["out_of_scope", "Pending"]
 
 
 async def test_dependencies_do_not_lead_out_of_the_scope(api):

@@ -31,10 +31,9 @@ from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_runs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
-from fencepost.runner.management.api.batches import Item, operation_for, predict_refusal, refusal_form, submit_batch
+from fencepost.runner.management.api.batches import Item, predict_refusal, refusal_form, submit_batch
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
-from fencepost.runner.management.api.idempotency_key import operation_of
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, name_parts
 from fencepost.runner.management.api.permissions import require_access, visible_schedule
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
@@ -67,26 +66,19 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
 
 @router.post(RERUN_BATCH)
 def post_rerun_batch(request: Request) -> ParsedRequest:
-    body, operation = body_without_query(request, RerunBatchBody), operation_of(request)
-    ops = [
-        Rerun(operation_for(operation, "rerun", run_id), run_id, body.succeeded, force=body.force or UNSET)
-        for run_id in body.run_ids
-    ]
-    submit = partial(submit_batch, request=operation, ops=ops, principal=request.principal, permanent=body.permanent)
-    return OwnerRequest(submit, is_change=True)
+    body = body_without_query(request, RerunBatchBody)
+    ops = [Rerun(UNSENT, run_id, body.succeeded, force=body.force or UNSET) for run_id in body.run_ids]
+    return OwnerRequest(partial(submit_batch, request=request, items=ops, permanent=body.permanent), is_change=True)
 
 
 @router.post(CANCEL_BATCH)
 def post_cancel_batch(request: Request) -> ParsedRequest:
-    body, operation = body_without_query(request, CancelBatchBody), operation_of(request)
-    ops: list[Item] = []
-    for job in body.jobs:
-        own = operation_for(operation, "cancel", f"{job.namespace}/{job_name(job.id)}")
-        ops.append(CancelJob(own, job.namespace, job_name(job.id), body.only_pending or UNSET))
-    ops += [
-        CancelOp(operation_for(operation, "cancel", each), each, body.only_pending or UNSET) for each in body.run_ids
+    body = body_without_query(request, CancelBatchBody)
+    ops: list[Item] = [
+        CancelJob(UNSENT, job.namespace, job_name(job.id), body.only_pending or UNSET) for job in body.jobs
     ]
-    return OwnerRequest(partial(submit_batch, request=operation, ops=ops, principal=request.principal), is_change=True)
+    ops += [CancelOp(UNSENT, run_id, body.only_pending or UNSET) for run_id in body.run_ids]
+    return OwnerRequest(partial(submit_batch, request=request, items=ops), is_change=True)
 
 
 def list_matches(
