@@ -159,9 +159,9 @@ class Poller:
         """
         if self._poll_timeout is None:
             return
-        is_outdated = self._offered_slots == 0 or (
-            self._full_groups and not self._full_groups <= self._occupied.full_groups
-        )
+        # The owner may reserve a worker's last slot for another namespace, so an offer of one may stay unused.
+        was_exhausted = self._offered_slots <= 1 and self._occupied.total_free > self._offered_slots
+        is_outdated = was_exhausted or (self._full_groups and not self._full_groups <= self._occupied.full_groups)
         has_more = self._offered_reserve < self._handler.free_reserve or (is_outdated and self._occupied.total_free > 0)
         if self._closed or (has_more and self._max_offered() > 0):  # last, because it queries the file system
             self._interrupt_poll()

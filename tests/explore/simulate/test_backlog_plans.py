@@ -8,6 +8,7 @@ import pytest
 from fencepost.runner.workers.run_order import NamespaceQueue
 from fencepost.worker import worker
 from tests.explore.simulate.backlog.plans import draw_backlog
+from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.simulate import saved_plan
@@ -46,3 +47,17 @@ def test_invariant_22_fails_without_reserved_slots(monkeypatch):
 def test_invariant_23_fails_if_older_jobs_go_first(monkeypatch):
     monkeypatch.setattr(NamespaceQueue, "_has_overtaken", lambda *_: True)
     assert violations_of(saved_plan("schedule_beside_a_batch")).startswith("invariant 23:")
+
+
+def test_a_reserved_slot_does_not_idle_the_others():
+    def batch_s(*first):
+        steps = [("cluster", 1, 8, 64), *first, ("tasks", 1, "hangs", None), ("tasks", 42, "quick", None)]
+        actions = [Action(n, kind, tuple(args)) for n, (kind, *args) in enumerate(steps)]
+        with logs_silenced():
+            result = run_plan(Plan(0, "backlog", actions=tuple(actions)))
+        assert not result.violations
+        started_s = [each.started_s for each in result.oracle.launches() if each.behaviour == "quick"]
+        assert len(started_s) == 42
+        return max(started_s) - min(started_s)
+
+    assert batch_s(("other_namespace",)) <= 1.3 * batch_s()  # 6 slots instead of 7, on virtual time

@@ -62,6 +62,11 @@ class BacklogScenario(Deployment):
         else:
             await self._post("disable", SCHEDULE)
 
+    async def do_other_namespace(self):
+        """Add a namespace without due work, for which the owner reserves each worker's last slot."""
+        call = {"task": "async", "args": {"token": 0, "script": ["quick"]}}
+        await self._require("apply", {"schedules": [SCHEDULE | {"namespace": "other", "every_s": 10**7, "call": call}]})
+
     async def do_deliver(self, behaviour):
         """Submit a webhook job. An unsendable one names a secret that no worker has."""
         token = next(self._tokens)
