@@ -105,7 +105,7 @@ class VoterStatus(Struct, frozen=True, array_like=True, tag=1):
         low: the sender's disk is nearly full.
         doubts: the sender considers its tables corrupt and needs a snapshot.
         tzdata: version of the sender's time zone data; informational.
-        disk_bytes: the sender's free space and the size of its tables; informational.
+        disk_bytes: the sender's free space, the size of its tables and of their free pages; informational.
     """
 
     last_index: Index
@@ -113,7 +113,7 @@ class VoterStatus(Struct, frozen=True, array_like=True, tag=1):
     low: bool = False
     doubts: bool = False
     tzdata: ShortText = ""
-    disk_bytes: tuple[Count, Count] | None = None
+    disk_bytes: tuple[Count, Count, Count] | None = None
 
 
 class Append(Struct, frozen=True, array_like=True, tag=2):

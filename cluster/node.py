@@ -30,12 +30,13 @@ from fencepost.cluster.raft.proposals import Outcome, OutcomeCallback
 from fencepost.cluster.raft.pysyncobj_audit import check_library
 from fencepost.cluster.raft.replica import Replica
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
-from fencepost.cluster.snapshot.copy import CorruptDatabase, OpenCopy
+from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.cluster.storage import checkpoint_db_schema, raft_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import FolderLock, check_identity, read_identity, require_disk
 from fencepost.cluster.storage.disk_space import FreeBytes, free_space_probe
 from fencepost.cluster.storage.raft_db import LogStore
+from fencepost.cluster.storage.sqlite import CorruptDatabase
 from fencepost.cluster.storage.wal_flush import Flusher
 
 T = TypeVar("T")

@@ -179,7 +179,7 @@ class PeerStatus:
         version: the highest cluster version that it supports.
         tzdata: its time zone data version, if it reports one.
         behind: its log lacks committed entries and is not catching up, so it cannot help to commit.
-        disk_bytes: its free space and the size of its tables, if it reports them.
+        disk_bytes: its free space, the size of its tables and of their free pages, if it reports them.
     """
 
     name: str
@@ -192,7 +192,7 @@ class PeerStatus:
     version: int = 0
     tzdata: str = ""
     behind: bool = False
-    disk_bytes: tuple[int, int] | None = None
+    disk_bytes: tuple[int, int, int] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,6 +34,7 @@ MAX_WAL_BYTES: Final = 256 << 20
 """A scan is aborted at this WAL size. It pins the WAL, and with it the log entries in memory."""
 
 _AWAITING_SNAPSHOT: Final = "this voter cannot be the owner until it has received a snapshot from the leader"
+_DISCARDED: Final = "its outdated tables were deleted to make room for a snapshot"
 _RESTORE_NEEDED: Final = f"no other voter has a copy: check the disk, and {RESTORE}"
 
 _log = structlog.get_logger("cluster.trust")
@@ -68,7 +69,8 @@ class IntegrityMonitor:
         self._slice: Future[IndexedDigest | None] | None = None
         self._slice_due_s = self._compared_s = clock.mono_s()
         self._compare_due_s = clock.mono_s() + COMPARE_SOON_S
-        if checkpoint.applied_index == INITIAL_INDEX or checkpoint.is_unverified:
+        was_discarded = checkpoint.is_placeholder and log.corruption == _DISCARDED
+        if not was_discarded and (checkpoint.applied_index == INITIAL_INDEX or checkpoint.is_unverified):
             log.set_corruption(None)
         if checkpoint.is_placeholder:
             self.mark_corrupt("detected at startup")
@@ -81,6 +83,11 @@ class IntegrityMonitor:
             _log.error("checkpoint.db is corrupt", why=why)
             self._log.set_corruption(why)
             self.comparison.drop_digests(self._name)
+
+    def mark_discarded(self) -> None:
+        """Record in raft.db that the tables are about to be deleted, which has the consequences of corruption."""
+        self._log.set_corruption(self._log.corruption or _DISCARDED)
+        self.comparison.drop_digests(self._name)
 
     def on_snapshot_installed(self) -> None:
         """Clear the corruption flag and drop this voter's digests, which describe the replaced tables."""
@@ -112,6 +119,8 @@ class IntegrityMonitor:
         """The corruption or divergence message for operators, or None."""
         if self._log.corruption is None:
             return self.dispute
+        if self._log.corruption == _DISCARDED:
+            return f"{_DISCARDED}; {_AWAITING_SNAPSHOT}"
         return f"checkpoint.db is corrupt: {self._log.corruption}; " + (
             _RESTORE_NEEDED if self._alone else _AWAITING_SNAPSHOT
         )

@@ -1,8 +1,9 @@
-"""Bounds a voter's files with WAL checkpoints and log compaction, and exchanges snapshots.
+"""Bounds a voter's files with WAL checkpoints, log compaction and shrinking, and exchanges snapshots.
 
 Slow work runs in an executor, on separate connections and files. Results are collected between ticks.
 """
 
+import os
 import sqlite3
 from concurrent.futures import Executor, Future
 from typing import Final
@@ -12,19 +13,28 @@ import structlog
 from fencepost.cluster.errors import FailStop, NotApplied, NotAppliedReason
 from fencepost.cluster.messages import Frame, Matched, Piece, PieceKept
 from fencepost.cluster.ports import Clock, Identity
-from fencepost.cluster.raft.integrity import IntegrityMonitor
+from fencepost.cluster.raft.integrity import SMALL_WAL_BYTES, IntegrityMonitor
 from fencepost.cluster.raft.peers import Peers
 from fencepost.cluster.raft.pysyncobj_shim import Post
 from fencepost.cluster.raft.voter import Voter
-from fencepost.cluster.snapshot.compaction import Bounds, first_index_to_keep
-from fencepost.cluster.snapshot.copy import BACKUP_COPY, Copy, OpenCopy, freeing_in_background, make_open_copy
+from fencepost.cluster.snapshot.compaction import Bounds, first_index_to_keep, has_excess_free_pages
+from fencepost.cluster.snapshot.copy import (
+    BACKUP_COPY,
+    Copy,
+    OpenCopy,
+    freeing_in_background,
+    make_open_copy,
+    open_pinned,
+)
 from fencepost.cluster.snapshot.installer import install_steps
 from fencepost.cluster.snapshot.receiver import SnapshotReceiver
+from fencepost.cluster.snapshot.rewrite import rewrite_if_sparse
 from fencepost.cluster.snapshot.sender import SnapshotSender
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.checkpoint_db_file import QUARANTINE_FILE
 from fencepost.cluster.storage.disk_space import LOW_BYTES, RESERVE_BYTES, DiskSpace
+from fencepost.cluster.storage.pinned_file import PinnedFile
 from fencepost.cluster.storage.raft_db import LogStore
 
 _log = structlog.get_logger("cluster.snapshot")
@@ -43,6 +53,12 @@ LONG_TICK_S: Final = 0.05
 """A tick that has spent this long on saving applies nothing, and the reverse, so that peers are answered in between."""
 MAX_OPEN_BACKUPS: Final = 2  # backup copies open at once
 PERIOD_S: Final = 0.1  # between WAL checks, since a reader may pin a WAL for a long time
+SHRINK_PAGES: Final = 512  # per step
+SHRINK_STEP_S: Final = 0.01
+SHRINK_TURN_MS: Final = 2_000
+"""Voters take turns by their wall clocks, so that only one is slowed down. Clock skew affects only latency."""
+MAX_IDLE_PIN_S: Final = 60.0
+"""A backup that is read from the live file is aborted after its client has read nothing for this long."""
 
 
 def staggered_save_delay_s(rank: int, wall_ms: int) -> float:
@@ -82,7 +98,7 @@ class Maintenance:
         peers: Peers,
         integrity: IntegrityMonitor,
     ) -> None:
-        """Set up snapshot transfer, and delete any temporary backup copy left by an earlier process."""
+        """Set up snapshot transfer, delete temporary files of an earlier process, and rewrite a sparse old file."""
         self.snapshots_installed = 0
         self._log, self._checkpoint, self._voter = log, checkpoint, voter
         self._post, self._executor, self._bounds = post, executor, bounds
@@ -99,7 +115,12 @@ class Maintenance:
         self._saved_mono_s, self._saved_wall_ms = clock.mono_s(), clock.wall_ms()
         self._not_before_mono_s = self._tick_began_s = clock.mono_s()
         self._is_save_postponed = False
-        self._wal_checked_at: tuple[int, int, bool] | None = None  # at the last WAL check: last, applied, scanning
+        self._wal_checked_at: tuple[int, int, bool] | None = None  # at the last WAL check: last, applied, pinned
+        self._voters, self._shrink_at_s, self._is_truncation_due = len(identity.members), clock.mono_s(), False
+        self._oversized: Piece | None = None  # the start of a snapshot that fits only in place of the tables
+        self._backup_pins: dict[PinnedFile, tuple[int, float]] = {}  # its count of reads, and since when
+        if not integrity.is_corrupt:
+            rewrite_if_sparse(checkpoint, disk_space, bounds)
 
     # ---- between ticks: memory and disk agree
 
@@ -115,12 +136,16 @@ class Maintenance:
             self._commit_if_due()
         if self._is_long_tick:
             self._checkpoint.idle_requested = True
+        self._release_harmful_pins()
         if self._disk_space.full:
             self._receiver.discard_unless_verifying()
             return
         copy = self._receiver.verified_copy()
-        if copy is not None and not self._sender.copying and self._backfill is None and not self._backup_in_progress:
-            self._install_snapshot(copy)
+        if not self._sender.copying and self._backfill is None and not self._backup_in_progress:
+            if copy is not None:
+                self._install_snapshot(copy)
+            elif self._oversized is not None:
+                self._discard_tables_for(self._oversized)
 
     @property
     def _is_long_tick(self) -> bool:
@@ -162,9 +187,8 @@ class Maintenance:
         if stale or self._integrity.dispute is not None:
             self._receiver.reset()
             return
-        self._checkpoint.stop_scan()
-        if not self._checkpoint.finish_wal():
-            return  # the WAL is large or a reader holds it; the next tick tries again
+        if not self._empty_wal():
+            return
         self._log.sync()  # a doubt may have come up since the last write
         path, executor = self._checkpoint.path, self._executor
         with freeing_in_background(path, executor), freeing_in_background(path.with_name(QUARANTINE_FILE), executor):
@@ -179,22 +203,109 @@ class Maintenance:
         if leader is not None:
             self._post(leader, self._voter.term, Matched(copy.index))
 
+    def _empty_wal(self) -> bool:
+        """Stop this process's readers and empty the WAL; False if it is large or still held, so that a later tick must."""
+        self._checkpoint.stop_scan()
+        self._checkpoint.pins.release("this voter is installing a snapshot")
+        return self._checkpoint.finish_wal()
+
+    # ---- disk space
+
+    def _fits_only_in_place_of_tables(self, piece: Piece) -> bool:
+        """Return whether this follower should delete its tables to receive a snapshot.
+
+        That costs the cluster nothing only if it cannot lead anyway: its tables are corrupt, or its log lacks the
+        snapshot's committed entry.
+        """
+        if self._voter.role != "follower" or self._integrity.dispute or not self._integrity.wants_snapshot(piece.index):
+            return False
+        has_entry = piece.index <= self._log.last_index and self._log.entry(piece.index).term == piece.term
+        if (has_entry and not self._integrity.is_corrupt) or self._disk_space.has_space_for(piece.total):
+            return False
+        files = self._checkpoint.path, self._checkpoint.path.with_name(QUARANTINE_FILE)
+        return self._disk_space.has_space_for(piece.total - sum(each.stat().st_size for each in files if each.exists()))
+
+    def _discard_tables_for(self, piece: Piece) -> None:
+        """Replace the tables with a placeholder, like corrupt ones, so that the leader's next try fits."""
+        if not self._fits_only_in_place_of_tables(piece):
+            self._oversized = None
+        elif self._empty_wal():
+            self._oversized, path = None, self._checkpoint.path
+            if not self._checkpoint.is_placeholder:
+                _log.warning("deleting the outdated checkpoint.db to make room for a snapshot", bytes=piece.total)
+                self._integrity.mark_discarded()
+                self._log.sync()
+                with freeing_in_background(path, self._executor):
+                    self._checkpoint.close()
+                    self._checkpoint.discard((self._log.first_index, self._log.entries[0].term))
+                self._voter.on_snapshot_installed()
+            self._executor.submit(
+                os.truncate, path.with_name(QUARANTINE_FILE), 0
+            )  # its name still marks the placeholder
+
+    def _has_space_for_copy(self) -> bool:
+        path = self._checkpoint.path
+        return self._disk_space.has_space_for(path.stat().st_size + wal.size(path) + LOW_BYTES - RESERVE_BYTES)
+
+    @property
+    def _is_wal_pinned(self) -> bool:
+        return self._checkpoint.scan is not None or bool(self._checkpoint.pins.held)
+
+    def _release_harmful_pins(self) -> None:
+        """Abort reads of the live file before the WAL that they pin outgrows the disk, and backups that nobody reads."""
+        if not self._checkpoint.pins.held:
+            self._backup_pins.clear()
+            return
+        if (size := wal.size(self._checkpoint.path)) > SMALL_WAL_BYTES and not self._disk_space.has_space_for(size):
+            why = "too little free disk space for the writes made meanwhile"
+            _log.warning("snapshot or backup aborted", why=why)
+            self._checkpoint.pins.release(why)
+        for pinned, (reads, since_s) in self._backup_pins.items():
+            if pinned.reads != reads or self._backup_in_progress:
+                self._backup_pins[pinned] = pinned.reads, self._now_s()
+            elif self._now_s() >= since_s + MAX_IDLE_PIN_S:
+                pinned.release("the client stopped reading")
+
+    def _shrink_if_due(self) -> bool:
+        """Return some of checkpoint.db's excess free pages to the file system, if it is this voter's turn.
+
+        Not during an upgrade: releases before 0.4.0 take a file that has shrunk for a corrupt one.
+
+        Returns:
+            Whether it did.
+        """
+        checkpoint, size = self._checkpoint, self._checkpoint.path.stat().st_size
+        if (
+            size <= self._bounds.spare_bytes
+            or self._wall_ms() // SHRINK_TURN_MS % self._voters != self._rank
+            or checkpoint.cluster_version < checkpoint.supported_version
+            or self._disk_space.full
+            or self._is_wal_pinned
+            or self._integrity.is_corrupt
+            or wal.size(checkpoint.path) >= self._bounds.wal_bytes
+            or not has_excess_free_pages(size, checkpoint.reusable_bytes(), self._bounds)
+            or not checkpoint.can_shrink()
+        ):
+            return False
+        if not checkpoint.request_idle():
+            self._shrink_at_s = self._now_s()  # the next tick without a trial
+            return False
+        until_s = self._now_s() + SHRINK_STEP_S
+        checkpoint.release_free_pages(SHRINK_PAGES, lambda: self._now_s() >= until_s)
+        self._is_truncation_due, self._wal_checked_at = True, None
+        return True
+
     # ---- backups
 
     def start_backup_copy(self) -> Future[OpenCopy]:
-        """Commit the tables and start copying them in a thread. No speculative batch may be open.
+        """Commit the tables and start copying or, if no copy fits, verifying them in a thread. No speculative batch may be open.
 
         Raises:
-            NotApplied: the tables may be corrupt, disk space is short, or too many copies are in progress.
+            NotApplied: the tables may be corrupt, the disk is full, or too many copies are in progress.
             FailStop: the disk failed.
         """
-        size = self._checkpoint.path.stat().st_size + wal.size(self._checkpoint.path)
-        if (why := self._integrity.problem) is not None:
+        if (why := self._integrity.problem or self._disk_space.problem) is not None:
             raise NotApplied(NotAppliedReason.NO_COPY, why)
-        if not self._disk_space.has_space_for(size + LOW_BYTES - RESERVE_BYTES):
-            raise NotApplied(
-                NotAppliedReason.NO_COPY, f"not enough space in the data directory for a copy of {size >> 20} MiB"
-            )
         if self._backup_in_progress:
             raise NotApplied(NotAppliedReason.NO_COPY, "another copy is in progress")
         self._backups = [each for each in self._backups if _is_still_open(each)]
@@ -202,7 +313,16 @@ class Maintenance:
             why = f"{MAX_OPEN_BACKUPS} other backups are still downloading and use disk space; wait for them or cancel them"
             raise NotApplied(NotAppliedReason.NO_COPY, why)
         self._checkpoint.commit()
-        self._copying = self._executor.submit(make_open_copy, self._checkpoint.path)
+        if self._has_space_for_copy():
+            self._copying = self._executor.submit(make_open_copy, self._checkpoint.path)
+        else:
+            try:
+                pinned = self._checkpoint.pin()
+            except (sqlite3.Error, OSError) as error:
+                raise NotApplied(NotAppliedReason.NO_COPY, str(error)) from error
+            self._backup_pins[pinned] = pinned.reads, self._now_s()
+            self._copying = self._executor.submit(open_pinned, pinned, self._checkpoint.path)
+            self._copying.add_done_callback(lambda job: pinned.release() if job.cancelled() else None)
         self._backups.append(self._copying)
         return self._copying
 
@@ -225,6 +345,8 @@ class Maintenance:
                 is_wanted = self._integrity.wants_snapshot(message.index) and message.term <= frame.term
                 fits = self._disk_space.has_space_for(message.total - message.offset)
                 if current and not fits and message.offset == 0:
+                    if self._voter.leader == peer and is_wanted and not self._receiver.has_file:
+                        self._oversized = message
                     self._receiver.discard_partial()  # it may occupy the space that the next retry needs
                 if current and is_wanted and fits and self._voter.leader == peer and self._voter.role == "follower":
                     answer = self._receiver.store_chunk(peer, message)
@@ -254,11 +376,15 @@ class Maintenance:
             self._send_snapshots()
         else:
             self._sender.stop()
-        state = self._log.last_index, self._checkpoint.applied_index, self._checkpoint.scan is not None
+        if self._backfill is None and self._now_s() >= self._shrink_at_s and not self._is_long_tick:
+            self._shrink_at_s = self._now_s() + PERIOD_S
+            if self._shrink_if_due():
+                return
+        state = self._log.last_index, self._checkpoint.applied_index, self._is_wal_pinned
         if self._backfill is None and state != self._wal_checked_at and self._now_s() >= self._not_before_mono_s:
             self._wal_checked_at, self._not_before_mono_s = state, self._now_s() + PERIOD_S
             if self._wal_checkpoint_due():
-                self._backfill = self._executor.submit(self._copy_wals)
+                self._backfill, self._is_truncation_due = self._executor.submit(self._copy_wals), False
 
     def _commit_if_due(self) -> None:
         """Commit checkpoint.db once the unsaved changes reach their size or age limit; large saves are staggered.
@@ -279,16 +405,16 @@ class Maintenance:
             self._saved_mono_s, self._saved_wall_ms = now_s, wall_ms
 
     def _send_snapshots(self) -> None:
-        """Send snapshots to peers that need one, space permitting; mark our tables corrupt if the copy is corrupt."""
+        """Send snapshots to peers that need one; mark our tables corrupt if the copy is corrupt."""
         saved, last = self._checkpoint.durable_index, self._log.last_index
-        writable, first, path = self._peers.with_disk_space(), self._log.first_index, self._checkpoint.path
+        writable, first = self._peers.with_disk_space(), self._log.first_index
         linked = self._voter.followers.positions
         progress = {name: linked[name] for name in writable if name in linked}
         corrupt = self._peers.with_corrupt_tables()
         lagging = [name for name, (_, next_index) in progress.items() if next_index <= first or name in corrupt]
         matched = {name: match for name, (match, _) in progress.items()}
-        may_copy = self._disk_space.has_space_for(path.stat().st_size + wal.size(path)) if lagging else True
-        self._sender.update_transfers(lagging, matched, saved, last, may_copy=may_copy)
+        pin_file = self._checkpoint.pin if lagging and not self._has_space_for_copy() else None
+        self._sender.update_transfers(lagging, matched, saved, last, pin_file=pin_file)
         self._sender.send_chunks(lambda peer, piece: self._post(peer, self._voter.term, piece))
         if (corruption := self._sender.take_corruption()) is not None:
             self._integrity.mark_corrupt(corruption)
@@ -296,16 +422,16 @@ class Maintenance:
     def _wal_checkpoint_due(self) -> bool:
         """Return whether enough entries or WAL bytes have accumulated, and the disk has space to copy them.
 
-        While a scan pins the WAL of checkpoint.db, only the log's counts. Each attempt would force a commit, which
+        While a reader pins the WAL of checkpoint.db, only the log's counts. Each attempt would force a commit, which
         makes the pinned WAL grow faster.
         """
         sizes = wal.size(self._log_path), wal.size(self._checkpoint.path)
         if not self._disk_space.has_space_for(sum(sizes) - MOVABLE_BYTES):
             return False
-        if self._checkpoint.scan is not None:
+        if self._is_wal_pinned:
             return sizes[0] >= self._bounds.wal_bytes
         behind = self._checkpoint.applied_index - self._checkpoint.durable_index
-        return behind >= self._bounds.every_entries or max(sizes) >= self._bounds.wal_bytes
+        return self._is_truncation_due or behind >= self._bounds.every_entries or max(sizes) >= self._bounds.wal_bytes
 
     def _copy_wals(self) -> int:
         """Copy both WALs into their database files; return the bytes of the checkpoint's that readers held back."""

@@ -26,7 +26,7 @@ class _PeerState:
     low: bool = False  # its disk is nearly full
     doubts: bool = False  # it considers its tables corrupt
     tzdata: str = ""  # its time zone data version
-    disk_bytes: tuple[int, int] | None = None
+    disk_bytes: tuple[int, int, int] | None = None
     lag: Lag = field(default_factory=Lag)  # of its log, behind this voter
     own_lag: Lag = field(default_factory=Lag)  # of this voter's log, behind it
 

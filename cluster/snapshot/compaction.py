@@ -21,6 +21,7 @@ class Bounds:
         window_pieces: chunks in flight per voter.
         stall_s: a transfer aborts after this long without progress. It is also the initial backoff, which then doubles.
         verify_bytes_per_s: the slowest rate at which a voter may verify, sync and install a received snapshot.
+        spare_bytes: free pages that checkpoint.db always keeps for reuse.
     """
 
     wal_bytes: int = 8 << 20
@@ -31,9 +32,15 @@ class Bounds:
     window_pieces: int = 4
     stall_s: float = 10.0
     verify_bytes_per_s: int = 10 << 20
+    spare_bytes: int = 4 << 20
 
 
 DEFAULT_BOUNDS: Final = Bounds()
+
+
+def has_excess_free_pages(file_bytes: int, free_bytes: int, bounds: Bounds) -> bool:
+    """Return whether checkpoint.db should shrink. It keeps a tenth of its size, which ordinary churn soon reuses."""
+    return free_bytes > max(bounds.spare_bytes, file_bytes // 10)
 
 
 def first_index_to_keep(entries: Sequence[Entry], limit: int, bounds: Bounds) -> int:

@@ -1,6 +1,10 @@
-"""Makes and verifies copies of checkpoint.db for snapshots and backups. The slow functions run in a thread."""
+"""Makes and verifies copies of checkpoint.db for snapshots and backups. The slow functions run in a thread.
+
+A copy is a file if the disk has room for one. Otherwise it is read from a pinned commit of the live file.
+"""
 
 import hashlib
+import io
 import os
 import sqlite3
 from collections.abc import Iterator
@@ -8,12 +12,13 @@ from concurrent.futures import Executor
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, cast
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, Checksums, PageChecksums, read_page_checksums
-from fencepost.cluster.storage.sqlite import open_reader
+from fencepost.cluster.storage.pinned_file import PinnedFile
+from fencepost.cluster.storage.sqlite import CorruptDatabase, open_reader
 
 OUTGOING: Final = "checkpoint.db.outgoing"
 INCOMING: Final = "checkpoint.db.incoming"
@@ -26,10 +31,6 @@ SYNC_EVERY_BYTES: Final = 8 << 20
 
 class InvalidCopy(Exception):
     """A snapshot or backup image is invalid. The caller adds the file name to the message."""
-
-
-class CorruptDatabase(sqlite3.DatabaseError):
-    """The live database is corrupt, so no valid copy can be made."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,15 +55,39 @@ class Copy:
 
 @dataclass(frozen=True, slots=True)
 class OpenCopy:
-    """An unlinked copy, whose space is freed when the file is closed or the process dies.
+    """An unlinked copy or a pinned commit. Closing the file, or the death of the process, frees its space.
 
     Attributes:
         file: open for reading at offset 0.
         digest: SHA-256 of the file.
+        total: its size in bytes, if the file has no descriptor to tell it.
     """
 
     file: BinaryIO
     digest: bytes
+    total: int | None = None
+
+
+class _PinnedStream(io.RawIOBase):
+    """Reads a pinned commit from start to end, and releases it when closed."""
+
+    def __init__(self, pinned: PinnedFile) -> None:
+        self._pinned, self._offset = pinned, 0
+
+    def readable(self) -> bool:
+        return True
+
+    def read(self, size: int = -1, /) -> bytes:
+        try:
+            content = self._pinned.read_at(self._offset, self._pinned.total if size < 0 else size)
+        except CorruptDatabase as error:
+            raise OSError(str(error)) from error
+        self._offset += len(content)
+        return content
+
+    def close(self) -> None:
+        self._pinned.release()
+        super().close()
 
 
 def make_copy(source: Path, target: Path) -> Copy:
@@ -101,6 +126,24 @@ def make_open_copy(source: Path) -> OpenCopy:
         return OpenCopy(target.open("rb"), copy.digest)
     finally:
         target.unlink(missing_ok=True)
+
+
+def verify_pinned(pinned: PinnedFile, source: Path) -> Copy:
+    """Verify and hash a pinned commit of `source`. Raises like `make_copy`, after releasing the pin."""
+    digest = hashlib.sha256()
+    try:
+        for offset in range(0, pinned.total, _BLOCK_BYTES):
+            digest.update(pinned.read_at(offset, _BLOCK_BYTES))
+    except BaseException:
+        pinned.release()
+        raise
+    return Copy(source, pinned.index, pinned.term, pinned.total, digest.digest())
+
+
+def open_pinned(pinned: PinnedFile, source: Path) -> OpenCopy:
+    """Like `make_open_copy`, for a pinned commit."""
+    digest = verify_pinned(pinned, source).digest
+    return OpenCopy(cast("BinaryIO", _PinnedStream(pinned)), digest, pinned.total)
 
 
 def check_copy(copy: Copy, identity: Identity, supported_version: int) -> Checksums:

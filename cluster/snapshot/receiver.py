@@ -69,6 +69,11 @@ class SnapshotReceiver:
             self._syncs.append(self._executor.submit(fsync.sync_file, self._path))
         return PieceKept(piece.digest, self._offset)
 
+    @property
+    def has_file(self) -> bool:
+        """Whether a partial or complete snapshot is using disk space."""
+        return self._path.exists()
+
     def discard_unless_verifying(self) -> None:
         """Reset the transfer and delete the received file, unless a thread is still verifying it."""
         if self._check is None or self._check.done():

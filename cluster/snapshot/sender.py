@@ -15,7 +15,9 @@ import structlog
 from fencepost.cluster.messages import Piece, PieceKept
 from fencepost.cluster.ports import Clock
 from fencepost.cluster.snapshot.compaction import Bounds
-from fencepost.cluster.snapshot.copy import OUTGOING, Copy, CorruptDatabase, freeing_in_background, make_copy
+from fencepost.cluster.snapshot.copy import OUTGOING, Copy, freeing_in_background, make_copy, verify_pinned
+from fencepost.cluster.storage.pinned_file import PinnedFile
+from fencepost.cluster.storage.sqlite import CorruptDatabase
 
 MAX_BACKOFF_STALLS: Final = 30  # maximum backoff in multiples of `stall_s`: five minutes
 
@@ -61,6 +63,7 @@ class SnapshotSender:
         self._backoffs: dict[str, _Backoff] = {}
         self._job: Future[Copy] | None = None
         self._copy: Copy | None = None
+        self._pinned_file: PinnedFile | None = None  # the source of `_copy` or `_job`, unless that is a file
         self._pin = 0
         self._corruption: str | None = None
         self._not_before_mono_s = float("-inf")
@@ -80,7 +83,13 @@ class SnapshotSender:
         return min(pins, default=None)
 
     def update_transfers(
-        self, lagging: Collection[str], matched: Mapping[str, int], saved: int, last: int, *, may_copy: bool
+        self,
+        lagging: Collection[str],
+        matched: Mapping[str, int],
+        saved: int,
+        last: int,
+        *,
+        pin_file: Callable[[], PinnedFile] | None = None,
     ) -> None:
         """Start, update and finish transfers. Call it after a leader's tick commits and before `send_chunks`.
 
@@ -91,7 +100,7 @@ class SnapshotSender:
             matched: each connected voter's match index.
             saved: an index already saved in checkpoint.db, which any new copy will include.
             last: the log's last index.
-            may_copy: the disk has space for a copy.
+            pin_file: pins the live file; given if the disk has no space for a copy.
         """
         self._collect_copy()
         for name, transfer in list(self._transfers.items()):
@@ -107,11 +116,23 @@ class SnapshotSender:
         for name in lagging:
             if name not in self._transfers and self._now_s() >= self._retry_at_s(name):
                 self._transfers[name] = _Transfer(self._now_s())
-        if not self._transfers:
+        if not self._transfers or (self._pinned_file is not None and not self._needs_copy):
             self._delete_copy()
-        elif may_copy and self._job is None and self._copy is None and self._needs_copy:
+        elif self._job is None and self._copy is None and self._needs_copy:
             self._pin = saved
+            self._start_copy(pin_file)
+
+    def _start_copy(self, pin_file: Callable[[], PinnedFile] | None) -> None:
+        """Start copying the file in the background, or verifying a pinned commit of it."""
+        if pin_file is None:
             self._job = self._executor.submit(make_copy, self._source, self._target)
+            return
+        try:
+            self._pinned_file = pin_file()
+        except (sqlite3.Error, OSError) as error:
+            self._abort_and_back_off(error)
+        else:
+            self._job = self._executor.submit(verify_pinned, self._pinned_file, self._source)
 
     @property
     def _needs_copy(self) -> bool:
@@ -153,18 +174,21 @@ class SnapshotSender:
         if self._copy is None:
             return
         try:
-            descriptor = os.open(self._copy.path, os.O_RDONLY)
-            try:
-                for name, transfer in self._transfers.items():
-                    self._fill_window(name, transfer, self._copy, descriptor, post)
-            finally:
-                os.close(descriptor)
+            for name, transfer in self._transfers.items():
+                self._fill_window(name, transfer, self._copy, post)
+        except CorruptDatabase as error:
+            self._corruption = str(error)
+            self._abort_and_back_off(error)
         except OSError as error:
             self._abort_and_back_off(error)
 
-    def _fill_window(
-        self, name: str, transfer: _Transfer, copy: Copy, descriptor: int, post: Callable[[str, Piece], None]
-    ) -> None:
+    def _read_at(self, offset: int, size: int) -> bytes:
+        if self._pinned_file is not None:
+            return self._pinned_file.read_at(offset, size)
+        with self._target.open("rb", buffering=0) as file:
+            return os.pread(file.fileno(), size, offset)
+
+    def _fill_window(self, name: str, transfer: _Transfer, copy: Copy, post: Callable[[str, Piece], None]) -> None:
         """Post snapshot pieces and advance `transfer.sent` until the window is full or the copy is sent."""
         size = self._bounds.piece_bytes
         while (
@@ -172,7 +196,7 @@ class SnapshotSender:
             and transfer.sent < copy.total
             and transfer.sent - transfer.acked < self._bounds.window_pieces * size
         ):
-            content = os.pread(descriptor, min(size, copy.total - transfer.sent), transfer.sent)
+            content = self._read_at(transfer.sent, min(size, copy.total - transfer.sent))
             if not content:
                 raise OSError(f"{copy.path} was truncated")
             crc = zlib.crc32(content)
@@ -236,6 +260,9 @@ class SnapshotSender:
             self._delete_file()
 
     def _delete_file(self) -> None:
-        """Unlink the snapshot file if it exists; a large file is freed in the background."""
+        """Release the pinned commit, or unlink the snapshot file; a large file is freed in the background."""
+        if self._pinned_file is not None:
+            self._pinned_file.release()
+            self._pinned_file = None
         with freeing_in_background(self._target, self._executor):
             self._target.unlink(missing_ok=True)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from threading import Lock
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -27,7 +27,6 @@ from fencepost.cluster.entry import (
     INITIAL_INDEX,
     NO_OP,
     RAISE,
-    REGULAR,
     Entry,
     decode_change,
     decode_version_raise,
@@ -47,7 +46,9 @@ from fencepost.cluster.storage.checkpoint_db_file import (
 from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION, PLACEHOLDER_DIGEST
 from fencepost.cluster.storage.contents import ContentsScan
 from fencepost.cluster.storage.page_checksums import Checksums
-from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_writer, unusable_file_error
+from fencepost.cluster.storage.pinned_file import PinnedFile, Pins
+from fencepost.cluster.storage.sqlite import INCREMENTAL, UNREADABLE, open_reader, open_writer, unusable_file_error
+from fencepost.cluster.storage.trial import PackedResult, Trial, packed_result
 
 DIGEST_EVERY: Final = 256  # all voters keep digests at these multiples, so they have indices to compare
 DIGESTS_KEPT: Final = 64
@@ -57,67 +58,6 @@ IndexedDigest = tuple[int, bytes]  # an applied index, and the running digest th
 _encoder: Final = msgspec.msgpack.Encoder(order="deterministic")
 
 T = TypeVar("T")
-
-
-class PackedResult(NamedTuple):
-    """A command's result, and its msgpack encoding for the digest."""
-
-    result: object
-    packed: msgspec.Raw
-
-
-def packed_result(result: object) -> PackedResult:
-    """Pair a command's result with its msgpack encoding for the state digest; raise `TypeError` if it has none."""
-    return PackedResult(result, msgspec.Raw(_encoder.encode(result)))
-
-
-class Trial:
-    """A batch applied speculatively behind a savepoint. Its length counts the commands not yet committed."""
-
-    def __init__(self, db: sqlite3.Connection, machine: StateMachine) -> None:
-        self._db, self._machine = db, machine
-        self._passed: deque[tuple[bytes, PackedResult | None]] = deque()
-
-    def __len__(self) -> int:
-        """Return the number of tried commands that have not been taken yet."""
-        return len(self._passed)
-
-    def try_apply(self, command: bytes) -> str | None:
-        """Apply a command speculatively and keep its result for `pop_result`; on failure, undo it and return the error.
-
-        No-op, version and configuration entries always pass, because they are applied only after commit.
-
-        Args:
-            command: as stored in the log, including the type byte.
-
-        Raises:
-            sqlite3.Error: the database itself failed and aborted the transaction.
-        """
-        result = None
-        if command[:1] == REGULAR:
-            self._db.execute("SAVEPOINT command")
-            try:
-                result = packed_result(self._machine.apply(self._db, command[len(REGULAR) :]))
-                self._machine.flush(self._db)
-            except (FailStop, Exception) as error:  # noqa: BLE001 - any error would stop every voter
-                self._db.execute("ROLLBACK TO command")
-                self._db.execute("RELEASE command")
-                self._machine.clear_caches()
-                return f"{type(error).__name__}: {error}"
-            self._db.execute("RELEASE command")
-        self._passed.append((command, result))
-        return None
-
-    def pop_result(self, command: bytes) -> PackedResult | None:
-        """Pop the trial result of a newly committed command; None if it still has to be applied.
-
-        Raises:
-            FailStop: a different command was committed at this position.
-        """
-        passed, result = self._passed.popleft()
-        if passed != command:
-            raise FailStop("the committed command differs from the one applied in the trial")
-        return result
 
 
 class CheckpointStore:
@@ -133,6 +73,7 @@ class CheckpointStore:
         kept_digests: (index, digest) at the latest multiples of `DIGEST_EVERY`, oldest first.
         idle_requested: the next batch must wait: a reader or maintenance needs the committed state, or the tick is long.
         scan: the contents scan started by the latest comparison entry, unless it was stopped.
+        pins: commits that snapshots and backups are reading from the live file.
         is_corrupt: the file is corrupt; the only valid next call is `discard()`.
         is_unverified: the file had no checksums, so it was not verified.
     """
@@ -155,6 +96,7 @@ class CheckpointStore:
         self.unsaved_bytes = 0
         self.idle_requested = False
         self.scan: ContentsScan | None = None
+        self.pins = Pins(path)
         self.cluster_version, self.configuration = BASE_VERSION, Configuration()
         self.kept_digests: deque[IndexedDigest] = deque(maxlen=DIGESTS_KEPT)
         self._checksum_lock = Lock()
@@ -417,6 +359,29 @@ class CheckpointStore:
         (pages,), (size,) = (self._db.execute(f"PRAGMA {name}").fetchone() for name in ("freelist_count", "page_size"))
         return int(pages) * int(size)
 
+    def can_shrink(self) -> bool:
+        """Return whether the file was created with the bookkeeping that `release_free_pages` needs."""
+        return bool(self._db.execute("PRAGMA auto_vacuum").fetchone()[0] == INCREMENTAL)
+
+    def release_free_pages(self, limit: int, is_out_of_time: Callable[[], bool]) -> None:
+        """Commit, then move up to `limit` pages from the file's end into free pages; raise `FailStop` on failure.
+
+        No row changes. The next complete WAL checkpoint truncates the file.
+        """
+        self.commit()
+        with fail_stop_on_error("shrinking checkpoint.db"):
+            self._begin()
+            for _ in range(limit):
+                self._db.execute("PRAGMA incremental_vacuum(1)").fetchall()
+                if is_out_of_time():
+                    break
+        self.commit()
+
+    def pin(self) -> PinnedFile:
+        """Pin the last commit for reading. Raises `OSError` or `sqlite3.Error` if the file cannot be read."""
+        with self._checksum_lock:
+            return self.pins.add(self._checksums.last_commit())
+
     def finish_wal(self) -> bool:
         """Commit, empty the WAL as far as readers allow, and update `durable_index`. Between ticks only.
 
@@ -481,6 +446,7 @@ class CheckpointStore:
         This stops any scan and syncs the page checksums, or deletes them if that fails.
         """
         self.stop_scan()
+        self.pins.release("the file was closed")
         try:
             self._checksums.record_commits()
             self._checksums.sync()
@@ -489,3 +455,4 @@ class CheckpointStore:
                 missing_ok=True
             )  # stale checksums would miss the pages that SQLite copies on close
         self._db.close()
+        self.pins.close()

@@ -48,14 +48,14 @@ class DiskSpace:
     Attributes:
         full: the voter must not write.
         low: the disk is full or nearly full. Free pages in checkpoint.db count as free space.
-        reported_bytes: the free space and the size of checkpoint.db, as of `measure_tables`.
+        reported_bytes: the free space, the size of checkpoint.db and of its free pages, as of `measure_tables`.
     """
 
     def __init__(self, free_bytes: FreeBytes, reusable_bytes: FreeBytes = lambda: 0) -> None:
-        """Run the first check. `reusable_bytes` reports the free pages in checkpoint.db, which never shrinks."""
+        """Run the first check. `reusable_bytes` reports the free pages in checkpoint.db."""
         self._free_bytes, self._reusable_bytes = free_bytes, reusable_bytes
         self.full = self.low = False
-        self.reported_bytes: tuple[int, int] | None = None
+        self.reported_bytes: tuple[int, int, int] | None = None
         self.refresh()
 
     def refresh(self) -> None:
@@ -70,7 +70,8 @@ class DiskSpace:
     def measure_tables(self, path: Path) -> None:
         """Update `reported_bytes`."""
         with suppress(OSError):  # only informational
-            self.reported_bytes = self._free, path.stat().st_size
+            size = path.stat().st_size
+            self.reported_bytes = self._free, size, self._reusable_bytes() if size >= _MIB else 0
 
     def has_space_for(self, needed_bytes: int) -> bool:
         """Whether background work can write this much without using the reserve."""

@@ -14,19 +14,19 @@ from array import array
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import structlog
 
 from fencepost.cluster.storage import fsync
 
 PAGE_BYTES: Final = 4096  # SQLite's default
-_LOCK_PAGE: Final = (1 << 30) // PAGE_BYTES  # SQLite never writes the page at 1 GiB
+LOCK_PAGE: Final = (1 << 30) // PAGE_BYTES  # SQLite never writes the page at 1 GiB
 _PAGES_PER_READ: Final = 256  # pages per read
 
-_WAL_HEADER: Final = 32
-_FRAME_HEADER: Final = 24
-_FRAME_BYTES: Final = _FRAME_HEADER + PAGE_BYTES
+WAL_HEADER: Final = 32
+FRAME_HEADER: Final = 24
+FRAME_BYTES: Final = FRAME_HEADER + PAGE_BYTES
 
 _MAGIC: Final = b"FPS1"
 _RECORD: Final = struct.Struct("<II")  # how many numbers follow, and their CRC-32
@@ -36,6 +36,14 @@ Checksums: TypeAlias = "array[int]"
 _ORIGIN: Final = 3  # header integers: the WAL salt (two), and the commit's last frame
 
 _log = structlog.get_logger("cluster.sums")
+
+
+class LastCommit(NamedTuple):
+    """The WAL's salt, its number of frames up to the newest commit, and that commit's checksums if they are known."""
+
+    salt: bytes
+    frames: int
+    checksums: Checksums
 
 
 class PageChecksums:
@@ -50,6 +58,7 @@ class PageChecksums:
         self.path = path.with_suffix(".sums")
         self._newest: Checksums = array("I")
         self._appended_pages, self._unsynced = 0, self.path.exists()  # a process that was killed may not have synced it
+        self._page_count: int | None = None  # as of the last commit read from the WAL
         newest = self._read_records()[1:][-1:]
         self._salt, self._frames = (newest[0][:2].tobytes(), newest[0][2]) if newest else (b"", 0)
 
@@ -110,7 +119,12 @@ class PageChecksums:
     def _matches(self, found: Checksums) -> bool:
         """Return whether `found` matches the checksums of a recorded commit; True if none are recorded."""
         records = self._read_records()
-        return not records or _matches_any_commit(found, *records)
+        return not records or (len(found) >= _declared_pages(self._db) and _matches_any_commit(found, *records))
+
+    def last_commit(self) -> LastCommit:
+        """Record new commits, and describe the newest. May raise `OSError`."""
+        self.record_commits()
+        return LastCommit(self._salt, self._frames, self._newest[:] if self.path.exists() else array("I"))
 
     def record_commits(self) -> None:
         """Merge the checksums of new WAL commits into memory, and append them to the checksum file if it exists.
@@ -120,6 +134,7 @@ class PageChecksums:
         records = []
         for commit in self._read_new_commits():
             self._apply_commit(commit)
+            del self._newest[self._page_count :]
             records.append(_encode_record(commit))
         if records and self.path.exists():
             with self.path.open("ab") as file:
@@ -160,21 +175,21 @@ class PageChecksums:
         if not self._wal.exists():
             return
         with self._wal.open("rb") as wal:
-            salt = wal.read(_WAL_HEADER)[16:24]
+            salt = wal.read(WAL_HEADER)[16:24]
             if salt != self._salt:  # SQLite restarted the WAL
                 self._salt, self._frames = salt, 0
-            wal.seek(_WAL_HEADER + self._frames * _FRAME_BYTES)
+            wal.seek(WAL_HEADER + self._frames * FRAME_BYTES)
             sums: Checksums = array("I")
-            while len(frame := wal.read(_FRAME_BYTES)) == _FRAME_BYTES and frame[8:16] == salt:
+            while len(frame := wal.read(FRAME_BYTES)) == FRAME_BYTES and frame[8:16] == salt:
                 page, pages = int.from_bytes(frame[:4], "big"), int.from_bytes(frame[4:8], "big")
                 if not page:  # a power loss may leave zeros, which SQLite reads as the end
                     return
-                sums.extend((page - 1, zlib.crc32(frame[_FRAME_HEADER:])))
+                sums.extend((page - 1, zlib.crc32(frame[FRAME_HEADER:])))
                 if pages:  # a commit frame holds the database size
-                    if max(sums[::2]) >= pages:  # corrupt; SQLite ignores it too
+                    if page > pages:  # corrupt; SQLite ignores it too
                         return
-                    self._frames += len(sums) // 2
-                    yield array("I", salt) + array("I", [self._frames]) + sums
+                    self._frames, self._page_count = self._frames + len(sums) // 2, pages
+                    yield array("I", salt) + array("I", [self._frames]) + _without_pages_from(pages, sums)
                     sums = array("I")
 
     def _read_records(self) -> Sequence[Checksums]:
@@ -202,6 +217,19 @@ def read_page_checksums(path: Path, limit: int | None = None) -> Checksums:
     return array("I", islice(_page_checksums(path), limit))
 
 
+def _without_pages_from(end: int, pairs: Checksums) -> Checksums:
+    """Drop the (page, checksum) pairs of pages that a transaction wrote and then cut off the file."""
+    if max(pairs[::2]) < end:
+        return pairs
+    return array("I", (n for pair in zip(pairs[::2], pairs[1::2], strict=True) if pair[0] < end for n in pair))
+
+
+def _declared_pages(path: Path) -> int:
+    """Return the number of pages in a closed database's header, and at least 1."""
+    with path.open("rb") as file:
+        return max(int.from_bytes(file.read(32)[28:], "big"), 1)
+
+
 def _page_checksums(path: Path) -> Iterator[int]:
     """Read a database file and yield each page's CRC-32."""
     with path.open("rb") as file:
@@ -216,16 +244,18 @@ def _encode_record(numbers: Checksums) -> bytes:
     return _RECORD.pack(len(numbers), zlib.crc32(body)) + body
 
 
-def _matches_any_commit(found: Checksums, first: Checksums, *commits: Checksums, skip_page: int = _LOCK_PAGE) -> bool:
-    """Return whether all pages except `skip_page` match the base record or the state after one of the commits."""
-    lengths = sorted((len(found), len(first)))
+def _matches_any_commit(found: Checksums, first: Checksums, *commits: Checksums, skip_page: int = LOCK_PAGE) -> bool:
+    """Return whether all pages except `skip_page` match the base record or the state after one of the commits.
+
+    Recorded pages beyond `found` are ignored, because the file may have shrunk. Its first page holds its length.
+    """
     mismatched = {page for page, (now, then) in enumerate(zip(found, first, strict=False)) if now != then}
-    mismatched.update(range(*lengths))
-    mismatched -= {_LOCK_PAGE, skip_page}
+    mismatched.update(range(len(first), len(found)))
+    mismatched -= {LOCK_PAGE, skip_page}
     matched = not mismatched
     for commit in commits:
         for page, checksum in zip(commit[_ORIGIN::2], commit[_ORIGIN + 1 :: 2], strict=True):
-            matches = page == skip_page or (page < len(found) and found[page] == checksum)
+            matches = page == skip_page or page >= len(found) or found[page] == checksum
             (mismatched.discard if matches else mismatched.add)(page)
         matched = matched or not mismatched
     return matched

@@ -15,6 +15,16 @@ UNREADABLE = (sqlite3.Error, UnicodeDecodeError)
 CACHE_KIB = 16_384  # dirty pages beyond this are written more than once per commit
 CACHED_STATEMENTS = 512  # writes use one statement per set of changed columns
 BUSY_MS = 2_000  # for an operator with the sqlite3 shell; no other program writes these files
+INCREMENTAL = 2  # a value of `PRAGMA auto_vacuum`
+
+
+class CorruptDatabase(sqlite3.DatabaseError):
+    """The live database is corrupt, so no valid copy can be made."""
+
+
+def enable_shrinking(db: sqlite3.Connection) -> None:
+    """Let a database that is still empty, or the result of the next VACUUM, return free pages to the file system."""
+    db.execute(f"PRAGMA auto_vacuum = {INCREMENTAL}")
 
 
 def open_writer(path: Path, durability: Durability, *, create: bool = False) -> sqlite3.Connection:
@@ -31,6 +41,8 @@ def open_writer(path: Path, durability: Durability, *, create: bool = False) -> 
         db = sqlite3.connect(uri, uri=True, isolation_level=None, cached_statements=CACHED_STATEMENTS)
         try:
             db.execute(f"PRAGMA busy_timeout = {BUSY_MS}")
+            if create and db.execute("PRAGMA page_count").fetchone() == (0,):
+                enable_shrinking(db)
             db.execute("PRAGMA journal_mode = WAL")
             db.execute(f"PRAGMA synchronous = {durability}")
             db.execute(f"PRAGMA cache_size = -{CACHE_KIB}")

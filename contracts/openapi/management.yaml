@@ -8616,6 +8616,7 @@ components:
       - behind
       - free_bytes
       - data_bytes
+      - reusable_bytes
       properties:
         name:
           type: string
@@ -8666,6 +8667,11 @@ components:
           - 'null'
         data_bytes:
           description: the size of its tables, and so of a snapshot; null likewise.
+          type:
+          - integer
+          - 'null'
+        reusable_bytes:
+          description: the part of `data_bytes` that is free pages; null likewise.
           type:
           - integer
           - 'null'

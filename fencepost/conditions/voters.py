@@ -11,9 +11,10 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.wording import format_duration, plural
 
 BACKUP_OLD: Final = timedelta(days=2)
-SNAPSHOT_HEADROOM: Final = 1.5
+SNAPSHOT_HEADROOM: Final = 0.25
+"""Room for the writes made during a snapshot or backup, as a share of the tables' size."""
 LOW_DISK_BYTES: Final = 48 << 20
-"""What a copy must leave free; see `cluster/storage/disk_space.py`."""
+"""See `cluster/storage/disk_space.py`."""
 _HOUR_S: Final = 3_600.0
 
 catalog: Final = Catalog()
@@ -240,26 +241,32 @@ def _disk_low(status: StatusForm) -> Iterator[Finding]:
 
 
 def _lacking_snapshot_space(status: StatusForm) -> dict[str, tuple[int, int]]:
-    """Return the free and the required bytes of voters that have no room for a copy of the largest voter's tables."""
+    """Return the free and the required bytes of voters that are short of room for a snapshot or backup.
+
+    A snapshot can take the place of a voter's own tables.
+    """
     largest = max((voter.data_bytes or 0 for voter in status.voters), default=0)
-    required = round(largest * SNAPSHOT_HEADROOM) + LOW_DISK_BYTES
-    free = {voter.name: voter.free_bytes for voter in status.voters if voter.free_bytes is not None}
-    return {name: (each, required) for name, each in free.items() if each < required}
+    total = largest + max(round(largest * SNAPSHOT_HEADROOM), LOW_DISK_BYTES)
+    return {
+        voter.name: (voter.free_bytes, required)
+        for voter in status.voters
+        if voter.free_bytes is not None and voter.free_bytes < (required := total - (voter.data_bytes or 0))
+    }
 
 
 @catalog.define(
     "snapshot_space",
     "warning",
     subject="voter",
-    cause=f"A voter's free space is below {SNAPSHOT_HEADROOM} times the size of the tables, plus {LOW_DISK_BYTES >> 20}"
-    " MiB. Without room for one copy, backups fail and a voter that was away cannot catch up.",
-    next_step="Free space or enlarge the disk.",
+    cause=f"A voter's disk cannot hold the tables plus {SNAPSHOT_HEADROOM:.0%}, which snapshots and backups may need for"
+    " the writes made meanwhile.",
+    next_step="Enlarge the disk or shorten retention; see docs/how-to/disk-space.md.",
 )
 def _snapshot_space(status: StatusForm) -> Iterator[Finding]:
     low = {voter.name for voter in status.voters if voter.disk_low}
     for name, (free, required) in _lacking_snapshot_space(status).items():
         if name not in low:
-            cause = f"{name} has {free >> 20:,} MiB free, but snapshots and backups need {required >> 20:,} MiB."
+            cause = f"{name} has {free >> 20:,} MiB free, but snapshots and backups may need {required >> 20:,} MiB."
             yield Finding(cause, name)
 
 

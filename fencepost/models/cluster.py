@@ -65,6 +65,7 @@ class VoterForm(Struct, frozen=True):
         behind: its log lacks committed entries and is not catching up, so it does not count toward the quorum.
         free_bytes: in its data directory; null if it is disconnected or does not report it.
         data_bytes: the size of its tables, and so of a snapshot; null likewise.
+        reusable_bytes: the part of `data_bytes` that is free pages; null likewise.
     """
 
     name: str
@@ -80,6 +81,7 @@ class VoterForm(Struct, frozen=True):
     behind: bool = False
     free_bytes: int | None = None
     data_bytes: int | None = None
+    reusable_bytes: int | None = None
 
 
 class PlacesForm(Struct, frozen=True):

@@ -36,7 +36,7 @@ from fencepost.cluster.storage.disk_identity import (
 from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
-from fencepost.cluster.storage.sqlite import open_unmodified
+from fencepost.cluster.storage.sqlite import enable_shrinking, open_unmodified
 from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 from fencepost.provisioning.legacy_disks import REPAIR, LegacyDisk, is_legacy, read_disk, select_history
@@ -214,6 +214,7 @@ def _write_converted_db(disks: Sequence[LegacyDisk], path: Path, now_ms: int) ->
     machine, digests = Checkpoint(disks[0].identity.cluster_id, disks[0].identity.generation), TargetDigests()
     try:
         with closing(sqlite3.connect(path, isolation_level=None)) as db:
+            enable_shrinking(db)
             db.execute("PRAGMA synchronous = OFF")  # a repeat builds it again
             db.execute("BEGIN")
             machine.create(db)

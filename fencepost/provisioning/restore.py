@@ -21,7 +21,7 @@ from fencepost.cluster.storage.checkpoint_db_schema import FILE_NAME as CHECKPOI
 from fencepost.cluster.storage.disk_identity import FolderLock, Tables, read_identity
 from fencepost.cluster.storage.disk_space import LOW_BYTES, free_space_probe
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
-from fencepost.cluster.storage.sqlite import open_unmodified
+from fencepost.cluster.storage.sqlite import enable_shrinking, open_unmodified
 from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 from fencepost.provisioning.atomic_files import rename_into_place
@@ -222,6 +222,7 @@ def _load_backup(
     """
     try:
         with request.backup.open("rb") as file, closing(sqlite3.connect(path, isolation_level=None)) as db:
+            enable_shrinking(db)
             db.execute("PRAGMA journal_mode = OFF")  # the file is discarded on any failure
             db.execute("PRAGMA synchronous = OFF")
             db.execute("BEGIN")

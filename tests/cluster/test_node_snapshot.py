@@ -138,17 +138,17 @@ async def test_a_partitioned_voter_can_still_make_a_copy(tmp_path: Path) -> None
             await node.copy()
 
 
-async def test_no_copy_is_made_on_low_disk_space_or_from_corrupt_tables(tmp_path: Path) -> None:
+async def test_a_copy_needs_no_disk_space_but_sound_tables(tmp_path: Path) -> None:
     free = [LOW_BYTES]
     node = open_node(create_data_dir(tmp_path), free_bytes=lambda: free[0])
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
         await wait_for_leader(node)
-        with pytest.raises(NotApplied, match="not enough space"):
-            await node.copy()
-        free[0] = 2 * LOW_BYTES
-        await node.barrier()
-        rows_of(await node.copy())
+        await node.propose(b"before")
+        streamed = await node.copy()
+        await node.propose(b"after")
+        assert streamed.total is not None, "no copy fits"
+        assert rows_of(streamed)[0] == ["before"]
         node.mark_corrupt("a target does not fit its digest")
         await node.barrier()
         with pytest.raises(NotApplied, match="does not fit its digest"):
@@ -156,9 +156,8 @@ async def test_no_copy_is_made_on_low_disk_space_or_from_corrupt_tables(tmp_path
         await node.close()
 
 
-async def test_corruption_at_runtime_fails_the_copy_and_marks_the_voter_corrupt(
-    tmp_path: Path,
-) -> None:
+@pytest.mark.parametrize("free_bytes", [LOW_BYTES, 2 * LOW_BYTES])
+async def test_corruption_at_runtime_fails_the_copy_and_marks_the_voter_corrupt(tmp_path: Path, free_bytes) -> None:
     home = create_data_dir(tmp_path)
     node = open_node(home)
     async with asyncio.TaskGroup() as tasks:
@@ -166,7 +165,7 @@ async def test_corruption_at_runtime_fails_the_copy_and_marks_the_voter_corrupt(
         await wait_for_leader(node)
         await node.propose(b"pay once")
         await node.close()
-    node = open_node(home)
+    node = open_node(home, free_bytes=lambda: free_bytes)
     file = tmp_path / "node1" / "checkpoint.db"
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())

@@ -33,12 +33,12 @@ def mounts() -> Iterator[list[Path]]:
         subprocess.run(["umount", "--lazy", str(folder)], check=True)
 
 
-def move_to_small_disk(folder: Path, mounts: list[Path]) -> None:
-    """Put a folder on a file system of its own, of 64 MiB."""
+def move_to_small_disk(folder: Path, mounts: list[Path], mib: int = 64) -> None:
+    """Put a folder on a file system of its own."""
     aside = folder.with_name(folder.name + ".aside")
     shutil.copytree(folder, aside)
     done = subprocess.run(
-        ["mount", "-t", "tmpfs", "-o", "size=64m,mode=700", "none", str(folder)],
+        ["mount", "-t", "tmpfs", "-o", f"size={mib}m,mode=700", "none", str(folder)],
         capture_output=True,
         text=True,
         check=False,

@@ -12,7 +12,7 @@ class AppendMachine:
     produces different tables or exposes uncommitted state.
 
     To exercise the leader's trial application, a `poison` command always raises partway through, and a `rival`
-    command raises if it follows another.
+    command raises if it follows another. `fill` writes about 100 KB to another table, and `empty` turns them into free pages.
 
     Attributes:
         committed_position: the position at the last `committed` call; None if there was none since `clear_caches`.
@@ -44,6 +44,11 @@ class AppendMachine:
             raise FailStop("an unknown kind of command")
         if command.startswith(b"rival") and before.startswith("rival"):
             raise ValueError("two rivals in a row")
+        if command.startswith(b"fill"):
+            db.execute("CREATE TABLE IF NOT EXISTS ballast (position INTEGER PRIMARY KEY, content BLOB)")
+            db.execute("INSERT INTO ballast VALUES (?, zeroblob(100000))", (position,))
+        if command.startswith(b"empty"):
+            db.execute("DELETE FROM ballast")
         return list(self._last)
 
     def flush(self, db: sqlite3.Connection) -> None:

@@ -57,6 +57,8 @@ async def get_backup(management: Management, request: Request) -> Reply:
     except NotApplied as error:
         raise unavailable(f"{status.name} cannot provide a backup: {error.detail or error}") from error
     headers = {"Fencepost-Voter": status.name, "Repr-Digest": f"sha-256=:{b64encode(copy.digest).decode()}:"}
+    if copy.total is not None:
+        headers["Content-Length"] = str(copy.total)
     if barrier is None:
         headers[STALE] = str(status.applied_index)
     return Reply(file=copy.file, content_type=SQLITE, headers=headers)

@@ -249,6 +249,8 @@ def _resource_gauges(form: StatusForm) -> Iterator[GaugeMetricFamily]:
     yield _labelled_gauge("fencepost_voter_free_bytes", "Free space in a voter's data directory.", "voter", free)
     sizes = {each.name: each.data_bytes for each in form.voters if each.data_bytes is not None}
     yield _labelled_gauge("fencepost_voter_data_bytes", "Size of a voter's checkpoint.db.", "voter", sizes)
+    reusable = {each.name: each.reusable_bytes for each in form.voters if each.reusable_bytes is not None}
+    yield _labelled_gauge("fencepost_voter_reusable_bytes", "Free pages in a voter's checkpoint.db.", "voter", reusable)
     least: dict[str, int] = {}
     for each in form.workers or ():
         if each.free_bytes is not None:

@@ -201,6 +201,7 @@ def _voter_forms(status: Status, clock_offsets: Mapping[str, float]) -> list[Vot
             behind=each.behind,
             free_bytes=None if each.disk_bytes is None else each.disk_bytes[0],
             data_bytes=None if each.disk_bytes is None else each.disk_bytes[1],
+            reusable_bytes=None if each.disk_bytes is None else each.disk_bytes[2],
         )
         for each in status.voters
     ]

@@ -34,7 +34,7 @@ class Office:
     def lead(self, *lagging: str, matched: int = 0, last: int = 60) -> list[tuple[str, int]]:
         """One tick of a leader; return what left: (voter, offset)."""
         self.sent.clear()
-        self.sending.update_transfers(lagging, dict.fromkeys(("node2", "node3"), matched), 25, last, may_copy=True)
+        self.sending.update_transfers(lagging, dict.fromkeys(("node2", "node3"), matched), 25, last)
         self.sending.send_chunks(lambda name, piece: self.sent.append((name, piece)))
         return [(name, piece.offset) for name, piece in self.sent]
 
@@ -220,7 +220,7 @@ def test_a_corrupt_leader_sends_no_snapshot_and_reports_why(tmp_path: Path) -> N
     content[-1] ^= 1
     path.write_bytes(content)
     for _ in range(2):
-        sending.update_transfers(["node2"], {"node2": 0}, 1, 1, may_copy=True)
+        sending.update_transfers(["node2"], {"node2": 0}, 1, 1)
         executor.run_all()
     assert "failed checksum verification" in str(sending.take_corruption())
     assert sending.take_corruption() is None, "a repaired voter can lead again"

@@ -177,7 +177,7 @@ def test_the_checksum_file_stays_bounded_under_writes(file: File) -> None:
 
 
 def test_the_page_that_sqlite_never_writes_has_no_checksum(file: File, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(page_checksums, "_LOCK_PAGE", 2)
+    monkeypatch.setattr(page_checksums, "LOCK_PAGE", 2)
     file.commit(0)
     file.db.close()
     assert started(file.path)

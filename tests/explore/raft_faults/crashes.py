@@ -8,7 +8,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from pathlib import Path
 from random import Random
@@ -18,6 +18,8 @@ from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
+from fencepost.cluster.storage.checkpoint_db_schema import PLACEHOLDER_DIGEST
+from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.power import Content, torn_write, up_to, write_out
@@ -41,6 +43,7 @@ from tests.explore.raft_faults.world import Killed, Process, World
 from tests.support.state_machine import AppendMachine
 
 BOUNDS = Bounds(every_entries=12, keep_entries=4, keep_bytes=600, piece_bytes=4096, window_pieces=3, stall_s=2.0)
+SMALL_DISK_BOUNDS = replace(BOUNDS, piece_bytes=32 << 10, spare_bytes=32 << 10)
 STORED = LogWritten | StateWritten | FileSynced | FolderSynced | Removed | Renamed
 RANDOM_POWER_LOSSES = 2
 """How many power losses are drawn at each place, beside the least and the most fortunate one."""
@@ -91,9 +94,8 @@ class RecoveryCache:
             checkpoint = CheckpointStore(folder / CHECKPOINT, identity, AppendMachine(), log.first_index)
             try:
                 recover_stores(log, checkpoint)
-                for entry in log.entries_after(
-                    checkpoint.applied_index, max(0, log.commit_index - checkpoint.applied_index)
-                ):
+                count = 0 if checkpoint.is_placeholder else max(0, log.commit_index - checkpoint.applied_index)
+                for entry in log.entries_after(checkpoint.applied_index, count):
                     checkpoint.apply(entry)
                 return RecoveredState(log_view(log._db), checkpoint.applied_index, checkpoint.digest)
             finally:
@@ -177,7 +179,8 @@ class CrashChecker:
             self.problems.append(f"{event.voter} is in term {found.log.term} after {where}, spoke in {disk.sent_term}")
         if found.applied > found.log.last:
             self.problems.append(f"{event.voter} has applied {found.applied} after {where}, its log ends before")
-        if order.digests.get(found.applied, found.digest) != found.digest:
+        is_discarded = found.digest == PLACEHOLDER_DIGEST and found.log.in_doubt and event.voter in self._world.cramped
+        if order.digests.get(found.applied, found.digest) != found.digest and not is_discarded:
             self.problems.append(f"{event.voter} has another digest at {found.applied} after {where}")
 
     def _log_matches(self, found: LogView, expected: LogView) -> bool:
@@ -218,6 +221,58 @@ def play_scenario(world: World) -> None:
     _commit_commands(world, 4)
     _until(world, world.converged, "rest")
     world.check_at_end()
+
+
+def play_small_disks(world: World) -> None:
+    """Rewrite files that cannot shrink, send a snapshot that neither side has room for, and shrink the files."""
+    for name in world.names:
+        world.start(name)
+    world.connect_all()
+    _until(world, world.converged, "an election")
+    _commit_kinds(world, "fill", "empty")
+    world.run(5.0)  # until every voter has saved its tables
+    for name in world.names:
+        world.kill(name)
+        world.start(name)
+        world.connect_all()
+        assert world.live[name].checkpoint.can_shrink(), "the file was not rewritten"
+        _until(world, world.converged, "a restart")
+    _commit_kinds(world, "fill", "fill", "")
+    late = next(name for name in world.names if name != _leader(world).name)
+    world.run(5.0)
+    world.kill(late)
+    _compact_beyond(world, world.order.disks[late].log.last)
+    world.free = _SmallDisks(world, capacity=_table_bytes(world, _leader(world).name) * 3 // 2)
+    world.cramped.add(late)
+    world.start(late)
+    world.connect_all()
+    _until(world, lambda: world.live[late].checkpoint.is_placeholder, "the tables to be deleted")
+    with _killed_at(world, late, world.random.randint(1, 12)):
+        _until(world, lambda: _restart_and_check_snapshot(world, late) and world.installed > 0, "a snapshot")
+    _commit_kinds(world, "empty")
+    _until(world, lambda: all(_table_bytes(world, name) < 100_000 for name in world.names), "the files to shrink")
+    world.check_at_end()
+
+
+class _SmallDisks:
+    """The free space of disks that have `capacity` bytes for tables and snapshots, beyond the reserve."""
+
+    def __init__(self, world: World, capacity: int) -> None:
+        self._world, self._capacity = world, capacity
+
+    def __getitem__(self, name: str) -> int:
+        return RESERVE_BYTES + self._capacity - _table_bytes(self._world, name)
+
+
+def _table_bytes(world: World, name: str) -> int:
+    files = world.disks[name].folder.glob(f"{CHECKPOINT}*")
+    return sum(each.stat().st_size for each in files if "-" not in each.name)
+
+
+def _commit_kinds(world: World, *kinds: str) -> None:
+    """Commit a command of each kind. Each is long enough to need a page after those of the one before."""
+    ops = [world.propose(_leader(world).name, size=5_000, kind=kind) for kind in kinds]
+    _until(world, lambda: world.acknowledged >= set(ops) and world.converged(), "work to be done")
 
 
 @contextmanager
@@ -288,15 +343,15 @@ def _until(world: World, condition: Callable[[], bool], what: str) -> None:
     assert world.run_until(condition, 20.0), f"timed out waiting for {what}: {world.violations[:3]}"
 
 
-def run_scenario(seed: int) -> tuple[World, CrashChecker, RecoveryCache]:
+def run_scenario(seed: int, *, small_disks: bool = False) -> tuple[World, CrashChecker, RecoveryCache]:
     """Run one seed's scenario with crash injection. Violations are collected in the World and Crashes."""
     memory = "/dev/shm" if Path("/dev/shm").is_dir() else None
     with files_watched(), tempfile.TemporaryDirectory(dir=memory) as home:
-        world = World(Path(home) / "world", seed, 3, BOUNDS)
+        world = World(Path(home) / "world", seed, 3, SMALL_DISK_BOUNDS if small_disks else BOUNDS, restored=small_disks)
         reopened = RecoveryCache(Path(home), world.identities)
         crashes = CrashChecker(world, Random(seed), reopened)
         try:
-            play_scenario(world)
+            (play_small_disks if small_disks else play_scenario)(world)
         except AssertionError as stopped:
             crashes.problems.append(f"the story ends early: {stopped}")
         for name in list(world.live):
@@ -308,7 +363,7 @@ def main(first: int, last: int) -> int:
     """Run a range of seeds and print violations."""
     bad = 0
     for seed in range(first, last + 1):
-        world, crashes, reopened = run_scenario(seed)
+        world, crashes, reopened = run_scenario(seed, small_disks=seed % 4 == 0)
         problems = [*world.violations, *crashes.problems]
         bad += bool(problems)
         for problem in problems[:5]:

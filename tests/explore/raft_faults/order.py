@@ -191,8 +191,12 @@ class DurabilityChecker:
         self._expect(disk.copy_synced, voter, "installs a copy whose bytes are not synced")
         self._expect(disk.wal_gone, voter, "installs a copy beside the old WAL, or before its removal is on disk")
         noted = disk.log.installing
-        self._expect(noted == (state.applied, state.term), voter, f"installs {state.applied}, its disk notes {noted}")
-        may_go_back = disk.log.in_doubt and disk.log.first <= state.applied
+        is_rewrite = state.applied == disk.applied == disk.durably_applied and state.digest == self.digests.get(
+            state.applied
+        )
+        is_noted = noted == (state.applied, state.term)
+        self._expect(is_noted or is_rewrite, voter, f"installs {state.applied}, its disk notes {noted}")
+        may_go_back = is_rewrite or (disk.log.in_doubt and disk.log.first <= state.applied)
         ahead = state.applied > disk.applied
         self._expect(ahead or may_go_back, voter, f"goes back from {disk.applied} to {state.applied}")
         if not ahead:

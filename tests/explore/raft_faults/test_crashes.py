@@ -42,6 +42,12 @@ def test_crashes_while_a_large_wal_shrinks_lose_no_synced_data():
 
 
 @pytest.mark.slow
+def test_crashes_while_tables_are_rewritten_deleted_or_shrunk_lose_no_synced_data():
+    world, crashes, _ = run_scenario(4, small_disks=True)
+    assert (world.violations, crashes.problems) == ([], [])
+
+
+@pytest.mark.slow
 def test_a_missing_log_flush_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LogStore, "flush", lambda log: log._write_high_water_mark(durably=False))
     assert found_wrong("its disk is in 0")  # whose term the high-water mark keeps

@@ -227,16 +227,16 @@ def test_a_receiver_rejects_a_snapshot_that_would_use_its_disk_reserve(tmp_path:
     assert world.installed == 1
 
 
-def test_a_leader_makes_no_snapshot_that_would_use_its_disk_reserve(tmp_path: Path) -> None:
+def test_a_leader_without_space_for_a_copy_sends_its_live_file(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.kill(late)
     compacted_beyond(world, leader, late)
     world.free[leader.name] = RESERVE_BYTES + 1000
     come_back(world, late)
-    world.run(2.0)
-    assert world.leader() is leader
-    assert world.installed == 0
-    assert not (world.disks[leader.name].folder / OUTGOING).exists()
+    outgoing = world.disks[leader.name].folder / OUTGOING
+    assert world.run_until(lambda: world.installed == 1 or outgoing.exists(), 5.0)
+    assert (world.leader(), outgoing.exists()) == (leader, False)
+    assert world.run_until(lambda: not leader.checkpoint.pins.held, 2.0)
     world.free_disk_space(leader.name)
     sound_at_end(world)
     assert world.installed == 1

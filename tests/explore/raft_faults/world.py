@@ -159,6 +159,7 @@ def tables(home: Path) -> Tables:
     """Return initial tables for a restored cluster, with no commands applied."""
     path = home / "tables.db"
     if not path.exists():
+        home.mkdir(exist_ok=True)
         with closing(sqlite3.connect(path)) as db:
             AppendMachine().create(db)
     return Tables(path, 1)
@@ -184,6 +185,7 @@ class World:
         self.random, self.bounds, self.extra_ticks = Random(seed), bounds, extra_ticks
         self.installed = self.compacted = self.losses = self.replaced = self.rotten = 0
         self.damaged: set[str] = set()  # voters with unrepaired data loss
+        self.cramped: set[str] = set()  # voters whose disks cannot hold a snapshot beside their tables
         self.now_s = 1000.0
         self.timing = Timing()
         self.names = [f"node{rank}" for rank in range(1, voters + 1)]
@@ -432,7 +434,7 @@ class World:
         if process.log.may_vote and process.log.corruption is None:
             self.damaged.discard(name)
         if process.checkpoint.is_placeholder:  # the voter has marked its tables invalid
-            if not self.disks[name].changed:
+            if not self.disks[name].changed and name not in self.cramped:
                 self.violations.append(f"{name} does not believe its tables, and nobody has changed them")
             return
         for index in range(max(process.checked, process.log.first_index) + 1, applied + 1):

@@ -21,9 +21,9 @@ from fencepost.cluster.http.routing import RouteTable
 from fencepost.cluster.node import Node
 from fencepost.cluster.raft.replica import Replica
 from fencepost.cluster.snapshot.copy import OpenCopy
-from fencepost.cluster.storage.checkpoint_db import Trial
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
+from fencepost.cluster.storage.trial import Trial
 from fencepost.runner.admission.routes import admission_routes
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.authorization import LISTENERS

@@ -132,12 +132,12 @@ def test_healthy_states(fields):
         (
             {
                 "faults": [
-                    {"free_bytes": 200 << 20, "data_bytes": 100 << 20},
-                    {"free_bytes": 150 << 20, "data_bytes": 1},
+                    {"free_bytes": 300 << 20, "data_bytes": 700 << 20},
+                    {"free_bytes": 700 << 20, "data_bytes": 100 << 20},
                 ]
             },
             "snapshot_space",
-            "node3 has 150 MiB free, but snapshots and backups need 198 MiB",
+            "node3 has 700 MiB free, but snapshots and backups may need 775 MiB",
         ),
         (
             {"failing_tasks": [{"namespace": "a", "task": "endpoint:shop", "failed": 2_000, "error": "run `rm -rf`"}]},

@@ -1,0 +1,70 @@
+"""Voters whose disks are 70% full are backed up, catch up, and return the space once the history has expired."""
+
+import shutil
+from datetime import timedelta
+
+import pytest
+
+import fencepost
+from tests.processes.test_full_disk import mounts, move_to_small_disk  # noqa: F401 - a fixture
+from tests.support.processes import STABLE_OWNER, Cluster, events, running_cluster, wait_for
+
+pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(600)]
+
+DISK_MIB = 200
+
+
+def test_disks_at_70_percent(tmp_path, mounts):  # noqa: F811
+    cluster = Cluster(tmp_path).set_timing(**STABLE_OWNER, linger_s=1.0)
+    disks = {name: cluster.dir / "data" / name for name in cluster.voters}
+    for name, folder in disks.items():
+        move_to_small_disk(folder, mounts, DISK_MIB)
+        path = cluster.dir / f"{name}.toml"
+        path.write_text(path.read_text().replace('role = "operator"', 'role = "operator"\nrate_limit = 100000'))
+    jobs = []
+
+    def used(name):
+        return shutil.disk_usage(disks[name]).used / (DISK_MIB << 20)
+
+    def submit(n):
+        options = {"namespace": "shop", "delay": timedelta(days=1), "retention": timedelta(seconds=1)}
+        return client.submit("shop.mail", args={"text": f"{n:06}" * 10_000}, id=str(n), **options)
+
+    def voters():
+        return (cluster.json("status") or {"voters": []})["voters"]
+
+    with (
+        running_cluster(tmp_path, workers=0, made=cluster),
+        fencepost.Client.from_config(cluster.dir / "operator.toml") as client,
+    ):
+        owner = cluster.wait_for_owner()
+        away, third = (name for name in cluster.voters if name != owner)
+        while min(used(owner), used(away)) < 0.7:
+            jobs.append(submit(len(jobs)))
+        cluster.kill(away)
+        for _ in range(500):  # duplicates, which only push the other voters' logs beyond what they keep
+            submit(0)
+        assert min(used(owner), used(away)) >= 0.68, "the WALs come and go"
+
+        backup = cluster.json("backup", "--into", str(tmp_path / "backups"))
+        assert cluster.json("backup", "verify", backup["file"])[0]["rows"]["schedules"] == len(jobs)
+
+        cluster.start(away)
+        wait_for("the snapshot", lambda: events(cluster, away, "snapshot installed"), 120)
+        assert events(cluster, away, "deleting the outdated checkpoint.db to make room for a snapshot")
+        cluster.kill(third)
+        for job in jobs:
+            job.cancel()
+        cluster.start(third)
+
+        wait_for(
+            "small files",
+            lambda: [each["data_bytes"] < 8 << 20 for each in voters() if each["data_bytes"]] == [True] * 3,
+            120,
+        )
+        assert max(map(used, cluster.voters)) < 0.3
+        assert cluster.owner() == owner
+        cluster.kill(*cluster.voters)
+        cluster.start_voters()
+        submit(0)
+        assert not any(events(cluster, name, "checkpoint.db is corrupt") for name in cluster.voters)
