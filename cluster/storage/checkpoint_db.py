@@ -120,7 +120,8 @@ class CheckpointStore:
 
     def _connect(self) -> sqlite3.Connection:
         """Open the checkpoint for writing; create it only if the log is uncompacted or the file was quarantined."""
-        return open_writer(self.path, "NORMAL", create=self._log_start == INITIAL_INDEX or is_quarantined(self.path))
+        create = self._log_start == INITIAL_INDEX or is_quarantined(self.path)
+        return open_writer(self.path, "NORMAL", create=create, shrinks=True)
 
     def _cannot_rebuild_error(self, what: str) -> Unfit:
         """Return the startup error for a file with the defect `what`, which the compacted log cannot rebuild."""

@@ -27,11 +27,14 @@ def enable_shrinking(db: sqlite3.Connection) -> None:
     db.execute(f"PRAGMA auto_vacuum = {INCREMENTAL}")
 
 
-def open_writer(path: Path, durability: Durability, *, create: bool = False) -> sqlite3.Connection:
+def open_writer(
+    path: Path, durability: Durability, *, create: bool = False, shrinks: bool = False
+) -> sqlite3.Connection:
     """Open a database for writing in WAL and autocommit mode, with automatic checkpoints disabled.
 
     Args:
         durability: FULL syncs each commit; NORMAL syncs at the next WAL checkpoint.
+        shrinks: a new file can return free pages to the file system.
 
     Raises:
         Unfit: the file cannot be opened, is not a database, or is not writable.
@@ -41,7 +44,7 @@ def open_writer(path: Path, durability: Durability, *, create: bool = False) -> 
         db = sqlite3.connect(uri, uri=True, isolation_level=None, cached_statements=CACHED_STATEMENTS)
         try:
             db.execute(f"PRAGMA busy_timeout = {BUSY_MS}")
-            if create and db.execute("PRAGMA page_count").fetchone() == (0,):
+            if shrinks and db.execute("PRAGMA page_count").fetchone() == (0,):
                 enable_shrinking(db)
             db.execute("PRAGMA journal_mode = WAL")
             db.execute(f"PRAGMA synchronous = {durability}")

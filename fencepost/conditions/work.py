@@ -218,7 +218,7 @@ def _notification(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="`jobs`, `job_bytes`, `definitions` or `definition_bytes`",
     cause=f"A namespace with credentials of its own has used {QUOTA_WARNING:.0%} of a quota. At 100%, they can add no more.",
-    next_step="Remove what it no longer needs or shorten its retention; see docs/reference/http-api.md.",
+    next_step="For jobs, raise `[job_quota]` on the voters; otherwise delete definitions. See docs/reference/http-api.md.",
     notify_after_s=SOON_S,
 )
 def _quota(status: StatusForm) -> Iterator[Finding]:

@@ -3,6 +3,7 @@
 import asyncio
 import dataclasses
 import secrets
+import shutil
 import socket
 import ssl
 import sys
@@ -46,6 +47,7 @@ from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 from fencepost.runner.credentials import CredentialSync
 from fencepost.runner.ids import uuid7
+from fencepost.runner.job_quotas import JobQuotas
 from fencepost.runner.management.api.condition_monitor import monitor_conditions
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.retired import unless_retired
@@ -151,6 +153,7 @@ async def _serve(
             timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
             bearers=credentials.callers,
             log_url=config.log_url,
+            job_quotas=JobQuotas({}, lambda: shutil.disk_usage(config.data_dir).total),
             dropped_log_lines=dropped_log_lines,
             join_config=_join_terms(config, addresses.admission_urls, tls),
             certificates=dict if tls is None else tls.expiry_times_ms,

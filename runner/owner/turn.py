@@ -383,7 +383,7 @@ def _owner_ops(
         planned = _plan_due(batch, view, owned, caught_up | pins.keys(), context)
         yield from planned
     if served_s >= owned.prune_keys_at_s:
-        yield ForgetOperations(context.now_ms - round(timing.operation_kept_s * 1000), MAX_PRUNED_KEYS)
+        yield ForgetOperations(context.now_ms - round(timing.operation_kept_s * 1000), MAX_PRUNED_KEYS, owned.may_prune)
     if may_start:
         yield from _claim_ready(batch, view, owned, planned, context, starts_jobs=plans)
     if owned.may_prune:

@@ -39,6 +39,10 @@ class Conflict(Refused):
     """The request conflicts with the current state, such as a job ID in use with other arguments."""
 
 
+class QuotaExceeded(Conflict):
+    """The namespace retains as many jobs as its quota allows, so the new job was not created."""
+
+
 class OutcomeUnknown(ClientError):
     """A change may have taken effect or may still do so, or an awaited run is in the state Unknown.
 

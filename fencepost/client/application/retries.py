@@ -21,6 +21,7 @@ from fencepost.client.application.errors import (
     NotDone,
     NotFound,
     OutcomeUnknown,
+    QuotaExceeded,
     Refused,
     Unavailable,
 )
@@ -112,7 +113,8 @@ class _Tries(Generic[T]):
         if self.maybe_done and problem.code in LOST_RESULT_CODES:  # older voters report these as `not_done`
             advice = "the change may have taken effect; check its effects, and use a new key only if it is still needed"
             raise OutcomeUnknown(f"{advice}. Last error: {message}", key=self.key, code=problem.code, status=status)
-        self.cause = _REFUSALS.get(status, Refused)(message, code=problem.code, status=status)
+        refusal = QuotaExceeded if problem.code == "too_many_jobs" else _REFUSALS.get(status, Refused)
+        self.cause = refusal(message, code=problem.code, status=status)
         if problem.again:
             raise self.cause
         if self.maybe_done and problem.again is False and not self.is_confirming:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Head
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import events, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 RESULT_RETENTION_MS: Final = 7 * 24 * 3_600_000
@@ -67,6 +67,7 @@ def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
     """Delete up to `op.limit` expired results of operation keys, oldest first, and report how many.
 
     This advances `head.forgotten_ms`, so that these keys and older unknown ones are refused from then on.
+    Expired audit events use what remains of the limit, and are counted too.
     """
     before_ms = min(op.before_ms, commit.now_ms - RESULT_RETENTION_MS)
     oldest = "SELECT key FROM operations WHERE kept_from_ms < ? ORDER BY kept_from_ms, key LIMIT ?"
@@ -76,4 +77,7 @@ def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
         commit.mark_changed(f"operation:{key}")
     after_ms = max((key_time_ms(key, default_ms=-1) + 1 for (key,) in rows), default=0)
     commit.head = replace(commit.head, forgotten_ms=max(commit.head.forgotten_ms, after_ms))
-    return OpResult("done", detail={"forgotten": len(rows)})
+    count = len(rows)
+    if op.events is True:
+        count += events.delete_expired(commit.tables, commit.now_ms, max(op.limit - count, 0))
+    return OpResult("done", detail={"forgotten": count})

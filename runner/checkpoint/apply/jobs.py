@@ -18,7 +18,14 @@ from fencepost.runner.checkpoint.apply.idempotency import key_time_ms
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
+from fencepost.runner.checkpoint.ops.job_ops import (
+    FIXED_QUOTA,
+    CancelJob,
+    PruneJobs,
+    RescheduleJob,
+    StartJobs,
+    SubmitJob,
+)
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
@@ -32,10 +39,6 @@ from fencepost.runner.schedule_spec import At, ScheduleSpec
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
-MAX_JOBS: Final = 250_000
-"""Retained jobs per namespace, for namespace-scoped credentials."""
-MAX_JOB_BYTES: Final = 256 << 20
-"""The total size of their targets."""
 RECHECK_MS: Final = 60_000
 """Minimum delay between retention checks of an unfinished job."""
 OUTCOME_UNKNOWN: Final = "job_outcome_unknown"
@@ -76,8 +79,10 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
     spec = op.spec if op.delay_ms is None else replace(op.spec, trigger=At((commit.now_ms + op.delay_ms,)))
     target, db = target_bytes(spec.target), commit.cache.db
     job = Job(spec, digest_of(target), commit.now_ms, is_scheduled=True, cancelled_ms=None, size=len(target))
-    if (reason := _refusal_reason(commit, job, bounded=op.bounded)) is not None:
+    if (reason := _refusal_reason(commit, job)) is not None:
         return OpResult("refused", reason, detail={"pool": spec.pool} if reason == "unknown_pool" else {})
+    if op.bounded and (refusal := _check_quota(commit, job, op)) is not None:
+        return refusal
     defined = (spec.schedule_id, spec.namespace, spec.name, _encode_compactly(spec), job.digest, job.size)
     db.execute(_INSERT, (*defined, job.at_ms, commit.now_ms, commit.revision, listens_of(spec)))
     if op.delay_ms and commit.has(Feature.CLOCK_REWIND):
@@ -234,10 +239,9 @@ def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
     return _job_result(commit, job)
 
 
-def _refusal_reason(commit: Commit, job: Job, *, bounded: bool) -> str | None:
-    """Return the reason code if a new job is invalid or, if `bounded`, exceeds the quota; otherwise None."""
+def _refusal_reason(commit: Commit, job: Job) -> str | None:
+    """Return the reason code if a new job is invalid; otherwise None."""
     spec = job.spec
-    count, size = jobs.usage(commit.cache.db, spec.namespace) if bounded else (0, 0)
     violations = {
         "bad_name": NAME.fullmatch(spec.namespace) is None or not spec.is_job,
         "malformed_plan": not isinstance(spec.target, TaskTarget | WebhookTarget),
@@ -246,9 +250,22 @@ def _refusal_reason(commit: Commit, job: Job, *, bounded: bool) -> str | None:
         "unknown_pool": commit.cache.pool(spec.pool) is None,
         endpoints.UNKNOWN_ENDPOINT: endpoints.names_unknown_endpoint(commit, spec, ()),
         "schedule_id_taken": queries.has_schedule(commit.cache.db, spec.schedule_id),
-        "too_many_jobs": count >= MAX_JOBS or size + job.size > MAX_JOB_BYTES,
     }
     return next((reason for reason, applies in violations.items() if applies), None)
+
+
+def _check_quota(commit: Commit, job: Job, op: SubmitJob) -> OpResult | None:
+    """Refuse a new job that exceeds its namespace's quota. No retained job is ever removed to make room."""
+    quota, namespace = op.quota or FIXED_QUOTA, job.spec.namespace
+    count, size = jobs.usage(commit.cache.db, namespace)
+    if count >= quota.jobs:
+        usage = {"unit": "jobs", "used": count, "limit": quota.jobs, "added": 1}
+    elif size + job.size > quota.size:
+        usage = {"unit": "job_bytes", "used": size, "limit": quota.size, "added": job.size}
+    else:
+        return None
+    detail = {"quota": {"namespace": namespace, **usage}} if commit.has(Feature.JOB_QUOTAS) else {}
+    return OpResult("refused", "too_many_jobs", detail=detail)
 
 
 def _encode_compactly(spec: ScheduleSpec) -> bytes:

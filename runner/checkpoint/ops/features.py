@@ -127,3 +127,7 @@ class Feature(Enum):
     """Another worker of the pool can take over a lost worker's pods and remote jobs."""
     CANCEL_JOB_IF_PENDING = 4
     """A job's cancellation can be limited to one that is still Scheduled or Pending."""
+    JOB_QUOTAS = 4
+    """A submission carries its namespace's quota."""
+    EVENTS_EXPIRE = 4
+    """Audit events that belong to no run are pruned, unless a decision depends on them."""

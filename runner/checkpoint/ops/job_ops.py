@@ -10,6 +10,17 @@ from fencepost.runner.ids import job_name
 from fencepost.runner.schedule_spec import ScheduleSpec
 
 
+class JobQuota(Struct, frozen=True, array_like=True):
+    """How many jobs a namespace may retain, and the total bytes of their targets."""
+
+    jobs: int
+    size: int
+
+
+FIXED_QUOTA: Final = JobQuota(250_000, 256 << 20)
+"""Applies to a submission without a quota of its own."""
+
+
 class SubmitJob(Struct, frozen=True, tag="submit_job"):
     """Create a job, or return the one that has its name and target.
 
@@ -17,12 +28,14 @@ class SubmitJob(Struct, frozen=True, tag="submit_job"):
         spec: has a single `At` time. Its `deadline_s` applies to tasks too.
         delay_ms: if set, replaces that time with one relative to the commit.
         bounded: the namespace's job quota applies.
+        quota: that quota, according to the owner.
     """
 
     operation: Operation
     spec: ScheduleSpec
     delay_ms: int | None
     bounded: bool
+    quota: JobQuota | UnsetType = UNSET
 
 
 class CancelJob(Struct, frozen=True, tag="cancel_job"):

@@ -252,10 +252,15 @@ class Note(Struct, frozen=True, tag="note"):
 
 
 class ForgetOperations(Struct, frozen=True, tag="forget_operations"):
-    """Prune up to `limit` expired results of idempotency keys, oldest first."""
+    """Prune up to `limit` expired results of idempotency keys, oldest first.
+
+    Attributes:
+        events: expired audit events are deleted too, within the same limit.
+    """
 
     before_ms: int
     limit: int
+    events: bool | UnsetType = UNSET
 
 
 ManagementChange = (

@@ -17,10 +17,11 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
 )
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, SetWorkerPools
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs, SubmitJob
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJobs, RescheduleJob, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import (
     AttestHostOp,
     CancelOp,
+    ForgetOperations,
     Line,
     Note,
     Operation,
@@ -47,6 +48,9 @@ FIRST_VERSION: Final = 1
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     SubmitJob: Feature.JOBS,
+    (ForgetOperations, "events"): Feature.EVENTS_EXPIRE,
+    JobQuota: Feature.JOB_QUOTAS,
+    (SubmitJob, "quota"): Feature.JOB_QUOTAS,
     CancelJob: Feature.JOBS,
     StartJobs: Feature.JOBS,
     PruneJobs: Feature.JOBS,
@@ -98,6 +102,12 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}
 """The same for the event types that a rule can subscribe to."""
+_DISPENSABLE: Final[Mapping[type[Struct], str]] = {
+    ReportOp: "rejected_by",
+    ClaimOp: "host",
+    SubmitJob: "quota",
+    ForgetOperations: "events",
+}
 
 
 def downgrade(op: Op, version: int) -> Op:
@@ -109,12 +119,10 @@ def downgrade(op: Op, version: int) -> Op:
             op = replace(op, report=replace(report, interrupted=UNSET))
         case _:
             pass
-    if type(op) is ReportOp and not Feature.REJECTED_ARGUMENTS.is_in(version):
-        op = replace(op, rejected_by=UNSET)
+    if (name := _DISPENSABLE.get(type(op))) is not None and not SINCE[type(op), name].is_in(version):
+        op = replace(op, **{name: UNSET})
     if type(op) is ReportOp and type(op.report) is Finish and not Feature.PERMANENT_FAILURES.is_in(version):
         op = replace(op, report=replace(op.report, permanent=UNSET))
-    if type(op) is ClaimOp and not Feature.HOSTS.is_in(version):
-        op = replace(op, host=UNSET)
     if type(op) is ReportOp and not Feature.HOSTS.is_in(version):
         op = replace(op, report=replace(op.report, host=UNSET))
     match None if Feature.STORED_FACTS.is_in(version) else op:

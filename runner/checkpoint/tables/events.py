@@ -13,6 +13,10 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables.routine_events import DECODED, OF_RUN, run_key
+from fencepost.runner.checkpoint.tables.schema import EXPIRING
+
+RETENTION_MS: Final = 400 * 86_400_000
+"""For events that belong to no run: a year, and time for its audit."""
 
 # Every run has a claim and a permit, so their events store no fact: the attempt's row already has the fields.
 _SELECT: Final = """
@@ -38,6 +42,11 @@ _DELETE_ROUTINE: Final = (
     "DELETE FROM routine_events WHERE (run_high, run_low) IN"
     " (SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?))"
 )
+_DELETE_EXPIRED: Final = (
+    "DELETE FROM events WHERE (revision, ordinal) IN (SELECT revision, ordinal FROM events INDEXED BY events_expiring"
+    f" WHERE {EXPIRING} AND at_ms < ? AND revision IS NOT (SELECT MAX(revision) FROM events WHERE op = 'backup')"
+    " ORDER BY at_ms, revision, ordinal LIMIT ?)"
+)
 
 _encoder = msgspec.json.Encoder(order="sorted")  # the bytes must not depend on the order of the class's fields
 _decoder = msgspec.json.Decoder(Fact)
@@ -60,6 +69,11 @@ def delete_of_runs(db: sqlite3.Connection, run_ids: Sequence[str]) -> None:
     keys = [key for key in map(run_key, run_ids) if key is not None]
     db.execute(_DELETE, (_encoder.encode(run_ids).decode(),))
     db.execute(_DELETE_ROUTINE, (_encoder.encode(keys).decode(),))
+
+
+def delete_expired(db: sqlite3.Connection, now_ms: int, limit: int) -> int:
+    """Delete the oldest events past `RETENTION_MS`, except that of the last backup, and return how many."""
+    return db.execute(_DELETE_EXPIRED, (now_ms - RETENTION_MS, limit)).rowcount
 
 
 def delete_of_attempt(db: sqlite3.Connection, run_id: str, attempt: int) -> None:

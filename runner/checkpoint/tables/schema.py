@@ -249,6 +249,12 @@ REPLACEMENTS: Final = "op = 'replace_voter'"
 RESTORES: Final = "op = 'restore' AND run_id IS NULL"
 """SQL: the event records a restore from backup."""
 
+EXPIRING: Final = (
+    "run_id IS NULL AND to_state IS NOT 'Skipped' AND to_state IS NOT 'revoked'"
+    " AND op NOT IN ('delete', 'freeze', 'unfreeze', 'restore', 'replace_voter')"
+)
+"""SQL: the event is pruned by its age. The others go with their run or skip range, or later decisions read them."""
+
 LAST_DIGEST: Final = "IFNULL(deleted_digest, digest)"
 """SQL: the digest of a schedule's target, also after it was deleted."""
 PLANNED: Final = f"enabled = 1 AND {IS_SCHEDULE}"
@@ -351,6 +357,7 @@ _INDEXES: Final = (
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
     f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",
     f"CREATE INDEX events_of_restores ON events (at_ms) WHERE {RESTORES}",
+    f"CREATE INDEX events_expiring ON events (at_ms) WHERE {EXPIRING}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",
     "CREATE INDEX events_of_run ON events (run_id, revision, ordinal) WHERE run_id IS NOT NULL",
     # Half of the run ID is selective enough: it holds the millisecond and 12 hashed bits.

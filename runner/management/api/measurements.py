@@ -1,7 +1,7 @@
 """Reads the parts of the status that concern failures, Unknown runs, quotas and the owner's survey."""
 
 import sqlite3
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -16,8 +16,8 @@ from fencepost.models.conditions import (
     UnresolvedHostForm,
 )
 from fencepost.models.wording import failure_line
-from fencepost.runner.checkpoint.apply.jobs import MAX_JOB_BYTES, MAX_JOBS
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
+from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.states.evidence import ALIVE
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
@@ -94,18 +94,18 @@ def past_timeout_forms(db: sqlite3.Connection, principal: Principal) -> Iterator
     return (PastTimeoutForm(*row) for row in db.execute(_PAST_TIMEOUT).fetchall() if may_access(principal, row[0]))
 
 
-def quota_forms(db: sqlite3.Connection, limited: Collection[str], principal: Principal) -> Iterator[QuotaForm]:
+def quota_forms(db: sqlite3.Connection, limited: Mapping[str, JobQuota], principal: Principal) -> Iterator[QuotaForm]:
     """Yield the quotas of the `limited` namespaces that are at least half used."""
     for namespace in sorted(name for name in limited if may_access(principal, name)):
         usage = (*jobs.usage(db, namespace), *queries.quota_usage(db, namespace))
         limits = {
-            "jobs": MAX_JOBS,
-            "job_bytes": MAX_JOB_BYTES,
+            "jobs": limited[namespace].jobs,
+            "job_bytes": limited[namespace].size,
             "definitions": MAX_DEFINITIONS,
             "definition_bytes": MAX_DEFINITION_BYTES,
         }
         for used, (unit, limit) in zip(usage, limits.items(), strict=True):
-            if 2 * used >= limit:
+            if 2 * used >= limit > 0:
                 yield QuotaForm(namespace, unit, used, limit)
 
 

@@ -8,6 +8,8 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
 from fencepost.models.queries import MetricsQuery, NoQuery
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.metrics import (
     CONTENT_TYPE,
@@ -66,7 +68,9 @@ def status_query(
         wall_ms, mono_s = clock.wall_ms(), clock.mono_s()
         form = build_form(db, clock_offsets=clock_offsets_s(management.node.clocks(), wall_ms, mono_s))
         failures = management.failures.get(db, wall_ms, mono_s)
-        return with_conditions(db, form, principal, failures, management.bearers.scoped_namespaces("operator"))
+        quota_of = management.job_quotas.of if Feature.JOB_QUOTAS.is_in(form.cluster_version) else lambda _: FIXED_QUOTA
+        limited = {name: quota_of(name) for name in management.bearers.scoped_namespaces("operator")}
+        return with_conditions(db, form, principal, failures, limited)
 
     return query
 

@@ -11,6 +11,8 @@ from functools import partial
 from typing import Final
 from urllib.parse import urlencode
 
+from msgspec import structs
+
 from fencepost.cluster.api.relay import RelayRequest, ReplyLost, Unreachable
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Authenticator, Principal
@@ -20,9 +22,11 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Randomness
 from fencepost.log import get_logger
 from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
+from fencepost.runner.job_quotas import JobQuotas
 from fencepost.runner.management.api.idempotency_key import (
     is_future_key,
     operation_of,
@@ -53,8 +57,8 @@ BARRIER_TIMEOUT_S: Final = 3.0
 UNAVAILABLE: Final = 503
 LARGE_BODY_BYTES: Final = 4_096
 CHANGE_BURST: Final = 500
-CHANGES_PER_S: Final = 10.0
-"""Default sustained rate limit per credential, after its burst."""
+CHANGES_PER_S: Final = 20.0
+"""Default sustained rate limit per credential, after its burst. A million changes a day are 12 per second."""
 LOW_DISK_CHANGES_PER_S: Final = 0.1
 """The rate for namespace-scoped credentials while disks are nearly full; a few MiB per day."""
 
@@ -90,6 +94,7 @@ class Management:
     read_budget: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
     log_url: str | None = None
+    job_quotas: JobQuotas = field(default_factory=JobQuotas)
     failures: FailureCache = field(default_factory=FailureCache)
     batch_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     dropped_log_lines: Callable[[], int] = int
@@ -278,6 +283,8 @@ class Management:
             op = await self.reader(request.principal).run_budgeted(partial(change.build, operation, self._new_id))
         else:
             change, op = parsed, parsed.build(operation, self._new_id)
+        if type(op) is SubmitJob and op.bounded:
+            op = structs.replace(op, quota=self.job_quotas.of(op.spec.namespace))
         if (precondition := endpoint.precondition) is not None:
             await self.node.read(lambda db: precondition(db, self, request.principal, op))
         return change, op

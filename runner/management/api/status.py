@@ -31,6 +31,7 @@ from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.tables import alerts, attestable, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.failures import Failures
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
@@ -268,7 +269,7 @@ def status_form(
 
 
 def with_conditions(
-    db: sqlite3.Connection, form: StatusForm, principal: Principal, failures: Failures, limited: Collection[str]
+    db: sqlite3.Connection, form: StatusForm, principal: Principal, failures: Failures, limited: Mapping[str, JobQuota]
 ) -> StatusForm:
     """Add the measurements that only conditions need, and the conditions. Quotas apply to the `limited` namespaces."""
     can_subscribe = principal.namespaces is None and Feature.CONDITIONS.is_in(form.cluster_version)

@@ -9,7 +9,6 @@ from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
-from fencepost.runner.checkpoint.apply.jobs import MAX_JOB_BYTES, MAX_JOBS
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.forms.advice import Advice
@@ -193,8 +192,8 @@ _ADVICE: Final = {
     ),
     "too_many_instants": Advice(f"`at` accepts at most {MAX_WAITING} times", "move the rest to another schedule"),
     "too_many_jobs": Advice(
-        f"the namespace has reached its quota of {MAX_JOBS:,} retained jobs or {MAX_JOB_BYTES >> 20} MiB of arguments",
-        "wait for finished jobs to expire and use a shorter retention, or submit with a cluster-wide credential",
+        "the namespace has reached its quota of retained jobs",
+        "raise its [job_quota] in the voters' configuration, or wait for finished jobs to expire",
     ),
     "uncertain": Advice("the job may still be running", "for evidence and next steps, see {}", "fencepost show"),
     "unknown_endpoint": Advice("the target's endpoint does not exist", "add an [[endpoint]] or name an existing one"),
@@ -230,10 +229,18 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
     return advice._replace(summary="; ".join([advice.summary + (f" ({subjects})" if subjects else ""), *notes]))
 
 
+def _quota_usage(namespace: str, unit: str, used: int, limit: int, added: int) -> str:
+    if unit == "jobs":
+        return f"{namespace} retains {used:,} of {limit:,} jobs"
+    if unit == "job_bytes":
+        return f"the jobs of {namespace} take {used:,} of {limit:,} bytes, and this adds {added:,}"
+    return legacy_text.quota_usage(namespace, unit, used, limit, added)
+
+
 def with_text_fields(detail: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return `detail` with a `holds` sentence for its `quota`, or `heard` for its `reports`, without modifying it."""
     if "quota" in detail:
-        return {**detail, "holds": legacy_text.quota_usage(**detail["quota"])}
+        return {**detail, "holds": _quota_usage(**detail["quota"])}
     if "reports" in detail:
         reports = msgspec.convert(detail["reports"], list[Fact])
         lines = [f"{each.run_id} {each.attempt}: {report_sentence(each)}" for each in reports]

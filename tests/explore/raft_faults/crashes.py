@@ -1,6 +1,6 @@
 """Injects every kind of crash at every storage operation of a scenario, then checks recovery.
 
-Run many with `make simulate-crashes SEEDS=50`. The seed selects the scenario and the writes that are lost.
+Run many with `make simulate-crashes SEEDS=50`. The seed selects the scenario (every fourth has small disks) and the writes that are lost.
 """
 
 import shutil

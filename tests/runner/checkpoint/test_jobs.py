@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import jobs as job_rules
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJobs, RescheduleJob, StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint
 from fencepost.runner.checkpoint.ops.versions import required_version
@@ -301,9 +301,9 @@ def test_retry_after_its_job_and_key_were_pruned_creates_nothing(driver):
     assert driver.do(op).reason == "job_outcome_unknown"
 
 
-@pytest.mark.parametrize(("limit", "value"), [("MAX_JOBS", 1), ("MAX_JOB_BYTES", 120)])
-def test_quota_limits_only_new_jobs_of_scoped_credentials(driver, monkeypatch, limit, value):
-    monkeypatch.setattr(job_rules, limit, value)
+@pytest.mark.parametrize("quota", [JobQuota(1, 10**6), JobQuota(10, 120)])
+def test_quota_limits_only_new_jobs_of_scoped_credentials(driver, monkeypatch, quota):
+    monkeypatch.setattr(job_rules, "FIXED_QUOTA", quota)
     assert [submit(driver, each, bounded=True).reason for each in "aba"] == [None, "too_many_jobs", None]
     assert submit(driver, "b", namespace="other", bounded=True).kind == submit(driver, "b").kind == "done"
 

@@ -10,11 +10,11 @@ from msgspec import UNSET, structs
 from fencepost.cluster.errors import NotApplied
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerStatus
-from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner import job_quotas
+from fencepost.runner.checkpoint.ops.job_ops import JobQuota, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, Rerun, SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
 from fencepost.runner.checkpoint.tables import failures
-from fencepost.runner.management.api import measurements
 from fencepost.runner.management.api.metrics import load_series
 from fencepost.runner.management.api.run_totals import pending_by_pool
 from fencepost.runner.schedule_spec import At, NamedDates, Retry
@@ -235,7 +235,7 @@ def test_a_quota_that_is_nearly_used(monkeypatch):
         one.management.bearers.set_local([])
         assert alerts(await serve(worker, 90)) == [("resolve", "demo/quota/jobs")], "cluster-wide callers have none"
 
-    monkeypatch.setattr(measurements, "MAX_JOBS", 10)
+    monkeypatch.setattr(job_quotas, "FIXED_QUOTA", JobQuota(10, 10**6))
     scenario(check)()
 
 

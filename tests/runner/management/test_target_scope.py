@@ -265,7 +265,7 @@ async def test_invalid_limits_are_rejected(wrong):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("rate_limit", "burst", "refill"), [(None, 500, 10), (2, 500, 2), (600, 600, 600)])
+@pytest.mark.parametrize(("rate_limit", "burst", "refill"), [(None, 500, 20), (2, 500, 2), (600, 600, 600)])
 async def test_the_rate_limit_is_per_credential(rate_limit, burst, refill, monkeypatch):
     voter, _ = cluster()
     who = Principal("busy", "operator", rate_limit=rate_limit)
