@@ -42,6 +42,7 @@ from fencepost.config.values import parse_url, parse_urls, resolve_path
 from fencepost.config.worker_slots import SlotsForm, parse_slots
 from fencepost.models.scope import RateLimit
 from fencepost.runner.ids import NAME
+from fencepost.runner.job_quotas import ANY_NAMESPACE, JobQuotaForm
 from fencepost.runner.management.forms.log_url import check_log_url
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.engine.output_folder import OutputLimits
@@ -103,6 +104,7 @@ class NodeConfig:
     tls: NodeTls | None = None
     announce: bool = False
     log_url: str | None = None
+    job_quotas: Mapping[str, JobQuotaForm] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -190,6 +192,7 @@ class _NodeForm(Struct, forbid_unknown_fields=True):
     insecure_network: InsecureNetwork | None = None
     announce: bool = False
     log_url: str | None = None
+    job_quota: dict[str, JobQuotaForm] = {}
 
 
 class _WorkerForm(Struct, forbid_unknown_fields=True):
@@ -232,6 +235,8 @@ def load_node(path: Path) -> NodeConfig:
         )
     for name in form.voters:
         _check_name(file, ("voters", name), name)
+    for name in sorted(form.job_quota.keys() - {ANY_NAMESPACE}):
+        _check_name(file, ("job_quota", name), name)
     cluster_tokens = load_tokens(resolve_path(file, ("credentials", "cluster"), form.credentials.cluster))
     principals = tuple(_load_principal(file, i, each) for i, each in enumerate(form.principal))
     _check_unique_principals(file, form, cluster_tokens, principals)
@@ -260,6 +265,7 @@ def load_node(path: Path) -> NodeConfig:
         tls=_load_node_tls(file, form, listen, voters, admission_urls),
         announce=form.announce,
         log_url=form.log_url,
+        job_quotas=form.job_quota,
     )
 
 

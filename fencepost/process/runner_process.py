@@ -153,7 +153,7 @@ async def _serve(
             timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
             bearers=credentials.callers,
             log_url=config.log_url,
-            job_quotas=JobQuotas({}, lambda: shutil.disk_usage(config.data_dir).total),
+            job_quotas=JobQuotas(config.job_quotas, lambda: shutil.disk_usage(config.data_dir).total),
             dropped_log_lines=dropped_log_lines,
             join_config=_join_terms(config, addresses.admission_urls, tls),
             certificates=dict if tls is None else tls.expiry_times_ms,

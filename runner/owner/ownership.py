@@ -166,6 +166,7 @@ class Ownership:
         served = ServedTime(max_gap_s=2 * self._timing.pulse_s)
         retention, backlogs = RetentionScan(self._timing.sweep_s), Backlogs(inherited_ms=head.now_ms)
         owned = OwnedEpoch(result.epoch, result.revision, result.now_ms, served, retention, backlogs, head)
+        owned.prune_keys_at_s = self._timing.sweep_s
         self._loop.resume_pruning_hold(owned, landed_ms)
         return owned
 

@@ -56,7 +56,6 @@ def test_the_sizing_table_has_the_measured_sizes(tmp_path, kind):
     (tmp_path / "shop_tasks.py").write_text(TASKS)
     with running_cluster(tmp_path, workers=0, made=cluster):
         cluster.start("worker", options=["--tasks", "shop_tasks"])
-        wait_for("the worker", lambda: cluster.is_ready("worker"))
         apply_schedules(cluster) if kind == "Scheduled run" else asyncio.run(submit_jobs(cluster))
         wait_for("the runs", lambda: cluster.json("status")["runs"].get("Succeeded", 0) >= COUNT, 400)
     checkpoint = cluster.dir / "data" / "node1" / "checkpoint.db"

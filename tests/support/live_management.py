@@ -52,7 +52,7 @@ class LiveOwner(FakeOwner):
         checked_size(op)
         if (error := version_error(downgrade(op, self.version), self.version)) is not None:
             raise error
-        return self.commit(op)
+        return self.commit(downgrade(op, self.version))
 
 
 def live_cluster() -> tuple[Voter, Voter, LiveOwner]:
