@@ -19,7 +19,7 @@ from fencepost.client.application.errors import (
     Unavailable,
     WaitTimeout,
 )
-from fencepost.worker.task import PermanentError, Run, around_task, detached, process_setup, task
+from fencepost.worker.task import PermanentError, Run, around_task, current_run, detached, process_setup, task
 
 if TYPE_CHECKING:
     from fencepost import testing as testing  # not in `__all__`, which `import *` would load
@@ -49,6 +49,7 @@ __all__ = [
     "WaitTimeout",
     "around_task",
     "call",
+    "current_run",
     "detached",
     "new_key",
     "process_setup",

@@ -8,21 +8,13 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
-from importlib import import_module
 from types import MappingProxyType
-from typing import Any, Concatenate, Final, Literal, ParamSpec, TypeVar
+from typing import Any, Final, Literal, TypeVar
 from urllib.parse import unquote
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
-_NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
-_FIRST: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
-_LAZY: Final[dict[str, Any]] = (
-    {"annotation_format": import_module("annotationlib").Format.FORWARDREF} if sys.version_info >= (3, 14) else {}
-)
-"""From Python 3.14, reading a signature evaluates unquoted annotations, which may name typing-only imports."""
 
-P = ParamSpec("P")
-R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., object])
 
 
 class PermanentError(Exception):
@@ -57,7 +49,7 @@ It names the attempt because the garbage collector may close an abandoned task i
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
-    """The current attempt, passed to a task as its first argument.
+    """The current attempt, from `current_run` or as a task's optional first parameter.
 
     Attributes:
         id: the run ID, the same on every attempt.
@@ -136,30 +128,28 @@ _tasks: Final[dict[str, Function]] = {}
 _isolated: Final[dict[str, str]] = {}
 _hooks: Final[dict[Hook, None]] = {}
 _setups: Final[dict[Function, None]] = {}
+_importers: Final[dict[Callable[[], None], None]] = {}
 
 
-def task(
-    name: str, *, isolation: Literal["process"] | None = None
-) -> Callable[[Callable[Concatenate[Run, P], R]], Callable[Concatenate[Run, P], R]]:
+def task(name: str, *, isolation: Literal["process"] | None = None) -> Callable[[F], F]:
     """Register a function under the name that schedules call it by, and return it unchanged.
+
+    A first parameter `run: Run` is optional and receives the current attempt. The others are the task's arguments.
 
     By default an `async def` runs on the worker's event loop and any other function in its own thread. With
     `isolation="process"` each attempt runs in a new process, which can be killed and survives a worker restart.
 
     Raises:
         ValueError: the name or `isolation` is invalid, or another function has the name.
-        TypeError: the function has no parameter for the run, or is a generator.
+        TypeError: the function is a generator.
     """
     if _NAME.fullmatch(name) is None:
         raise ValueError(f"invalid task name {name!r}: use up to 64 lower-case letters, digits, '.', '_' and '-'")
     if isolation not in {None, "process"}:
         raise ValueError(f'task {name}: invalid isolation {isolation!r}; use "process" or leave it out')
 
-    def register(function: Callable[Concatenate[Run, P], R]) -> Callable[Concatenate[Run, P], R]:
-        """Register and return the function; reject a generator, a missing run parameter or a name used elsewhere."""
-        code = getattr(function, "__code__", None)
-        if code is not None and code.co_argcount == 0 and not code.co_flags & inspect.CO_VARARGS:
-            raise TypeError(f"task {name}: {code.co_name}() has no parameter for the run; write {code.co_name}(run)")
+    def register(function: F) -> F:
+        """Register and return the function; reject a generator or a name used elsewhere."""
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"task {name} is a generator, so calling it would run none of its code; remove `yield`")
         other = _tasks.setdefault(name, function)
@@ -172,6 +162,20 @@ def task(
         return function
 
     return register
+
+
+def current_run() -> Run:
+    """Return the attempt that the calling code belongs to.
+
+    Raises:
+        RuntimeError: no worker called this code, or it runs in `detached` or in a thread without the task's context.
+    """
+    if (run := CURRENT_RUN.get()) is None:
+        raise RuntimeError(
+            "current_run() was called outside a task; submit the task instead of calling it, and pass the run to its"
+            " threads"
+        )
+    return run
 
 
 def around_task(hook: H) -> H:
@@ -226,6 +230,18 @@ def interruptible_run() -> Run | None:
     return None if run is None or stop_request(run).was_seen or EXITING_HOOKS.get() is stop_request(run) else run
 
 
+def defer_import(importer: Callable[[], None]) -> None:
+    """Register a function that imports a framework's task modules. Only `run_deferred_imports` calls it."""
+    _importers[importer] = None
+
+
+def run_deferred_imports() -> None:
+    """Import the task modules that frameworks know of, unless that is done. For processes that run or apply tasks."""
+    for importer in tuple(_importers):
+        importer()
+        _importers.pop(importer, None)
+
+
 def registered() -> Mapping[str, Function]:
     """Return the tasks of all modules imported so far, by name."""
     return MappingProxyType(_tasks)
@@ -251,28 +267,6 @@ def behind_async_to_sync(function: Function) -> Function:
     inner = inspect.unwrap(function)
     is_adapter = isinstance(inner, getattr(sys.modules.get("asgiref.sync"), "AsyncToSync", ()))
     return inner.awaitable if is_adapter else function
-
-
-def task_parameters(name: str, function: Function) -> list[inspect.Parameter]:
-    """Return the parameters after the run. A wrapper that names all its parameters overrides the function it wraps.
-
-    Raises TypeError if the run parameter is missing or another parameter cannot be passed by name.
-    """
-    code = getattr(function, "__code__", None)
-    forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
-    try:
-        parameters = list(inspect.signature(function, follow_wrapped=forwards, **_LAZY).parameters.values())
-    except (ValueError, TypeError) as fault:
-        raise TypeError(f"task {name}: cannot read its signature: {fault}") from fault
-    if not parameters or parameters[0].kind not in _FIRST:
-        raise TypeError(
-            f"task {name}: the first parameter is the run, which is passed without a name; declare it, and use"
-            " functools.wraps in decorators"
-        )
-    for each in parameters[1:]:
-        if each.kind not in _NAMED:
-            raise TypeError(f"task {name}: parameter {each.name} is {each.kind.description}; use named parameters")
-    return parameters[1:]
 
 
 def _importing_module() -> str:

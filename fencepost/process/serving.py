@@ -12,6 +12,7 @@ from typing import Final
 
 from fencepost.process.embedded import run_embedded
 from fencepost.worker.engine.task_log import IN_TASK_PROCESS
+from fencepost.worker.task import run_deferred_imports
 
 # `atexit` handlers run after thread pools have stopped accepting jobs, which would fail the tasks being drained.
 _before_exit: Final = getattr(threading, "_register_atexit", atexit.register)
@@ -61,6 +62,7 @@ class EmbeddedWorker(AsyncContextDecorator):
         """
         if IN_TASK_PROCESS.is_set():
             return
+        run_deferred_imports()  # in this thread, which may hold the lock of a module that the tasks import
         thread = _WorkerThread(self)
         thread.start()
         try:
@@ -94,6 +96,7 @@ class EmbeddedWorker(AsyncContextDecorator):
         if self._pid is not None:
             raise RuntimeError("this worker is already started; stop it first, or call serving() again")
         self.error, self._hands_over = None, False
+        run_deferred_imports()
         await self._stack.enter_async_context(
             run_embedded(self._config, self._record_failure, lambda: self._hands_over)
         )

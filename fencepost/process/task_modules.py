@@ -9,7 +9,7 @@ from typing import Final
 
 from fencepost.errors import InputError
 from fencepost.worker.engine.signature import Signature, signatures
-from fencepost.worker.task import registered
+from fencepost.worker.task import registered, run_deferred_imports
 
 GROUP: Final = "fencepost.tasks"
 """Entry points of this group name modules with tasks."""
@@ -33,4 +33,8 @@ def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
         except Exception as error:
             where = f"--tasks {module}" if module in named else f"the entry point {module} of {GROUP}"
             raise InputError(f"{where} cannot be imported: {type(error).__name__}: {error}") from error
+    try:
+        run_deferred_imports()
+    except Exception as error:
+        raise InputError(f"the project's tasks cannot be imported: {type(error).__name__}: {error}") from error
     return signatures(registered())

@@ -2,7 +2,6 @@
 
 from collections.abc import Generator, Mapping
 from dataclasses import dataclass
-from functools import partial
 from http import HTTPStatus
 from itertools import count
 from typing import Final, TypeAlias
@@ -35,7 +34,7 @@ from fencepost.worker.protocol import (
     WebhookTarget,
 )
 from fencepost.worker.protocol.targets import method_of, supported_extensions
-from fencepost.worker.task import Function, registered, stop_request
+from fencepost.worker.task import Function, registered, run_deferred_imports, stop_request
 
 _PRINCIPAL: Final = Principal(NAME, "worker")
 _BUSY: Final = Held(NAME, 1, "ended", observable=True)
@@ -63,6 +62,7 @@ class InlineWorker:
 
     def __init__(self, now_ms: int) -> None:
         """Start a voter and connect to it."""
+        run_deferred_imports()
         self.clock = ManualClock(now_ms - _WARM_UP_S * 1000)
         self.voter = MemoryVoter(self.clock)
         self.webhooks: list[Webhook] = []
@@ -163,7 +163,7 @@ class InlineWorker:
         except Refused as refusal:
             self._report(row, refused_outcome(str(refusal), now_ms))
             return
-        call = PreparedCall(partial(task.function, run, **arguments), run, task.is_async, task.package)
+        call = PreparedCall(task.bind(run, arguments), run, task.is_async, task.package)
         result = yield call
         cause = StopCause.SHUTDOWN if call.interruption is not None and stop_request(run).is_set else None
         ending = task_ending(result, saw_stop=cause is not None and stop_request(run).was_seen)

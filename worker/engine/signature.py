@@ -19,7 +19,8 @@ from fencepost.worker.engine.task_result import describe_exception
 from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.argument_fit import fit_arguments
 from fencepost.worker.protocol.task_form import TaskForm
-from fencepost.worker.task import Function, behind_async_to_sync, task_parameters
+from fencepost.worker.run_parameter import task_parameters, unwrap_function
+from fencepost.worker.task import Function, Run, behind_async_to_sync
 
 _PYDANTIC_PACKAGES: Final = frozenset({"pydantic", "pydantic_core", "annotated_types"})
 _RECORD_MARKERS: Final = (
@@ -66,7 +67,7 @@ class Decoder:
 
 @dataclass(frozen=True, slots=True)
 class Signature:
-    """A task and its parameters after the run.
+    """A task and its parameters other than the run.
 
     Attributes:
         is_async: the function is awaited on an event loop.
@@ -82,6 +83,11 @@ class Signature:
     decoders: Mapping[str, Decoder]
     _defaults: Mapping[str, Callable[[], object]]
     _full_form: TaskForm
+    _takes_run: bool
+
+    def bind(self, run: Run, arguments: Mapping[str, object]) -> Callable[[], object]:
+        """Return the call of the task with converted arguments, and with the run if it has a parameter for that."""
+        return partial(self.function, run, **arguments) if self._takes_run else partial(self.function, **arguments)
 
     def describe_dropped(self, args: Mapping[str, object]) -> str:
         """Return a note on the nested fields that `convert_arguments` discards; empty if there are none."""
@@ -135,13 +141,13 @@ def _build_signature(name: str, function: Function) -> Signature:
     Such a parameter is omitted if it has a default. A synchronous wrapper of an `async def` is made awaitable.
     """
     declared = behind_async_to_sync(function)
-    inner = _unwrap_function(declared)
+    inner = unwrap_function(declared)
     described, decoders, defaults = [], {}, {}
     try:
         parameters = task_parameters(name, declared)
     except TypeError as fault:
         raise Unfit(str(fault)) from fault
-    for each in parameters:
+    for each in parameters.arguments:
         kind = _evaluate_annotation(name, each, getattr(inner, "__globals__", {}))
         required, default = each.default is each.empty, None
         if _is_field(each.default):
@@ -170,17 +176,7 @@ def _build_signature(name: str, function: Function) -> Signature:
 
         function, is_async = adapt_wrapper(function), True
     package = str(getattr(inner, "__module__", "")).partition(".")[0]
-    return Signature(function, is_async, form, package, decoders, defaults, form)
-
-
-def _unwrap_function(function: Function) -> Function:
-    """Return the function behind decorators, partials and callable objects."""
-    function = inspect.unwrap(function)
-    if isinstance(function, partial):
-        return _unwrap_function(function.func)
-    if inspect.isroutine(function):
-        return function
-    return function.__init__ if isinstance(function, type) else type(function).__call__  # type: ignore[misc]
+    return Signature(function, is_async, form, package, decoders, defaults, form, parameters.takes_run)
 
 
 def _evaluate_annotation(task: str, parameter: inspect.Parameter, namespace: dict[str, Any]) -> object:

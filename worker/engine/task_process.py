@@ -33,6 +33,7 @@ from fencepost.worker.task import (
     job_id_of,
     registered,
     registered_hooks,
+    run_deferred_imports,
     stop_request,
 )
 
@@ -119,6 +120,7 @@ def _load(request: Request, run: Run, marker: Path) -> _Call:
         fcntl.flock(os.open(request["lock"], os.O_RDONLY), fcntl.LOCK_SH | fcntl.LOCK_NB)
     for setup in request["setups"]:
         import_object(setup)()
+    run_deferred_imports()
     import_module(request["module"])
     if run.task not in registered():
         raise LookupError(
@@ -128,7 +130,7 @@ def _load(request: Request, run: Run, marker: Path) -> _Call:
     hooks = list(dict.fromkeys([*map(import_object, request["hooks"]), *registered_hooks()]))
     hooks.append(partial(_delete_marker, marker))
     task = signatures({run.task: registered()[run.task]})[run.task]
-    function = partial(task.function, run, **task.convert_arguments(request["args"]))
+    function = task.bind(run, task.convert_arguments(request["args"]))
     return _Call(function, task.is_async, hooks, task.package)
 
 

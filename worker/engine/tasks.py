@@ -95,7 +95,7 @@ class TaskEngine:
         if task.is_async:
             self._watchdog.start()
         return Call(
-            partial(task.function, run, **arguments),
+            task.bind(run, arguments),
             run,
             self.calls,
             self._clock,

@@ -3,9 +3,10 @@
 import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Concatenate, ParamSpec
+from typing import Concatenate, ParamSpec, overload
 
-from fencepost.worker.task import Function, Run, behind_async_to_sync, registered, task_parameters
+from fencepost.worker.run_parameter import task_parameters
+from fencepost.worker.task import Function, Run, behind_async_to_sync, registered
 
 P = ParamSpec("P")
 
@@ -18,8 +19,12 @@ class TaskCall:
     args: Mapping[str, object] = field(repr=False)
 
 
-def call(task: Callable[Concatenate[Run, P], object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall:
-    """Pair a `@task` function with its arguments after the run, for `submit` or `put_schedule`. Nothing is called.
+@overload
+def call(task: Callable[Concatenate[Run, P], object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall: ...
+@overload
+def call(task: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> TaskCall: ...
+def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
+    """Pair a `@task` function with its arguments, without the run, for a job or schedule. Nothing is called.
 
     Arguments are sent by name. Defaults are not sent, so those of the worker's version apply.
 
@@ -27,11 +32,12 @@ def call(task: Callable[Concatenate[Run, P], object], /, *args: P.args, **kwargs
         TypeError: the function is not registered under exactly one name, or the arguments do not fit its parameters.
     """
     name, function = _find_task(task)
-    signature = inspect.Signature(task_parameters(name, behind_async_to_sync(function)))
+    parameters = task_parameters(name, behind_async_to_sync(function))
     try:
-        bound = signature.bind(*args, **kwargs)
+        bound = inspect.Signature(parameters.arguments).bind(*args, **kwargs)
     except TypeError as error:
-        raise TypeError(f"invalid call of task {name}: {error}") from None
+        reason = "; ".join(filter(None, (str(error), parameters.ambiguity)))
+        raise TypeError(f"invalid call of task {name}: {reason}") from None
     return TaskCall(name, dict(bound.arguments))
 
 

@@ -286,15 +286,12 @@ def test_an_unsupported_signature_is_rejected_at_startup() -> None:
     def many(run: Run, *names: str) -> None:
         del run, names
 
-    def none() -> None: ...
-
     def named(*, run: Run) -> None:
         del run
 
     for function, words in (
         (stream, "Event"),
         (many, "names"),
-        (none, "first parameter is the run"),
         (named, "without a name"),
     ):
         with pytest.raises(Unfit, match=words):
@@ -327,10 +324,3 @@ def test_importing_task_loads_neither_voter_nor_worker() -> None:
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout == "[]\n"
-
-
-def test_a_task_without_a_run_parameter_is_rejected_at_definition() -> None:
-    with pytest.raises(TypeError, match=r"task test\.bare: bare\(\) has no parameter for the run; write bare\(run\)"):
-
-        @task("test.bare")  # type: ignore[arg-type]
-        def bare() -> None: ...

@@ -12,7 +12,7 @@ from django.core.management.base import BaseCommand, CommandError
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_worker
 from fencepost.errors import Exit, InputError
-from fencepost.worker.task import registered
+from fencepost.worker.task import registered, run_deferred_imports
 
 
 class Command(BaseCommand):
@@ -36,6 +36,7 @@ class Command(BaseCommand):
         """
         if platform.system() != "Linux":
             raise CommandError(f"Fencepost workers need Linux, and this is {platform.system()}")
+        run_deferred_imports()
         if not registered():
             raise CommandError("no tasks found; define a @fencepost.task in the tasks.py of an installed app")
         from fencepost.process import worker_process  # noqa: PLC0415 - cannot be imported on other systems

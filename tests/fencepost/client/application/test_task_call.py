@@ -29,6 +29,15 @@ def charge(run: fencepost.Run, order: int, *, amount: Decimal = Decimal(1)) -> N
 async def mail(run: fencepost.Run, to: str) -> None: ...
 
 
+@fencepost.task("payout")
+def payout(region: str = "eu") -> None: ...
+
+
+@fencepost.task("refund")
+async def refund(order: int) -> None:
+    fencepost.current_run().raise_if_cancelled()
+
+
 def helper(order: int) -> None: ...
 
 
@@ -44,6 +53,13 @@ async def main(client: fencepost.Client, other: fencepost.AsyncClient) -> list[o
     fencepost.call(charge)  # wrong
     fencepost.call(mail, "x", "y")  # wrong
     fencepost.call(helper)  # wrong
+    fencepost.call(payout)
+    fencepost.call(payout, "us")
+    fencepost.call(refund, order=1)
+    fencepost.call(payout, region=1)  # wrong
+    fencepost.call(payout, regoin="us")  # wrong
+    fencepost.call(refund)  # wrong
+    payout(1)  # wrong
     client.submit(charge, namespace="shop", id="a")  # wrong
     return [
         job.status().state == "Scheduled",

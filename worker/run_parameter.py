@@ -1,0 +1,128 @@
+"""Decides whether a task's first parameter is the run or one of its arguments.
+
+Up to release 0.3 it was always the run, under any name. Such tasks must keep receiving it, and an existing function must
+not receive it by accident. Where the signature allows both readings, a warning names the one that applies.
+"""
+
+import inspect
+import logging
+import re
+import sys
+from functools import cache, partial
+from importlib import import_module
+from types import SimpleNamespace, UnionType
+from typing import Any, Final, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
+
+from fencepost.worker.task import Function, Run
+
+_NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
+_POSITIONAL: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
+_RUN_NAMES: Final = frozenset({"run", ""})
+"""Without surrounding underscores."""
+_CONTEXT_NAMES: Final = frozenset({"context", "ctx", "r"})
+_RUN_TEXT: Final = re.compile(r"(^|Optional\[|Annotated\[|\| *)['\"]?(\w+\.)*Run\b")
+_LAZY: Final[dict[str, Any]] = (
+    {"annotation_format": import_module("annotationlib").Format.FORWARDREF} if sys.version_info >= (3, 14) else {}
+)
+"""From Python 3.14, reading a signature evaluates unquoted annotations, which may name typing-only imports."""
+
+
+class TaskParameters(NamedTuple):
+    """How a task is called.
+
+    Attributes:
+        arguments: the parameters other than the run.
+        ambiguity: if the first parameter could be either, how it is treated and how to say which; otherwise empty.
+    """
+
+    takes_run: bool
+    arguments: list[inspect.Parameter]
+    ambiguity: str
+
+
+def task_parameters(name: str, function: Function) -> TaskParameters:
+    """Read a task's parameters, and log any ambiguity once. A wrapper that names them all overrides what it wraps.
+
+    Raises TypeError if the run is not the first parameter, or an argument cannot be passed by name.
+    """
+    code = getattr(function, "__code__", None)
+    forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
+    try:
+        parameters = list(inspect.signature(function, follow_wrapped=forwards, **_LAZY).parameters.values())
+    except (ValueError, TypeError) as fault:
+        raise TypeError(f"task {name}: cannot read its signature: {fault}") from fault
+    namespace = getattr(unwrap_function(function), "__globals__", {})
+    takes_run, ambiguity = False, ""
+    if parameters and parameters[0].kind in _POSITIONAL:
+        takes_run, ambiguity = _classify_first(parameters[0], _is_annotated_run(parameters[0], namespace))
+    arguments = parameters[takes_run:]
+    for each in arguments:
+        if each.kind not in _NAMED:
+            raise TypeError(
+                f"task {name}: parameter {each.name} is {each.kind.description}; use named parameters, and"
+                " functools.wraps in decorators"
+            )
+        if not takes_run and _is_annotated_run(each, namespace):
+            raise TypeError(
+                f"task {name}: the run is passed first and without a name, so {each.name} cannot receive it; make it"
+                " the first parameter, or call fencepost.current_run()"
+            )
+    if ambiguity:
+        _warn_once(name, ambiguity)
+    return TaskParameters(takes_run, arguments, ambiguity)
+
+
+def unwrap_function(function: Function) -> Function:
+    """Return the function behind decorators, partials and callable objects."""
+    function = inspect.unwrap(function)
+    if isinstance(function, partial):
+        return unwrap_function(function.func)
+    if inspect.isroutine(function):
+        return function
+    return function.__init__ if isinstance(function, type) else type(function).__call__  # type: ignore[misc]
+
+
+def _classify_first(first: inspect.Parameter, is_annotated_run: bool | None) -> tuple[bool, str]:  # noqa: FBT001 - a fact
+    """Return whether the first parameter receives the run, and a warning if the signature leaves that in doubt."""
+    name, word = first.name, first.name.strip("_")
+    is_required = first.default is first.empty
+    looks_like_argument = is_annotated_run is False or not (is_required or first.default is None)
+    if is_annotated_run or (word in _RUN_NAMES and not looks_like_argument):
+        return True, ""
+    if word in _RUN_NAMES:
+        return True, f"{name} receives the fencepost.Run because of its name; annotate it so, or rename it"
+    if looks_like_argument:
+        return False, ""
+    takes_run = is_required or word in _CONTEXT_NAMES
+    treatment = "receives the fencepost.Run" if takes_run else "is an argument, and does not receive the fencepost.Run"
+    fix = f"write `{name}: fencepost.Run` for the run, or the argument's own type, such as `{name}: int`"
+    return takes_run, f"its first parameter {name} {treatment}; {fix}"
+
+
+def _is_annotated_run(parameter: inspect.Parameter, namespace: dict[str, Any]) -> bool | None:
+    """Return whether the annotation is `Run`, possibly optional; None if there is none or it also admits other types."""
+    if parameter.annotation is parameter.empty:
+        return None
+    try:
+        kind = get_type_hints(SimpleNamespace(__annotations__={"value": parameter.annotation}), namespace)["value"]
+    except Exception:  # noqa: BLE001 - an arbitrary expression, which may name typing-only imports
+        text = str(getattr(parameter.annotation, "__forward_arg__", parameter.annotation))
+        return True if _RUN_TEXT.search(text) else False if "[" in text else None
+    members = get_args(kind) if get_origin(kind) in {Union, UnionType} else (kind,)
+    if any(getattr(each, "__supertype__", each) is Run or Run in getattr(each, "__mro__", ()) for each in members):
+        return True
+    return None if any(map(_may_describe_run, members)) else False
+
+
+def _may_describe_run(kind: Any) -> bool:  # noqa: ANN401 - an annotation
+    """Return whether a type checker could accept a `Run` for a type that does not name it."""
+    if kind is Any or kind is object or isinstance(kind, TypeVar) or getattr(kind, "__value__", None) is Run:
+        return True
+    if not getattr(kind, "_is_protocol", False):
+        return False
+    return any(not each.startswith("_") and hasattr(Run, each) for each in (*vars(kind), *kind.__annotations__))
+
+
+@cache
+def _warn_once(task: str, ambiguity: str) -> None:
+    logging.getLogger("fencepost.tasks").warning("task %s: %s", task, ambiguity)
