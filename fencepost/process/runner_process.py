@@ -62,12 +62,14 @@ from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.refusals import RefusalAuditor
 from fencepost.runner.runner import Runner
+from fencepost.runner.workers.registry import MAX_INSTANCES
 
 if TYPE_CHECKING:
     from fencepost.tls.voter import VoterTls
 
 MAX_MANAGEMENT_BODY_BYTES: Final = 1 << 20
 PROBE_CONNECTIONS: Final = 64  # taken from the reserve of descriptors
+REQUESTS_PER_WORKER: Final = 4  # a held poll, and permits, reports and output in flight
 READY_POLL_S: Final = 0.02
 LEADERLESS_S: Final = 5.0
 GIL_SWITCH_INTERVAL_S: Final = 0.0005
@@ -301,7 +303,8 @@ def _build_listeners(
     """Build, without starting, a listener for each bound socket, with its routes, credentials, limits and TLS."""
     limits = Limits(connections=reserve_listener_connections())
     relayed_limits = dataclasses.replace(limits, requests_per_caller=limits.requests)  # all voters have one credential
-    limits_of = {"cluster": relayed_limits, "probes": Limits(connections=PROBE_CONNECTIONS)}
+    fleet_limits = dataclasses.replace(limits, requests_per_caller=MAX_INSTANCES * REQUESTS_PER_WORKER)
+    limits_of = {"cluster": relayed_limits, "admission": fleet_limits, "probes": Limits(connections=PROBE_CONNECTIONS)}
     contexts = _tls_contexts(config, tls)
     return [
         Listener(
