@@ -78,23 +78,21 @@ class Worker:
     ) -> None:
         """Create the worker for an open ledger, which the caller closes after `run`.
 
-        It fills the slots in `places` with work from `pools` of the kinds in `serves` (None: all). At shutdown it waits
-        for running work, or with `hands_over` leaves work that can outlive it to the next incarnation.
-        Raises ValueError unless the slot count is between 1 and `MAX_SLOTS`.
+        It fills the slots in `places` (1 to `MAX_SLOTS`, or ValueError) with work from `pools` of the kinds in `serves`
+        (None: all). At shutdown it waits for work, or with `hands_over` leaves what outlives it to its successor.
         """
         _check_slot_count(places.total)
         me = _new_incarnation(ledger, randomness)
-        self.incarnation, self._ledger, self._engine, self._timing = me.id, ledger, engine, timing
+        self.incarnation, self._ledger, self._engine, self._timing, self._host = me.id, ledger, engine, timing, host
         self._live, self._occupied, self._in_reserve = dict[Key, ActiveAttempt](), Occupancy(places), set[Key]()
         self._attempt_finished, self._drain_requested = asyncio.Event(), asyncio.Event()
         self.plan, self._signal_age_s = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), 0.0
-        self._hands_over, self._host, self._output_log = hands_over, host, output_log
+        self._hands_over, self._output_log, self._output_retention = hands_over, output_log, output_retention
         self._group: asyncio.TaskGroup | None = None
         self._tasks: set[asyncio.Task[object]] = set()
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
         self._permits = PermitRequests(admission, me, backoff())
         self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=self._delete_files)
-        self._output_retention = output_retention
         self._outputs = OutputSender(ledger, engine, admission, me, pods.refresh_log if pods else None)
         self._adopter = Adopter(engine, ledger) if isinstance(engine, Locator) else None
         self._pods = PodReconciler(pods, ledger, admission, me, clock, timing, self._adopter) if pods else None

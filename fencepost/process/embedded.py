@@ -54,8 +54,7 @@ async def run_embedded(
         fencepost.errors.InputError: the configuration is invalid.
         fencepost.cluster.errors.Unfit: there is no task, a task is invalid, or the data directory is unusable.
     """
-    _require_linux()
-    _add_fallback_handler()
+    _prepare_process()
     settings, scope = _load_settings(Path(config)), stop_scope(hands_over=False)
     clock, randomness = SystemClock(), SystemRandom()
     try:
@@ -105,9 +104,11 @@ async def run_embedded(
         ledger.close(keep_lock=bool(engine.calls))  # while they run, no other incarnation may report them stopped
 
 
-def _require_linux() -> None:
+def _prepare_process() -> None:
+    """Raise Unfit unless this is Linux, and make sure that the log has a handler."""
     if platform.system() != "Linux":
         raise Unfit(f"workers require Linux, but this is {platform.system()}")
+    _add_fallback_handler()
 
 
 def _log_start(settings: WorkerConfig, worker: str, tasks: Iterable[str]) -> None:

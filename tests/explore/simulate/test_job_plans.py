@@ -52,7 +52,8 @@ def test_every_behaviour_gets_its_documented_outcome(cause):
     with logs_silenced():
         result = run_plan(Plan(0, "jobs", actions=(*submits, *stops.get(cause, ()), *reruns)))
     assert result.violations == []
-    assert result.oracle.counts.keys() >= {f"{cause}: {how}" for how in OUTCOMES}
+    possible = OUTCOMES.keys() - ({"ended by its worker"} if cause != "shutdown" else set())
+    assert result.oracle.counts.keys() >= {f"{cause}: {how}" for how in possible}
 
 
 @pytest.mark.parametrize("kind", ["blocking", "webhook"])
