@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, is_reproducible
 from fencepost.runner.checkpoint.tables import coverage, time_jumps
+from fencepost.runner.checkpoint.tables.schedule_health import EXPECTED_MS
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import JOB_PREFIX, MAX_TIMESTAMP_MS, format_timestamp
@@ -37,6 +38,18 @@ _FIRST_RUN: Final = "SELECT MIN(scheduled_for_ms) FROM runs WHERE schedule_id = 
 _REWIND_SCHEDULE: Final = (
     "UPDATE schedules SET watermark_ms = :watermark, pruned_before_ms = MIN(pruned_before_ms, :watermark),"
     " early_spans = :spans, tail_skip_ms = NULL, zone_offsets = NULL, revision = :revision WHERE schedule_id = :id"
+)
+_CLEAR_PROBLEM: Final = "UPDATE schedules SET job_troubled_by = troubled_by, troubled_by = NULL, revision = :revision"
+"""Makes schedules healthy. Their next success still sends `recovered`, which resolves the incident at a receiver."""
+_LAST_SUCCESS: Final = (
+    "(SELECT IFNULL(MAX(scheduled_for_ms), 0) FROM runs WHERE schedule_id = :id AND state = 'Succeeded'"
+    " AND scheduled_for_ms <= :watermark)"
+)
+_CLEAR_MISSED: Final = (
+    f"{_CLEAR_PROBLEM} WHERE schedule_id = :id AND troubled_by = 'missed' AND NOT EXISTS (SELECT 1 FROM skips"
+    f" WHERE schedule_id = :id AND reason = '{run_states.MISSED_WINDOW}' AND first_ms <= :watermark AND last_ms > {_LAST_SUCCESS})"
+    " AND NOT EXISTS (SELECT 1 FROM runs WHERE schedule_id = :id AND state IN ('Skipped', 'Unknown')"
+    f" AND scheduled_for_ms <= :watermark AND scheduled_for_ms > {_LAST_SUCCESS})"
 )
 _NEVER_PERMITTED: Final = "NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND (token IS NOT NULL OR ended_ms IS NULL))"
 _IS_TIMED_JOB: Final = f"(runs.schedule GLOB '{JOB_PREFIX}*' AND NOT {time_jumps.IS_RELATIVE})"
@@ -86,6 +99,11 @@ _MOVE_BACK: Final = (
         f" {_capped('well_ms')} WHERE {NOT_JOB}"
         " AND MAX(anchor_ms, IFNULL(defined_ms, 0), IFNULL(paused_ms, 0), IFNULL(held_ms, 0), IFNULL(well_ms, 0)) > :to"
     ),
+    (
+        f"UPDATE schedules SET overdue_ms = {EXPECTED_MS}, revision = :revision"
+        f" WHERE overdue_ms IS NULL AND deleted_ms IS NULL AND {EXPECTED_MS} > :to"
+    ),
+    f"{_CLEAR_PROBLEM} WHERE troubled_by = 'overdue' AND overdue_ms > :to",
     f"UPDATE credentials SET {_moved('invited_until_ms', 'older_until_ms')}",
     f"UPDATE endpoints SET {_moved('rests_until_ms')}",
     f"UPDATE notices SET {_moved('quiet_until_ms')}",
@@ -169,6 +187,8 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
     encoded = msgspec.json.encode(sorted(spans)).decode() if spans else None
     values = {"id": schedule_id, "watermark": watermark_ms, "spans": encoded, "revision": commit.revision}
     commit.db.execute(_REWIND_SCHEDULE, values)
+    if any(skip.reason == run_states.MISSED_WINDOW for skip in skips):
+        commit.db.execute(_CLEAR_MISSED, values)
     commit.mark_changed(f"schedule:{schedule_id}")
 
 

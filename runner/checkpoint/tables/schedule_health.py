@@ -8,11 +8,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.tables.schedule_lists import page_condition
+from fencepost.runner.checkpoint.tables.schedule_lists import PROBLEM, page_condition
 from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 
-_EXPECTED: Final = (
+EXPECTED_MS: Final = (
     "CASE WHEN enabled AND well_ms IS NOT NULL AND NOT IFNULL(json_extract(spec, '$.shadow'), 0)"
     " THEN well_ms + 1000 * json_extract(spec, '$.expect_s') END"
 )
@@ -26,7 +26,7 @@ _DURATION: Final = (
     " ORDER BY n DESC LIMIT 1"
 )
 _SELECT_HEALTH: Final = (
-    f"SELECT schedule_id, namespace, name, {IS_RULE}, CASE WHEN enabled THEN troubled_by END, {_EXPECTED},"
+    f"SELECT schedule_id, namespace, name, {IS_RULE}, CASE WHEN enabled THEN {PROBLEM} END, {EXPECTED_MS},"
     f" ({_RUN.format('ended_ms', 'Succeeded', 'DESC')}),"
     f" IIF(held_ms IS NULL, ({_RUN.format('not_before_ms', 'Pending', 'ASC')}), NULL),"
     f" ({_DURATION}) FROM schedules"

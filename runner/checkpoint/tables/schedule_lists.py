@@ -20,6 +20,8 @@ Only = Literal["disabled", "troubled"]
 ONLY: Final[tuple[Only, ...]] = get_args(Only)
 
 _ALL: Final = f"deleted_ms IS NULL AND {IS_SCHEDULE}"
+PROBLEM: Final = "IIF(troubled_by = 'untold', 'failed', troubled_by)"
+"""SQL: a schedule's problem as users see it. `untold` is a failure that a new notification rule has yet to report."""
 _FILTERS: Final[dict[Only, str]] = {"disabled": "enabled = 0", "troubled": "troubled_by IS NOT NULL AND enabled = 1"}
 _MATCH: Final = "INSTR(namespace || '/' || name, ?) > 0"
 _SKIPS: Final = (
@@ -92,7 +94,7 @@ def unhealthy(
     namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
     where = f"WHERE troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{namespace_filter} ORDER BY namespace, name LIMIT ?"
     return db.execute(
-        f"SELECT namespace, name, troubled_by, json_extract(spec, '$.target.task') FROM schedules {where}",
+        f"SELECT namespace, name, {PROBLEM}, json_extract(spec, '$.target.task') FROM schedules {where}",
         (*sorted(namespaces or ()), limit),
     ).fetchall()
 

@@ -122,7 +122,7 @@ def schedule_form(
         blocked=blocked,
         last=None if last is None else RunEndForm(last.run_id, last.state.value, _timestamp(last.at_ms)),
         last_success=_timestamp(succeeded[0]) if succeeded else None,
-        troubled_by=cast("ScheduleProblem | None", row.troubled_by),
+        troubled_by=cast("ScheduleProblem | None", "failed" if row.troubled_by == "untold" else row.troubled_by),
         planned_until=_timestamp(row.watermark_ms),
         pruned_until=None if row.pruned_before_ms is None else format_timestamp(row.pruned_before_ms),
         slot_run_id=row.slot_run_id,

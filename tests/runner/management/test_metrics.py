@@ -8,7 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock
-from fencepost.runner.checkpoint.tables import queries, schedule_health
+from fencepost.runner.checkpoint.tables import queries, schedule_health, schedule_lists
 from fencepost.runner.workers.registry import WorkerContact
 from tests.support.live_management import NAME, TICK, change, live_cluster
 from tests.support.management import (
@@ -166,6 +166,15 @@ async def test_a_disabled_or_shadow_schedule_is_never_overdue() -> None:
     voter.db.execute("UPDATE schedules SET well_ms = 1 WHERE name = 'shadow'")
     names = {name.partition("{")[0] for name in await told(voter)}
     assert not {"fencepost_schedule_success_expected_by_timestamp_seconds", "fencepost_schedule_troubled"} & names
+
+
+async def test_a_failure_that_a_new_rule_has_yet_to_report_is_shown_as_failed():
+    voter, _ = cluster()
+    insert_schedule(voter.db, spec(name="failing"))
+    voter.db.execute("UPDATE schedules SET troubled_by = 'untold' WHERE name = 'failing'")
+    (series,) = [name for name in await told(voter) if name.startswith("fencepost_schedule_troubled")]
+    assert ("failed" in series, "untold" in series) == (True, False)
+    assert [by for _, _, by, _ in schedule_lists.unhealthy(voter.db, None, 9)] == ["failed"]
 
 
 async def test_a_tenant_sees_only_its_own_schedules() -> None:

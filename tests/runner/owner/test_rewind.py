@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.timetable import seconds, timestamp
 from tests.explore.simulate.plan import Plan
@@ -71,5 +73,33 @@ def test_an_early_success_does_not_hide_a_later_failure():
         times = [each["at"] for each in upcoming]
         assert shown["scheduled_for"] not in times
         assert timestamp(seconds(shown["scheduled_for"]) + 3_600) in times
+
+    in_cluster(scenario)
+
+
+@pytest.mark.parametrize(("settings", "problem"), [({}, "missed"), ({"expect_s": 40 * DAY_S}, "overdue")])
+def test_a_rewind_clears_a_problem_that_only_the_wrong_time_caused(settings, problem):
+    async def problem_now(cluster):
+        for _ in range(3):
+            cluster.pulse_in(0)
+            await asyncio.sleep(2)
+        _, schedules = await cluster.get("/v1/schedules")
+        return next(each["troubled_by"] for each in schedules if each["name"] == "rare")
+
+    async def scenario(cluster):
+        trigger = {"cron": "0 0 29 2 *"} if settings else {"every_s": 30 * DAY_S}
+        rare = {"namespace": "demo", "name": "rare", "command": {"argv": ["true"]}, **trigger, **settings}
+        await cluster.post("/v1/apply", {"schedules": [rare]})
+        await restart(cluster, 45 * DAY_S)
+        await cluster.post("/v1/clock/accept", {})
+        assert await problem_now(cluster) == problem
+        await restart(cluster, -45 * DAY_S)
+        while not (await cluster.post("/v1/clock/rewind", {}))[1]["finished"]:
+            pass
+        assert await problem_now(cluster) is None
+
+        await restart(cluster, 45 * DAY_S)
+        await cluster.post("/v1/clock/accept", {})
+        assert await problem_now(cluster) == problem, "it is detected again when the time really comes"
 
     in_cluster(scenario)
