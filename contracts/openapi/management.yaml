@@ -1403,6 +1403,14 @@ paths:
         schema:
           type: boolean
           default: false
+      - name: base64_args
+        in: query
+        required: false
+        description: The task arguments that hold bytes as Base64, separated by commas. The request is refused with
+          `base64_not_decoded` if a connected worker would take that text for the bytes.
+        schema:
+          type: string
+          minLength: 1
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key_of_change'
       requestBody:

@@ -317,10 +317,13 @@ class ApplyQuery(Struct, kw_only=True):
     Attributes:
         dry_run: Report the changes without applying them.
         force: Run a past `at` even if another schedule ran the same target at that time.
+        base64_args: The task arguments that hold bytes as Base64, separated by commas. The request is refused with
+            `base64_not_decoded` if a connected worker would take that text for the bytes.
     """
 
     dry_run: bool = False
     force: bool = False
+    base64_args: Text | None = None
 
 
 LIST_WORKERS: Final = ReadRoute("/v1/workers", NoQuery, WorkersForm)

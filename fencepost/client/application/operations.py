@@ -59,6 +59,7 @@ from fencepost.models.schedules import (
 )
 from fencepost.worker.task import interruptible_run
 
+T = TypeVar("T")
 Status = TypeVar("Status", JobForm, ShowForm)
 
 FINISHED: Final = frozenset({"Succeeded", "Failed", "Cancelled", "Quiesced", "Skipped"})
@@ -157,12 +158,10 @@ class Operations:
         }
         call = Change(SUBMIT_JOB.path, JobChanged, body=to_json(with_durations(without_none(body))).encode())
         if base64_args:
-            return _logging_warnings(self._submit_checking_bytes(call, base64_args, options.get("key")))
+            return _logging_warnings(self._change_checking_bytes(call, base64_args, options.get("key")))
         return _logging_warnings(self.retrier.change(call, options.get("key")))
 
-    def _submit_checking_bytes(
-        self, call: Change[JobChanged], base64_args: Sequence[str], key: str | None
-    ) -> Steps[JobChanged]:
+    def _change_checking_bytes(self, call: Change[T], base64_args: Sequence[str], key: str | None) -> Steps[T]:
         """Have the owner check that workers decode these arguments, if it can. Raises TypeError if they do not."""
         try:
             return (yield from self.retrier.change(call.with_query(base64_args=",".join(base64_args)), key))
@@ -225,11 +224,14 @@ class Operations:
         fields = without_none({"namespace": namespace, "name": name, "cron": cron, "every_s": every_s, "call": call})
         if repeated := fields.keys() & settings.keys():
             raise TypeError(f"{min(repeated)} is already set by another argument; remove it")
-        return self.apply({"schedules": [fields | settings]}, key=key)
+        definitions = {"schedules": [fields | settings]}
+        if call is not None and (base64_args := base64_arguments(call["args"])):
+            return self._change_checking_bytes(_apply_call(definitions), base64_args, key)
+        return self.apply(definitions, key=key)
 
     def apply(self, definitions: Mapping[str, object], *, key: str | None = None) -> Steps[Applied]:
         """Create or update several schedules, endpoints and rules atomically, given the body of `POST /v1/apply`."""
-        return self.retrier.change(api.apply(msgspec.Raw(to_json(with_durations(definitions)))), key)
+        return self.retrier.change(_apply_call(definitions), key)
 
     def pause(
         self, schedule: str, *, until: datetime | None = None, hold: bool = False, key: str | None = None
@@ -364,3 +366,7 @@ def _log_once(namespace: str, warning: str) -> None:
     logging.getLogger("fencepost.client").warning(
         "a job submitted to namespace %s cannot start yet: %s", namespace, warning
     )
+
+
+def _apply_call(definitions: Mapping[str, object]) -> Change[Applied]:
+    return api.apply(msgspec.Raw(to_json(with_durations(definitions))))

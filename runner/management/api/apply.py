@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.definitions import ApplyBody, PreviewForm
+from fencepost.models.jobs import BASE64_NOT_DECODED
 from fencepost.runner.calendar import BadExpression, check_timing, timing_of
 from fencepost.runner.checkpoint.apply.endpoints import UNKNOWN_ENDPOINT
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
@@ -30,7 +31,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.dry_run import UNSENT, dry_run
 from fencepost.runner.management.api.permissions import protect_global_rules, require_access
-from fencepost.runner.management.api.replies import refusal_problem
+from fencepost.runner.management.api.replies import TITLES, refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DiagnoseTarget, NewId, Read, Steps
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
@@ -53,6 +54,7 @@ from fencepost.runner.schedule_spec import (
     changed_keys,
     max_lateness_ms,
 )
+from fencepost.runner.workers.fleet import Fleet
 
 SLICE: Final = 50
 """Schedules checked against the stored state between yields to the event loop."""
@@ -86,6 +88,16 @@ def check_request(body: ApplyBody, principal: Principal) -> None:
     for pool in body.pools:
         if pool.limit > MAX_INTEGER:
             raise _invalid(f"pool {pool.name}", f"limit {pool.limit} is too large; the maximum is {MAX_INTEGER}")
+
+
+def require_base64_decoded(fleet: Fleet, task: str, pool: str, namespace: str, base64_args: Collection[str]) -> None:
+    """Raise a 422 if a connected worker would pass one of these Base64 arguments to the task as the bytes themselves."""
+    if misread := fleet.text_bytes_parameters(task, pool, namespace).intersection(base64_args):
+        detail = (
+            f"Task {task} reads the bytes in argument {min(misread)!r} with pydantic, which does not decode Base64;"
+            " import the task and submit it with fencepost.call, or pass the content as a str."
+        )
+        raise Problem(422, TITLES[422], detail, "not_done", code=BASE64_NOT_DECODED)
 
 
 def prepare(

@@ -214,8 +214,9 @@ async def test_work_in_flight_when_the_test_is_cancelled_is_not_repeated():
     assert ((await job.status()).state, charges) == ("Quiesced", [1])
 
 
+@pytest.mark.parametrize("is_scheduled", [True, False])
 @pytest.mark.parametrize("has_imported_task", [True, False])
-def test_bytes_arrive_equal_or_are_refused(client, monkeypatch, has_imported_task):
+def test_bytes_arrive_equal_or_are_refused(client, monkeypatch, has_imported_task, is_scheduled):
     received = []
 
     @fencepost.task("upload")
@@ -223,6 +224,9 @@ def test_bytes_arrive_equal_or_are_refused(client, monkeypatch, has_imported_tas
         received.append(plain + limited)
 
     def submit(name):
+        if is_scheduled:
+            client.put_schedule(f"shop/{name}", task="upload", args={name: b"hello"}, cron="0 0 1 1 *")
+            return client.wait(client.trigger(f"shop/{name}").run_id)
         return client.submit("upload", namespace="shop", id=name, args={name: b"hello"}).wait()
 
     if not has_imported_task:

@@ -12,7 +12,6 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.jobs import (
-    BASE64_NOT_DECODED,
     RESCHEDULE_JOB,
     SCHEDULED,
     SUBMIT_JOB,
@@ -27,6 +26,7 @@ from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
 from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs
 from fencepost.runner.ids import format_timestamp, job_id, job_name
 from fencepost.runner.management.api import parameters
+from fencepost.runner.management.api.apply import require_base64_decoded
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import decode_query, name_parts
 from fencepost.runner.management.api.permissions import may_access, may_read_arguments, require_access
@@ -79,13 +79,7 @@ def _unless_misread(
     """Return a submission; raise a 422 if it is new and a worker would pass Base64 to the task as the bytes themselves."""
     if not isinstance(spec.target, TaskTarget) or jobs.by_name(db, spec.namespace, spec.name) is not None:
         return change
-    task = spec.target.task
-    if misread := fleet.text_bytes_parameters(task, spec.pool, spec.namespace).intersection(base64_args):
-        detail = (
-            f"Task {task} reads the bytes in argument {min(misread)!r} with pydantic, which does not decode Base64;"
-            " import the task and submit it with fencepost.call, or pass the content as a str."
-        )
-        raise Problem(422, TITLES[422], detail, "not_done", code=BASE64_NOT_DECODED)
+    require_base64_decoded(fleet, spec.target.task, spec.pool, spec.namespace, base64_args)
     return change
 
 
