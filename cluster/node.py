@@ -36,6 +36,7 @@ from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import FolderLock, check_identity, read_identity, require_disk
 from fencepost.cluster.storage.disk_space import FreeBytes, free_space_probe
 from fencepost.cluster.storage.raft_db import LogStore
+from fencepost.cluster.storage.retirement import Retirement
 from fencepost.cluster.storage.sqlite import CorruptDatabase
 from fencepost.cluster.storage.wal_flush import Flusher
 
@@ -47,7 +48,9 @@ _log = structlog.get_logger("cluster.node")
 class Node:
     """A voter's asyncio interface: runs its `Replica` and serves proposals and reads. Use it from the loop's thread."""
 
-    def __init__(self, replica: Replica, lock: FolderLock, executor: Executor, clock: Clock) -> None:
+    def __init__(
+        self, replica: Replica, lock: FolderLock, executor: Executor, clock: Clock, data_dir: Path | None = None
+    ) -> None:
         """Take ownership of an open replica, its executor and its directory lock. Most callers want `open()`."""
         self.identity: Final[Identity] = replica.identity
         self._replica, self._lock, self._now_s = replica, lock, clock.mono_s
@@ -59,7 +62,7 @@ class Node:
         self._logged_refused_frames, self._closing = 0, False
         self._awaited_read_index: int | None = None
         self._handshake_rejections: dict[str, str] = {}
-        self._retirement: str | None = None
+        self._retirement = Retirement(data_dir)
 
     @classmethod
     def open(
@@ -118,7 +121,7 @@ class Node:
                     tzdata=tzdata,
                 )
             undo.pop_all()
-        return cls(replica, lock, executor, clock)
+        return cls(replica, lock, executor, clock, data_dir)
 
     async def run(self) -> None:
         """Tick on every event and whenever the replica is due, until `close()` or cancellation.
@@ -222,10 +225,10 @@ class Node:
         self._wake.set()
 
     def record_rejection(self, peer: str, why: str) -> None:
-        """Record why a peer rejected this voter's handshake, for `status()`. A retirement is never cleared."""
+        """Record why a peer rejected this voter's handshake, for `status()`. A retirement is permanent."""
         self._handshake_rejections[peer] = why
         if why.startswith(retired_disk_prefix(self.identity.name)):
-            self._retirement = self._retirement or f"{peer} rejects this voter: {why}"
+            self._retirement.record(f"{peer} rejects this voter: {why}")
 
     # ---- caller interface
 
@@ -335,8 +338,8 @@ class Node:
     def status(self) -> Status:
         """Return this voter's local, non-linearizable view. If it has no links, include any peer's rejection."""
         status = self._replica.status()
-        if self._retirement is not None:
-            return replace(status, trouble=self._retirement, is_retired=True)
+        if self._retirement.reason is not None:
+            return replace(status, trouble=self._retirement.reason, is_retired=True)
         if (
             status.trouble
             or not self._handshake_rejections

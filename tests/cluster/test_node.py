@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cluster.errors import FailStop, NotApplied, NotAppliedReason, OutcomeUnknown, Unfit
+from fencepost.cluster.membership.voting_rights import retired_disk_prefix
 from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Leadership
 from fencepost.cluster.raft import applying
@@ -59,6 +60,18 @@ async def test_status_reports_a_peers_rejection(alone: Node) -> None:
     assert alone.status().trouble is None
     alone.record_rejection("node2", "it is a copy")
     assert alone.status().trouble == "node2 rejects this voter: it is a copy"
+
+
+@pytest.mark.parametrize(("why", "is_retired"), [(f"{retired_disk_prefix('node1')} 5f", True), ("it is a copy", False)])
+async def test_only_a_retirement_survives_a_restart_without_peers(tmp_path, why, is_retired):
+    data_dir = create_data_dir(tmp_path, voters=3)
+    node = open_node(data_dir, voters=3)
+    node.record_rejection("node2", why)
+    await node.close()
+    node = open_node(data_dir, voters=3)
+    status = node.status()
+    await node.close()
+    assert (status.is_retired, why in (status.trouble or "")) == (is_retired, is_retired)
 
 
 async def test_concurrent_proposals_are_answered_in_order(alone: Node) -> None:
