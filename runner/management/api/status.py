@@ -131,7 +131,7 @@ def _blocked_pools(db: sqlite3.Connection) -> Iterator[BlockedPoolForm]:
 def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
     """Return a status form for each worker known to the owner, including its drain time and slot usage."""
     drained = {worker: format_timestamp(since_ms) for worker, since_ms in queries.drained_workers(db).items()}
-    now_ms = queries.head(db).now_ms
+    now_ms, is_time_ahead = queries.head(db).now_ms, owner.clock_state() == "clock_behind"
     return [
         WorkerForm(
             name=each.name,
@@ -147,7 +147,7 @@ def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
             free_bytes=None if left.free_mib is None else left.free_mib << 20,
             free_inodes=left.free_inodes,
             certificate_days=None
-            if left.certificate_ends_ms is None
+            if left.certificate_ends_ms is None or is_time_ahead
             else (left.certificate_ends_ms - now_ms) // DAY_MS,
         )
         for each in owner.workers()
