@@ -1,5 +1,6 @@
 """Schedule definitions as stored in the checkpoint: trigger, time zone, policies and target."""
 
+from collections.abc import Iterator
 from itertools import chain, compress
 from operator import ne
 from types import MappingProxyType
@@ -10,7 +11,7 @@ from msgspec.structs import astuple
 
 from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap
 from fencepost.models.params import Param
-from fencepost.runner.ids import MAX_TIMESTAMP_MS, is_job
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, is_job
 from fencepost.worker.protocol import Endpoint, Target
 from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.kinds import TARGET_KINDS, endpoint_of, kind_of
@@ -284,3 +285,17 @@ def changed_keys(old: ScheduleSpec, new: ScheduleSpec, *, exact: bool = True) ->
         differs[_TARGET] = target_bytes(new.target) != target_bytes(old.target)
     keys = compress(new.__struct_fields__, differs)
     return [_FILE_KEYS.get(key, key) for key in keys if key != "schedule_id"]
+
+
+def last_occurrence_ms(spec: ScheduleSpec) -> int | None:
+    """Return the time after which a schedule has no occurrence; None if it has no end."""
+    return spec.trigger.instants_ms[-1] if isinstance(spec.trigger, At) else spec.end_ms
+
+
+def calendar_ends(spec: ScheduleSpec) -> Iterator[tuple[str, str]]:
+    """Yield the name and last date of each calendar that a schedule excludes and will outlast."""
+    chars, last_ms = len("2026-12-25"), last_occurrence_ms(spec)
+    for calendar in spec.calendars:
+        last_date = max((each.strip()[-chars:] for each in calendar.dates), default=None)
+        if last_date is not None and (last_ms is None or format_timestamp(last_ms)[:chars] > last_date):
+            yield calendar.name, last_date

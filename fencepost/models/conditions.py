@@ -1,10 +1,17 @@
 """Conditions that need an operator, and the measurements behind them."""
 
-from typing import Literal, TypeAlias
+from datetime import date, datetime, timedelta
+from typing import Final, Literal, TypeAlias
 
 from msgspec import Struct
 
 Severity: TypeAlias = Literal["critical", "warning", "info"]
+CALENDAR_WARNING: Final = timedelta(days=30)
+
+
+def is_calendar_ending(last_date: str, now: str) -> bool:
+    """Return whether a calendar's last date is past, or within `CALENDAR_WARNING` of a timestamp."""
+    return date.fromisoformat(last_date) <= datetime.fromisoformat(now).date() + CALENDAR_WARNING
 
 
 class ConditionForm(Struct, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from fencepost.runner.calendar import BadExpression, check_timing, next_run, tim
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.policies import InvalidDefinition
-from fencepost.runner.management.definitions.schedule import spec_of, target_warning
+from fencepost.runner.management.definitions.schedule import calendar_warnings, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 from fencepost.worker.protocol.kinds import endpoint_of
@@ -56,7 +56,9 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
     undefined = [
         f"{name} is not defined in these files; it must exist in the cluster" for name in _undefined_references(body)
     ]
-    return Report(rows, [*expired, *filter(None, map(target_warning, specs)), *undefined])
+    return Report(
+        rows, [*expired, *calendar_warnings(specs, now_ms), *filter(None, map(target_warning, specs)), *undefined]
+    )
 
 
 def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:

@@ -1,33 +1,46 @@
 """IANA time zones from the pinned tzdata package, by name and never by path.
 
-zoneinfo would prefer the host's own files, which differ between voters; the package is the same wherever the lock
-file was installed. A name is looked up in the package's list before anything is opened.
+zoneinfo would prefer the host's own files, however old. They are used only if the installation links to them, as the
+Debian package does, and they are newer. A name is looked up in a list before anything is opened.
 """
 
+import struct
+import sys
+from contextlib import suppress
 from difflib import get_close_matches
 from functools import lru_cache
 from importlib.resources import files
+from io import BytesIO
+from pathlib import Path
 from typing import Final
 from zoneinfo import ZoneInfo
 
+from tzdata import IANA_VERSION
+
 from fencepost.runner.calendar.errors import SHOWN_CHARS, BadExpression, abbreviate
+from fencepost.runner.calendar.host_zones import HostZones, newer_host_zones
 
 REJECTED_ZONES: Final = frozenset({"Factory"})  # the zone of an unconfigured host; it would silently act as UTC
 
 
 @lru_cache(maxsize=1)
+def _host_zones() -> HostZones | None:
+    return newer_host_zones(Path(sys.prefix, "zoneinfo"), IANA_VERSION)
+
+
+@lru_cache(maxsize=1)
 def version() -> str:
-    """Return the version of the package that the time zone data comes from, such as `2025.2` for IANA's 2025b."""
+    """Return the version of the time zone data, such as `2025.2` for IANA's 2025b."""
     from importlib import metadata  # noqa: PLC0415 - slow to import, and commands do not need it
 
-    return metadata.version("tzdata")
+    return host.version if (host := _host_zones()) else metadata.version("tzdata")
 
 
 @lru_cache(maxsize=1)
 def names() -> frozenset[str]:
     """Return every zone name that is accepted, old aliases included."""
     listed = files("tzdata").joinpath("zones").read_text(encoding="utf-8").split()
-    return frozenset(listed) - REJECTED_ZONES
+    return frozenset(listed).union(host.files if (host := _host_zones()) else ()) - REJECTED_ZONES
 
 
 def canonical_name(name: str) -> str:
@@ -46,8 +59,15 @@ def zone(name: str) -> ZoneInfo:
     """Load a zone by its exact name; raises BadExpression, with a suggestion, if it is unknown."""
     if name not in names():
         raise BadExpression("timezone", _unknown_zone_message(name))
-    with files("tzdata").joinpath("zoneinfo", *name.split("/")).open("rb") as rules:
-        return ZoneInfo.from_file(rules, key=name)
+    if (host := _host_zones()) and name in host.files:
+        with suppress(OSError, ValueError, AssertionError, struct.error):
+            if (content := host.files[name].read_bytes()).endswith(b"\n"):  # zoneinfo would never finish the last line
+                return ZoneInfo.from_file(BytesIO(content + b"\n"), key=name)
+    try:
+        with files("tzdata").joinpath("zoneinfo", *name.split("/")).open("rb") as rules:
+            return ZoneInfo.from_file(rules, key=name)
+    except FileNotFoundError:
+        raise BadExpression("timezone", f"the file of timezone {name} is unusable; reinstall tzdata") from None
 
 
 def _unknown_zone_message(name: str) -> str:

@@ -167,6 +167,24 @@ def test_the_console_service_serves_tls_as_documented(host):
     host.run("systemctl disable --now fencepost-console")
 
 
+def test_a_voter_follows_an_update_of_the_systems_time_zone_data(host):
+    def version():
+        return json.loads(host.stdout_of("fencepost status --json") or "{}").get("tzdata")
+
+    host.put(
+        "tzdata.control", b"Package: tzdata\nVersion: 2099c-1\nArchitecture: all\nMaintainer: test\nDescription: test\n"
+    )
+    host.run(
+        "mkdir -p tz/DEBIAN tz/usr/share && cp tzdata.control tz/DEBIAN/control && cp -a /usr/share/zoneinfo tz/usr/share"
+    )
+    host.run("cd tz/usr/share/zoneinfo && sed -i '1s/.*/# version 2099c/' tzdata.zi && cp Asia/Tokyo Europe/Berlin")
+    assert wait_for("the voter", version) != "2099.3"
+    host.run("chmod -R go+rX tz && dpkg-deb -Znone --build tz tz.deb && dpkg --install tz.deb")
+    wait_for("the new version", lambda: version() == "2099.3")
+    host.put("berlin.toml", SCHEDULE.replace('every = "1h"', 'cron = "0 3 * * *"\ntimezone = "Europe/Berlin"').encode())
+    assert "T03:00:00+09:00" in host.stdout_of("fencepost validate berlin.toml")
+
+
 def test_the_voter_unit_has_a_low_systemd_exposure_score(host: Host) -> None:
     """From 0 (safe) to 10; a unit that says nothing of it has 9.6."""
     said = host.run("systemd-analyze security --no-pager fencepost-runner@node1").stdout

@@ -14,9 +14,9 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of
 from fencepost.runner.checkpoint.tables.schema import CONCURRENT, NOT_DELIVERY, NOT_HELD, NOT_JOB
-from fencepost.runner.ids import NOTIFICATION_PREFIX, format_timestamp
+from fencepost.runner.ids import NOTIFICATION_PREFIX
 from fencepost.runner.params import default_target, has_required_params
-from fencepost.runner.schedule_spec import At, ScheduleSpec
+from fencepost.runner.schedule_spec import calendar_ends, last_occurrence_ms
 from fencepost.worker.protocol import Target
 
 MAX_SLICE_BYTES: Final = 1 << 20
@@ -24,7 +24,6 @@ FAILED_STARTS: Final = 3
 """Consecutive attempts that did not start, after which the cause counts as lasting."""
 LOADING_MS: Final = 10_000
 """For this long after its claim, the next such attempt is not taken as a sign of recovery."""
-_DATE_CHARS: Final = len("2026-12-25")
 
 Position = tuple[int, int, str]
 """The source, and the last key read from it."""
@@ -134,24 +133,12 @@ def _schedule(row: Sequence[Any]) -> Waiting | None:
         spec.pool,
         default_target(spec),
         lacks_params=has_required_params(spec),
-        calendar_ends=tuple(_calendar_ends(spec)),
+        calendar_ends=tuple(calendar_ends(spec)),
     )
 
 
-def _calendar_ends(spec: ScheduleSpec) -> Iterator[tuple[str, str]]:
-    for calendar in spec.calendars:
-        last_date = max((each.strip()[-_DATE_CHARS:] for each in calendar.dates), default=None)
-        last_ms = _last_occurrence_ms(spec)
-        if last_date is not None and (last_ms is None or format_timestamp(last_ms)[:_DATE_CHARS] > last_date):
-            yield calendar.name, last_date
-
-
-def _last_occurrence_ms(spec: ScheduleSpec) -> int | None:
-    return spec.trigger.instants_ms[-1] if isinstance(spec.trigger, At) else spec.end_ms
-
-
 def _has_ended(schedule: Schedule) -> bool:
-    last_ms = _last_occurrence_ms(schedule.spec)
+    last_ms = last_occurrence_ms(schedule.spec)
     return schedule.reached_max_runs or (last_ms is not None and last_ms <= schedule.watermark_ms)
 
 

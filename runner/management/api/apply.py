@@ -36,7 +36,7 @@ from fencepost.runner.management.api.request_kinds import Change, DiagnoseTarget
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
-from fencepost.runner.management.definitions.schedule import spec_of, target_warning
+from fencepost.runner.management.definitions.schedule import calendar_warnings, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.fact_text import describe_keys
@@ -141,6 +141,7 @@ def _repeat_warnings(
     """Collect the warnings of `SLICE` schedules that an earlier try applied, and lead to the next slice."""
     pairs = [(each, queries.schedule_named(db, each.namespace, each.name)) for each in specs[:SLICE]]
     found = [*warnings, *_check_targets(pairs, diagnose, may_refuse=False)]
+    found += [each for each in calendar_warnings(specs[:SLICE], queries.head(db).now_ms) if each not in warnings]
     for spec, row in pairs:
         if row is not None and (spec.namespace, spec.name) in edited and _is_unchanged(spec, row):
             found += _past_warnings(spec, row, _applied_past_times(db, row))
@@ -213,6 +214,7 @@ def _check_slice(
     specs, head = op.schedules[start : start + SLICE], queries.head(db)
     pairs = [(each, queries.schedule_named(db, each.namespace, each.name)) for each in specs]
     found = [*warnings, *_check_targets(pairs, diagnose, may_refuse=True)]
+    found += [each for each in calendar_warnings(specs, head.now_ms) if each not in warnings]
     if not (op.force or commit.has(Feature.ONE_SHOT_RUNS_ONCE)) and any(
         check_repeated_one_shot(db, commit.head, *each, bounded=op.bounded) for each in pairs
     ):

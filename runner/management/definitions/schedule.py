@@ -1,13 +1,16 @@
 """Validates a schedule and converts it to its stored form. Voters and the file loader share these checks."""
 
 import math
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 
+from fencepost.models.conditions import is_calendar_ending
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.params import checked_params
 from fencepost.runner.management.definitions.policies import (
     MAX_INTEGER,
@@ -29,7 +32,7 @@ from fencepost.runner.management.definitions.triggers import (
     checked_trigger,
     referenced_calendars,
 )
-from fencepost.runner.schedule_spec import ScheduleSpec
+from fencepost.runner.schedule_spec import ScheduleSpec, calendar_ends, last_occurrence_ms
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
 from fencepost.worker.protocol.kinds import TARGET_KEYS, TARGET_KINDS, kind_of
 from fencepost.worker.protocol.login_sessions import login_session_warning
@@ -191,6 +194,16 @@ def _check_argument(
         raise InvalidDefinition(keys, "an integer exceeds 64 bits; pass it as a string")
     elif isinstance(value, float) and not math.isfinite(value):
         raise InvalidDefinition(keys, f"JSON cannot represent {value}; pass it as a string")
+
+
+def calendar_warnings(specs: Iterable[ScheduleSpec], now_ms: int) -> list[str]:
+    """Return a warning for each calendar that is ending while schedules that exclude it continue."""
+    ends = {end for spec in specs if (last_occurrence_ms(spec) or now_ms) >= now_ms for end in calendar_ends(spec)}
+    return [
+        f"calendar {name} has no dates after {last_date}, so it excludes nothing from then on; add the next dates"
+        for name, last_date in sorted(ends)
+        if is_calendar_ending(last_date, format_timestamp(now_ms))
+    ]
 
 
 def target_warning(spec: ScheduleSpec) -> str | None:

@@ -19,6 +19,13 @@ def schedule(name, *lines, command='shell = "true"'):
     return "\n".join(["[[schedule]]", 'namespace = "ops"', f'name = "{name}"', f"command.{command}", *lines, ""])
 
 
+def excluding(dates, *lines):
+    return (
+        schedule("a", 'cron = "0 3 * * *"', 'exclude = ["calendar:de"]', *lines)
+        + f'[[calendar]]\nname = "de"\ndates = {dates}\n'
+    )
+
+
 def probed_pod(probe):
     containers = f'pod.spec.containers = [{{ name = "job", image = "a", {probe}.grpc.port = 1 }}]'
     return schedule("a", 'every = "1h"').replace('command.shell = "true"', containers)
@@ -31,6 +38,14 @@ def validate(monkeypatch, capsys):
         return main(["validate", "-", *arguments]), *capsys.readouterr()
 
     return run
+
+
+@pytest.mark.parametrize(
+    "text", [excluding(["2020-10-03", "2200-10-03"]), excluding(["2020-10-03"], "end = 2021-01-01T00:00:00Z")]
+)
+def test_a_calendar_is_not_reported_if_it_has_future_dates_or_its_schedule_has_ended(validate, text):
+    code, _, err = validate(text)
+    assert (code, "calendar" in err) == (0, False)
 
 
 def test_valid_files_need_no_configuration(validate, tmp_path):
@@ -54,6 +69,7 @@ def test_valid_files_need_no_configuration(validate, tmp_path):
         (schedule("a", 'every = "1h"', 'pool = "gpu"'), "pool gpu is not defined"),
         (schedule("a", 'every = "1h"', command='argv = ["/bin/backup --full"]'), "single program name"),
         (schedule("a", 'every = "1h"', command='argv = ["pg_dump", ">", "db.sql"]'), "use command.shell"),
+        (excluding(["2020-12-24..2020-12-26", "2020-10-03"]), "calendar de has no dates after 2020-12-26"),
         (probed_pod("livenessProbe"), "ops/a: container job has a livenessProbe"),
         (probed_pod("startupProbe"), "ops/a: container job has a startupProbe"),
     ],

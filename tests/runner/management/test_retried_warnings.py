@@ -77,3 +77,12 @@ async def test_a_retried_job_submission_repeats_its_warning(site):
     key, job = site.key(), {"namespace": "demo", "id": "one", "call": CALL["call"]}
     first, retry = [decoded(await site.owner.ask("POST", "/v1/jobs", job, key=key)) for _ in range(2)]
     assert retry["warnings"] == first["warnings"] != []
+
+
+async def test_an_apply_and_its_retry_warn_once_about_a_calendar_without_future_dates(site):
+    daily = JOB | {"cron": "0 3 * * *", "exclude": ["calendar:de", "calendar:long"]}
+    calendars = [{"name": "de", "dates": ["1970-01-01"]}, {"name": "long", "dates": ["2200-01-01"]}]
+    body, key = {"schedules": [daily | {"name": f"s{n}"} for n in range(SLICE + 1)], "calendars": calendars}, site.key()
+    for _ in range(2):
+        (warning,) = decoded(await site.owner.ask("POST", "/v1/apply", body, key=key))["warnings"]
+        assert warning.startswith("calendar de has no dates after 1970-01-01")
