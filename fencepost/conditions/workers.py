@@ -106,7 +106,8 @@ def _in_contact(status: StatusForm) -> Iterator[WorkerForm]:
     subject="host",
     cause=f"A worker's data directory has less than {LOW_DISK_BYTES >> 20} MiB or {LOW_INODES:,} inodes free. Without"
     " space it accepts no work, and without inodes it loses job output.",
-    next_step="Free space or files on that file system, or enlarge it.",
+    next_step="Free space or files on that file system, or enlarge it. Workers since 0.4.0 evict their old output first,"
+    " so look for other data.",
     notify_after_s=SOON_S,
 )
 def _worker_disk(status: StatusForm) -> Iterator[Finding]:

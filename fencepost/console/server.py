@@ -63,7 +63,7 @@ async def _serve(config: ConsoleConfig) -> None:
             )
             # This reserves three files per connection, which leaves two for its requests to the voters.
             max_connections = min(MAX_CONNECTIONS, reserve_listener_connections())
-            async with ConsoleListener(site.app(), max_connections).serving(socket, config.tls and config.tls.context):
+            async with ConsoleListener(site.app(), max_connections).serving(socket, None if config.tls is None else config.tls.context):
                 on_signal(stopping.set)
                 _log.info("serving", address=local_url(config, port), max_connections=max_connections)
                 await _reload_until(stopping, config.tls)
@@ -71,7 +71,11 @@ async def _serve(config: ConsoleConfig) -> None:
 
 async def _reload_until(stopping: asyncio.Event, tls: CertificateFiles | None) -> None:
     """Check for a renewed certificate periodically and on SIGHUP, until `stopping` is set."""
-    reload = (lambda: None) if tls is None else tls.reload
+
+    def reload() -> None:
+        if tls is not None:
+            tls.reload()
+
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload)
     while not stopping.is_set():
         with suppress(TimeoutError):

@@ -332,7 +332,8 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
             f"its certificate belongs to {others[0]}: install the one for {config.name} (docs/how-to/tls.md)",
         )
     else:
-        yield from check_certificates(facts.certificates)
+        fix = "start the worker, which renews it; if its log shows that this failed, see docs/how-to/tls.md"
+        yield from check_certificates(facts.certificates, fix)
     if voters:
         yield from _check_admission(voters)
     yield from check_pools(facts, nodes)

@@ -56,7 +56,9 @@ def check_open_file_limit(connections: int) -> Check:
     return "limits", "note", f"{few}: raise LimitNOFILE= of its unit, or ulimit -Hn"
 
 
-def check_certificates(certificates: Mapping[str, int]) -> Iterator[Check]:
+def check_certificates(
+    certificates: Mapping[str, int], fix: str = "see docs/how-to/tls.md to replace it"
+) -> Iterator[Check]:
     """Yield a check of each holder's days left, which fails below `CERTIFICATE_WARNING_DAYS`.
 
     A running worker renews its certificate long before that.
@@ -69,7 +71,7 @@ def check_certificates(certificates: Mapping[str, int]) -> Iterator[Check]:
             yield (
                 "certificates",
                 "wrong",
-                f"the certificate of {holder} {ends}: see docs/how-to/tls.md to replace it",
+                f"the certificate of {holder} {ends}: {fix}",
             )
 
 

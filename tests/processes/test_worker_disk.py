@@ -1,11 +1,14 @@
 """What a real worker keeps on its disk: bounded output, and no arguments of pruned runs."""
 
+import os
+import subprocess
 from contextlib import suppress
 
 import pytest
 
 import fencepost
-from tests.support.processes import STABLE_OWNER, Cluster, wait_for
+from tests.support.processes import STABLE_OWNER, Cluster, events, running_cluster, wait_for
+from tests.support.side_effects import RECORD_LAUNCH, command_schedule, launches
 
 pytestmark = pytest.mark.processes
 
@@ -79,3 +82,26 @@ def test_no_file_quotes_the_arguments_of_a_pruned_run(cluster):
         finish(cluster, task, "card-5111", retention=10)
     assert {"out", "err", "ledger.db-wal"} <= set(files_with(cluster, "card-5111"))
     wait_for("the runs to be pruned", lambda: not files_with(cluster, "card-5111"), within_s=180)
+
+
+@pytest.mark.host
+@pytest.mark.timeout(300)
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to mount a small file system")
+@pytest.mark.parametrize(
+    ("size", "cause"), [("size=112m", "low disk space"), ("size=1g,nr_inodes=280", "few free inodes")]
+)
+def test_a_worker_with_default_limits_outlasts_a_small_disk(tmp_path, size, cause):
+    made = Cluster(tmp_path, voters=1).set_timing(**STABLE_OWNER)
+    (data_dir := made.dir / "data" / "worker1").mkdir(parents=True, exist_ok=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"{size},mode=700", "none", data_dir], check=True)
+    script = f"head -c 1000000 /dev/zero | tee /dev/stderr; {RECORD_LAUNCH}"  # ten files, 2 MB
+    try:
+        with running_cluster(tmp_path, made=made) as cluster:
+            cluster.apply("".join(command_schedule(f"chatty{n}", script) for n in range(2)))
+            wait_for("more output than fits", lambda: launches(tmp_path, "chatty0").total() >= 35, within_s=240)
+            (_, first, _), *_ = launches(tmp_path, "chatty0")
+            assert "evicted" in cluster.cli("logs", first).stderr
+            assert [each["why"] for each in events(cluster, "worker", "evicting the oldest job output")] == [cause]
+            assert events(cluster, "worker", "output_not_stored") + events(cluster, "worker", "disk_full") == []
+    finally:
+        subprocess.run(["umount", "--lazy", data_dir], check=True)
