@@ -2,7 +2,6 @@
 
 import shlex
 from collections.abc import Iterator
-from datetime import date, datetime, timedelta
 from functools import cache, partial
 from typing import Final
 
@@ -10,11 +9,10 @@ from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.health import WorkerState
 from fencepost.models.cluster import StatusForm, StrandedForm
-from fencepost.models.conditions import FailingTaskForm
+from fencepost.models.conditions import CALENDAR_WARNING, FailingTaskForm, is_calendar_ending
 from fencepost.models.wording import plural
 
 QUOTA_WARNING: Final = 0.8
-CALENDAR_WARNING: Final = timedelta(days=30)
 
 catalog: Final = Catalog()
 
@@ -238,7 +236,7 @@ def _quota(status: StatusForm) -> Iterator[Finding]:
 )
 def _calendar_ending(status: StatusForm) -> Iterator[Finding]:
     for each in status.survey.calendars if status.survey else ():
-        if date.fromisoformat(each.last_date) <= datetime.fromisoformat(status.now).date() + CALENDAR_WARNING:
+        if is_calendar_ending(each.last_date, status.now):
             cause = (
                 f"Calendar {each.name} has no dates after {each.last_date}, and is excluded by"
                 f" {plural(each.schedules, 'schedule')} in {each.namespace}."

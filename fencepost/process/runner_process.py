@@ -259,7 +259,7 @@ def _served_routes(
     tls: "VoterTls | None",
 ) -> _Served:
     relayed = relay_handler(management, credentials.callers, refusals.note)
-    renewal_route = certificate_route(tls and tls.issue_to_worker, tls.is_from_worker if tls else lambda *_: False)
+    renewal_route = certificate_route(tls)
     scope = scope_route(management.join_config.admission_urls, node.read)
     for_voters = cluster_routes(
         node=node,
