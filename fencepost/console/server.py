@@ -63,7 +63,9 @@ async def _serve(config: ConsoleConfig) -> None:
             )
             # This reserves three files per connection, which leaves two for its requests to the voters.
             max_connections = min(MAX_CONNECTIONS, reserve_listener_connections())
-            async with ConsoleListener(site.app(), max_connections).serving(socket, None if config.tls is None else config.tls.context):
+            async with ConsoleListener(site.app(), max_connections).serving(
+                socket, None if config.tls is None else config.tls.context
+            ):
                 on_signal(stopping.set)
                 _log.info("serving", address=local_url(config, port), max_connections=max_connections)
                 await _reload_until(stopping, config.tls)
