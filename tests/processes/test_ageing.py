@@ -1,7 +1,7 @@
 """Five years of mixed work on small disks, under libfaketime. No operator steps in, and everything levels off.
 
 Every process restarts after each gap, because a running voter distrusts a step of its clock. Each quarter brings a
-deployment, a worker on a fresh directory, and work of every kind. With AGEING_QUICK=1, the voter starts only then,
+deployment, a worker from its original image, and work of every kind. With AGEING_QUICK=1, the voter starts only then,
 which needs `--trust-clock`.
 """
 
@@ -78,6 +78,7 @@ class AgeingCluster(Cluster):
         for name in ("node1", "worker1"):
             move_to_small_disk(self.data / name, mounted, 128)
         (folder / "shop_tasks.py").write_text(TASKS)
+        self._image = {path: path.read_bytes() for path in (self.dir / "credentials").glob("worker2.*")}
 
     def wait_and_start_voter(self, seconds):
         self.shift_s += seconds
@@ -95,6 +96,8 @@ class AgeingCluster(Cluster):
     def work(self, quarter):
         """Deploy, run a mix of work, and wait until the previous quarter's history is gone."""
         shutil.rmtree(self.data / "worker2", ignore_errors=True)
+        for path, content in self._image.items():
+            path.write_bytes(content)
         self.start("worker", "worker2", options=["--tasks", "shop_tasks"])
         path = self.folder / "schedules.toml"
         path.write_text(SCHEDULES.format(quarter=quarter))
@@ -169,9 +172,13 @@ def test_five_years_need_no_operator_repeat_nothing_and_level_off(tmp_path, moun
     assert kinds["job"] == (QUARTERS + 1) * (JOBS + 1) + QUARTERS, "one retry each quarter, and the last is delayed"
     assert min(kinds["report"], kinds["notice"]) >= QUARTERS + 1
 
-    for name, last in history[-1].items():
+    growing = {}
+    for name in history[-1]:
         series = [each.get(name, 0) for each in history]
         early = max(series[SETTLED : SETTLED + 4])
         # Each deployment deletes a schedule, and that event is kept.
         limit = BOUNDED_BY_COUNT.get(name, early * 1.2 + 8 + QUARTERS * name.endswith("/events"))
-        assert min(last, series[-2]) <= limit, f"{name} keeps growing: {series}"
+        print(name, series)  # noqa: T201 - shown on failure
+        if min(series[-2:]) > limit:
+            growing[name] = series
+    assert growing == {}
