@@ -1,6 +1,6 @@
 """Voters whose disks are 70% full are backed up, catch up, and return the space once the history has expired."""
 
-import shutil
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import pytest
@@ -11,7 +11,7 @@ from tests.support.processes import STABLE_OWNER, Cluster, events, running_clust
 
 pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(600)]
 
-DISK_MIB = 200
+DISK_MIB = 250
 
 
 def test_disks_at_70_percent(tmp_path, mounts):  # noqa: F811
@@ -23,8 +23,8 @@ def test_disks_at_70_percent(tmp_path, mounts):  # noqa: F811
         path.write_text(path.read_text().replace('role = "operator"', 'role = "operator"\nrate_limit = 100000'))
     jobs = []
 
-    def used(name):
-        return shutil.disk_usage(disks[name]).used / (DISK_MIB << 20)
+    def used(name, files="*"):
+        return sum(each.stat().st_size for each in disks[name].glob(files)) / (DISK_MIB << 20)
 
     def submit(n):
         options = {"namespace": "shop", "delay": timedelta(days=1), "retention": timedelta(seconds=1)}
@@ -35,16 +35,16 @@ def test_disks_at_70_percent(tmp_path, mounts):  # noqa: F811
 
     with (
         running_cluster(tmp_path, workers=0, made=cluster),
+        ThreadPoolExecutor(10) as threads,
         fencepost.Client.from_config(cluster.dir / "operator.toml") as client,
     ):
         owner = cluster.wait_for_owner()
         away, third = (name for name in cluster.voters if name != owner)
-        while min(used(owner), used(away)) < 0.7:
-            jobs.append(submit(len(jobs)))
+        while min(used(owner, "*.db"), used(away, "*.db")) < 0.7:
+            jobs += threads.map(submit, range(len(jobs), len(jobs) + 20))
         cluster.kill(away)
-        for _ in range(500):  # duplicates, which only push the other voters' logs beyond what they keep
-            submit(0)
-        assert min(used(owner), used(away)) >= 0.68, "the WALs come and go"
+        list(threads.map(submit, [0] * 500))  # duplicates, which only push the logs beyond what they keep
+        assert min(used(owner), used(away)) >= 0.7
 
         backup = cluster.json("backup", "--into", str(tmp_path / "backups"))
         assert cluster.json("backup", "verify", backup["file"])[0]["rows"]["schedules"] == len(jobs)
@@ -53,8 +53,7 @@ def test_disks_at_70_percent(tmp_path, mounts):  # noqa: F811
         wait_for("the snapshot", lambda: events(cluster, away, "snapshot installed"), 120)
         assert events(cluster, away, "deleting the outdated checkpoint.db to make room for a snapshot")
         cluster.kill(third)
-        for job in jobs:
-            job.cancel()
+        list(threads.map(fencepost.Job.cancel, jobs))
         cluster.start(third)
 
         wait_for(
