@@ -20,6 +20,7 @@ from fencepost.client.application.errors import (
     WaitTimeout,
 )
 from fencepost.worker.task import PermanentError, Run, around_task, current_run, detached, process_setup, task
+from fencepost.worker.task_policy import RetryLater
 
 if TYPE_CHECKING:
     from fencepost import testing as testing  # not in `__all__`, which `import *` would load
@@ -43,6 +44,7 @@ __all__ = [
     "PermanentError",
     "QuotaExceeded",
     "Refused",
+    "RetryLater",
     "Run",
     "TaskCall",
     "Unavailable",

@@ -111,6 +111,7 @@ class Retry(Struct, frozen=True):
         factor_milli: backoff multiplier, in thousandths.
         max_ms: maximum delay.
         on_exit_codes: if set, only these exit codes are retried.
+        jitter_ms: the most that is added to each delay.
     """
 
     attempts: Annotated[int, Meta(ge=1)] | None = 1
@@ -118,6 +119,7 @@ class Retry(Struct, frozen=True):
     factor_milli: Annotated[int, Meta(ge=1_000)] = 2_000
     max_ms: Annotated[int, Meta(ge=0)] = 300_000
     on_exit_codes: tuple[int, ...] | None = None
+    jitter_ms: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
 
 
 class CatchUp(Struct, frozen=True):

@@ -52,6 +52,7 @@ class Outcome(Struct, frozen=True):
     output_loss: str = ""
     permanent: bool = False
     host: str = ""
+    retry_in_ms: int | None = None
 
     @property
     def is_interrupted(self) -> bool:

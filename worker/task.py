@@ -1,4 +1,4 @@
-"""The API for task authors. Importing it loads nothing else of Fencepost."""
+"""The API for task authors. Importing it loads no client, worker or third-party package."""
 
 import inspect
 import re
@@ -7,10 +7,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta
 from types import MappingProxyType
 from typing import Any, Final, Literal, TypeVar
 from urllib.parse import unquote
+
+from fencepost.worker.task_policy import build_policy, is_listed, set_policy
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
 
@@ -71,6 +73,7 @@ class Run:
     task: str = ""
     job_id: str | None = None
     _cancelled: StopRequest = field(default_factory=StopRequest, repr=False)
+    _retry_on: Collection[str] | None = field(default=None, repr=False, compare=False)
 
     @property
     def cancelled(self) -> bool:
@@ -114,6 +117,13 @@ def stop_request(run: Run) -> StopRequest:
     return run._cancelled  # noqa: SLF001 - hidden from task authors
 
 
+def may_retry(run: Run, fault: BaseException) -> bool:
+    """Return whether the `retry_on` of a run's call or task lists an exception. Of a group, it must list every part."""
+    if is_listed(fault, run.task, run._retry_on):  # noqa: SLF001 - hidden from task authors
+        return True
+    return isinstance(fault, BaseExceptionGroup) and all(may_retry(run, each) for each in fault.exceptions)
+
+
 Function = Callable[..., object]
 Hook = Callable[[Run], Any]
 H = TypeVar("H", bound=Hook)
@@ -131,7 +141,14 @@ _setups: Final[dict[Function, None]] = {}
 _importers: Final[dict[Callable[[], None], None]] = {}
 
 
-def task(name: str, *, isolation: Literal["process"] | None = None) -> Callable[[F], F]:
+def task(
+    name: str,
+    *,
+    isolation: Literal["process"] | None = None,
+    retry: Mapping[str, object] | None = None,
+    retry_on: type[BaseException] | tuple[type[BaseException], ...] | None = None,
+    timeout: timedelta | float | str | None = None,
+) -> Callable[[F], F]:
     """Register a function under the name that schedules call it by, and return it unchanged.
 
     A first parameter `run: Run` is optional and receives the current attempt. The others are the task's arguments.
@@ -139,14 +156,20 @@ def task(name: str, *, isolation: Literal["process"] | None = None) -> Callable[
     By default an `async def` runs on the worker's event loop and any other function in its own thread. With
     `isolation="process"` each attempt runs in a new process, which can be killed and survives a worker restart.
 
+    Args:
+        retry: default keys of the retry policy, such as `{"attempts": 5, "backoff": 30}`.
+        retry_on: retry only these exceptions and `RetryLater`; by default any confirmed failure is retried.
+        timeout: the default limit on each attempt.
+
     Raises:
-        ValueError: the name or `isolation` is invalid, or another function has the name.
-        TypeError: the function is a generator.
+        ValueError: an argument is invalid, or another function has the name.
+        TypeError: an argument has the wrong type, or the function is a generator.
     """
     if _NAME.fullmatch(name) is None:
         raise ValueError(f"invalid task name {name!r}: use up to 64 lower-case letters, digits, '.', '_' and '-'")
     if isolation not in {None, "process"}:
         raise ValueError(f'task {name}: invalid isolation {isolation!r}; use "process" or leave it out')
+    policy = build_policy(name, retry, retry_on, timeout)
 
     def register(function: F) -> F:
         """Register and return the function; reject a generator or a name used elsewhere."""
@@ -156,6 +179,7 @@ def task(name: str, *, isolation: Literal["process"] | None = None) -> Callable[
         if _location(other) != _location(function):
             raise ValueError(f"two tasks are named {name}: {_location(other)} and {_location(function)}; rename one")
         _tasks[name] = function
+        set_policy(name, policy)
         _isolated.pop(name, None)
         if isolation is not None:
             _isolated[name] = _importing_module()

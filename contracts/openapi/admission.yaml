@@ -1037,6 +1037,11 @@ components:
         permanent:
           description: the failure must not be retried. Before cluster version 3 this is ignored.
           type: boolean
+        retry_in_ms:
+          description: the delay that a task chose instead of the backoff. Before cluster version 4 this is ignored.
+          type: integer
+          minimum: 0
+          maximum: 604800000
     Forfeit:
       description: The same incarnation durably fenced this attempt in its ledger before consuming it.
       type: object
@@ -2074,6 +2079,14 @@ components:
             $ref: '#/components/schemas/Parameter'
           maxItems: 100
           default: []
+        defaults:
+          description: which of `retry` and `timeout` it declares, so that the owner can warn of calls that lack
+            them.
+          type: array
+          items:
+            type: string
+            maxLength: 64
+          maxItems: 16
     TaskTarget:
       description: A Python function to call on a worker that has registered it.
       type: object

@@ -7070,6 +7070,10 @@ components:
           maxItems: 256
           minItems: 1
           default: null
+        jitter_ms:
+          description: maximum random addition to each delay.
+          type: integer
+          minimum: 0
     RevokeCredentialBody:
       description: Body of POST /v1/credentials/revoke; `older` revokes only the token from before the last rotation.
       type: object

@@ -242,4 +242,5 @@ def _describe_retry_policy(retry: RetryBody) -> str:
     attempts = f"{retry.attempts} attempts" if retry.attempts else "until the deadline"
     backoff = f"backoff {retry.backoff_ms / 1_000:g} s, factor {retry.factor:g}, at most {retry.max_ms / 1_000:g} s"
     codes = f"; only after exit codes {', '.join(map(str, retry.on_exit_codes))}" if retry.on_exit_codes else ""
-    return f"{attempts}; {backoff}{codes}"
+    jitter = f", plus up to {retry.jitter_ms / 1_000:g} s of jitter" if retry.jitter_ms else ""
+    return f"{attempts}; {backoff}{jitter}{codes}"

@@ -53,6 +53,7 @@ class RetryBody(Struct, frozen=True, forbid_unknown_fields=True):
         factor: multiplier for each later delay, with at most three decimal places.
         max_ms: maximum delay.
         on_exit_codes: if set, retry only on these exit codes; -N is signal N.
+        jitter_ms: maximum random addition to each delay.
     """
 
     attempts: Annotated[int, Meta(ge=1)] | None = None
@@ -60,6 +61,7 @@ class RetryBody(Struct, frozen=True, forbid_unknown_fields=True):
     factor: int | float = 2
     max_ms: Annotated[int, Meta(ge=0)] = 300_000
     on_exit_codes: Annotated[tuple[int, ...], Meta(min_length=1, max_length=256)] | None = None
+    jitter_ms: Annotated[int, Meta(ge=0)] | UnsetType = UNSET
 
 
 class TriggerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -5,6 +5,7 @@ from collections.abc import Collection, Hashable, Iterator, Sequence
 from typing import Final
 
 from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_POOLS_HINT
+from fencepost.models.definitions import RetryBody
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
@@ -24,6 +25,7 @@ class Fleet:
         self._connected, self._drained = connected, drained
         self._problems: dict[Hashable, TargetProblem | None] = {}
         self._with_choices: dict[str, set[str]] = {}
+        self._defaults: dict[tuple[str, str, str], set[str]] = {}
 
     def diagnose(self, target: Target | None, pool: str, namespace: str) -> TargetProblem | None:
         """Return why some or all workers cannot run a target, or None. Without a target, check only the pool."""
@@ -44,6 +46,26 @@ class Fleet:
             each.tasks[task] for each in self._connected if task in each.tasks and each.serves_scope(pool, namespace)
         }
         return {each.name for form in forms for each in form.parameters if each.text_bytes is True}
+
+    def describe_missed_defaults(self, call: TaskTarget, retry: RetryBody, pool: str, namespace: str) -> str | None:
+        """Return a warning if a job or schedule lacks a default of its task: its author had not imported the task."""
+        unset = [name for name, value in (("retry", retry.attempts), ("timeout", call.timeout_ms)) if value is None]
+        if not unset:
+            return None
+        key = (call.task, pool, namespace)
+        if key not in self._defaults:
+            serving = (
+                each for each in self._connected if call.task in each.tasks and each.serves_scope(pool, namespace)
+            )
+            self._defaults[key] = {name for each in serving for name in each.tasks[call.task].defaults or ()}
+        declared = self._defaults[key] - (set() if retry == RetryBody() else {"retry"})
+        missed = " and ".join(name for name in unset if name in declared)
+        if not missed:
+            return None
+        return (
+            f"the {missed} that task {call.task} declares will not apply; import the task where you submit or apply it"
+            f" (`--tasks MODULE`), or set {missed} there"
+        )
 
     def _requirements(self, target: Target) -> Iterator[Hashable]:
         """Yield everything about a target on which its diagnosis depends."""

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from fencepost import around_task, detached, task
+from fencepost import RetryLater, around_task, detached, task
 
 SETUP_RAN_FIRST = "SETUP_RAN" in os.environ
 if "EXIT_ON_IMPORT" in os.environ:
@@ -165,3 +165,11 @@ def unaware(_run, place: Path, how: str):
     while not received:
         time.sleep(0.01)
     signal.signal(signal.SIGTERM, previous)
+
+
+@task("selective", isolation="process", retry_on=ConnectionError)
+def selective(how: str):
+    """Fail with a "listed" or an "unlisted" exception, a request to retry "later", or a "crash"."""
+    if how == "crash":
+        os.kill(os.getpid(), signal.SIGKILL)
+    raise {"listed": ConnectionError(), "unlisted": ValueError(), "later": RetryLater(7200)}[how]

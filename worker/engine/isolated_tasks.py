@@ -31,6 +31,7 @@ from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
 from fencepost.worker.task import Function, isolated_modules, job_id_of, registered_hooks, registered_setups
+from fencepost.worker.task_policy import MAX_RETRY_IN_MS, policy_of
 
 _SCRIPTS: Final = frozenset({"__main__", "__mp_main__"})
 
@@ -54,6 +55,7 @@ class _StoredResult(msgspec.Struct):
     saw_stop: bool = False
     finished_mono_s: float = float("inf")
     possibly_completed: str = ""
+    retry_in_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_RETRY_IN_MS)] | None = None
 
 
 class _StoredRequest(msgspec.Struct):
@@ -62,6 +64,7 @@ class _StoredRequest(msgspec.Struct):
     task: str = "?"
     job_id: str | None = None
     dropped: str = ""
+    has_retry_on: bool = False
 
 
 def isolated_names(tasks: Mapping[str, Signature]) -> frozenset[str]:
@@ -153,6 +156,8 @@ class IsolatedTaskEngine:
             lock=self._lock,
             job_id=run.job_id,
             dropped=dropped,
+            has_retry_on=policy_of(target.task).retry_on is not None or target.retry_on is not msgspec.UNSET,
+            retry_on=None if target.retry_on is msgspec.UNSET else [*target.retry_on],
         )
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -199,9 +204,7 @@ class IsolatedWork:
 
 def _conclude(record: Record, folder: Path, key: tuple[str, int]) -> Outcome:
     """Return the outcome with any note on dropped fields, and log a failure unless the task's process has."""
-    outcome, request = isolated_outcome(record, folder), _StoredRequest()
-    with suppress(OSError, msgspec.MsgspecError, UnicodeDecodeError):
-        request = msgspec.json.decode((folder / REQUEST).read_bytes(), type=_StoredRequest)
+    outcome, request = isolated_outcome(record, folder), _read_request(folder)
     outcome = replace(outcome, evidence="; ".join(filter(None, (outcome.evidence, request.dropped))))
     if not outcome.succeeded and not ((stored := _read_result(folder)) and stored.logged):
         log_if_failed(task_log.AttemptName(*key, request.task, request.job_id), outcome)
@@ -231,13 +234,23 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
         if has_returned and record.exit_code != 0:
             notes.insert(0, "the function returned, but its tracked work had not finished")
         observed = replace(process, reason="exit", evidence="; ".join(filter(None, notes)))
-        return apply_verdict(observed, "task", *_classify_exit(record.exit_code, cause, has_returned=has_returned))
+        ending, cause = _classify_exit(record.exit_code, cause, has_returned=has_returned)
+        if ending is Ending.FAILED and _read_request(folder).has_retry_on:
+            ending = Ending.PERMANENT
+        return apply_verdict(observed, "task", ending, cause)
     if record.stopped_mono_s is not None and stored.finished_mono_s < record.stopped_mono_s:
         cause = None
     result = Result(stored.succeeded, "; ".join(filter(None, (stored.evidence, *notes))), stored.tail)
-    result = result._replace(possibly_completed=stored.possibly_completed)
+    result = result._replace(possibly_completed=stored.possibly_completed, retry_in_ms=stored.retry_in_ms)
     outcome = task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
     return replace(outcome, output_sizes=process.output_sizes, output_loss=process.output_loss)
+
+
+def _read_request(folder: Path) -> _StoredRequest:
+    try:
+        return msgspec.json.decode((folder / REQUEST).read_bytes(), type=_StoredRequest)
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        return _StoredRequest()
 
 
 def _read_result(folder: Path) -> _StoredResult | None:

@@ -21,6 +21,7 @@ from fencepost.worker.protocol.argument_fit import fit_arguments
 from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.run_parameter import task_parameters, unwrap_function
 from fencepost.worker.task import Function, Run, behind_async_to_sync
+from fencepost.worker.task_policy import policy_of
 
 _PYDANTIC_PACKAGES: Final = frozenset({"pydantic", "pydantic_core", "annotated_types"})
 _RECORD_MARKERS: Final = (
@@ -131,7 +132,7 @@ def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:
             continue
         _log.warning("task %s: its nested types are too large to advertise, so they do not affect routing", name)
         plain = tuple(msgspec.structs.replace(each, types=()) for each in task.form.parameters)
-        built[name] = replace(task, form=TaskForm(name, plain))
+        built[name] = replace(task, form=msgspec.structs.replace(task.form, parameters=plain))
     return MappingProxyType(built)
 
 
@@ -166,8 +167,9 @@ def _build_signature(name: str, function: Function) -> Signature:
         if default is not None:
             defaults[each.name] = default
         described.append(describe_parameter(each.name, decoder.schema, required=required, coerces=decoder.is_pydantic))
+    form = TaskForm(name, tuple(described), policy_of(name).defaults or msgspec.UNSET)
     try:
-        form = msgspec.convert(msgspec.to_builtins(TaskForm(name, tuple(described))), TaskForm)  # as the owner will
+        form = msgspec.convert(msgspec.to_builtins(form), TaskForm)  # as the owner will
     except msgspec.ValidationError as fault:
         raise Unfit(f"task {name}: too many parameters, or a name or choice is too long: {fault}") from fault
     is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))

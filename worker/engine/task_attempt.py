@@ -3,13 +3,16 @@
 import logging
 from datetime import UTC, datetime
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from fencepost.worker.engine import task_log
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.signature import BadArguments, Signature
 from fencepost.worker.engine.task_result import Result, one_line
 from fencepost.worker.outcome import Outcome
-from fencepost.worker.protocol import PERMANENT, Claim, TaskTarget
+from fencepost.worker.protocol import MAX_RETRY_AFTER_MS, PERMANENT, Claim, TaskTarget
 from fencepost.worker.task import Run, job_id_of
 
 
@@ -28,6 +31,7 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
         else datetime.fromtimestamp((now_ms + target.timeout_ms) / 1000, UTC),
         task=target.task,
         job_id=job_id_of(claim.schedule),
+        _retry_on=None if target.retry_on is UNSET else target.retry_on,
     )
 
 
@@ -75,4 +79,7 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
     observed = Outcome(
         succeeded=False, reason=reason, exit_code=None, ended_ms=ended_ms, tail=result.tail, evidence=result.evidence
     )
+    if ending is Ending.FAILED and result.retry_in_ms is not None:
+        at_least_ms = min(result.retry_in_ms, MAX_RETRY_AFTER_MS)  # all that older voters understand
+        observed = replace(observed, retry_in_ms=result.retry_in_ms, retry_after_ms=at_least_ms)
     return apply_verdict(observed, "task", ending, cause)

@@ -129,7 +129,7 @@ def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool)
         tracker.mark_in_flight(and_new_work=True)
         if tracker.possibly_completed():
             request.fails_for = ""  # not known yet, so the engine logs it
-    result = task_result.from_exception(fault, run, exit_succeeds=called)
+    result = task_result.from_exception(fault, run, called=called)
     result = result._replace(gave_up=gave_up and not result.succeeded)
     if not called:
         result = result.with_note("a hook raised this before the task was called")._replace(called=False)

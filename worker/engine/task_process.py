@@ -54,6 +54,8 @@ class Request(TypedDict):
         lock: a file to hold a shared lock on while the task runs (see `ledger.file`).
         job_id: for the worker's log, also after a restart.
         dropped: the worker's note on the argument fields that the task does not declare.
+        has_retry_on: the task or call lists the exceptions to retry, so a failure without one is permanent.
+        retry_on: the call's own list.
     """
 
     task: str
@@ -65,6 +67,8 @@ class Request(TypedDict):
     lock: str | None
     job_id: NotRequired[str | None]
     dropped: NotRequired[str]
+    has_retry_on: NotRequired[bool]
+    retry_on: NotRequired[list[str] | None]
 
 
 class _Call(NamedTuple):
@@ -84,7 +88,7 @@ def main(folder: str) -> NoReturn:
     try:
         call = _load(request, run, Path(folder, UNCALLED))
     except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
-        failure = task_result.from_exception(fault, run, exit_succeeds=False)
+        failure = task_result.from_exception(fault, run, called=False)
         sys.exit(TaskExit(Path(folder), run).finish(failure))
     sys.exit(_call(call, run, Path(folder)))
 
@@ -108,6 +112,7 @@ def _build_run(request: Request) -> Run:
         deadline=None if deadline_ms is None else datetime.fromtimestamp(deadline_ms / 1000, UTC),
         task=request["task"],
         job_id=job_id_of(os.environ["FENCEPOST_SCHEDULE"]),
+        _retry_on=request.get("retry_on"),
     )
 
 

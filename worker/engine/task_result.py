@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from fencepost.worker.engine import task_log
 from fencepost.worker.engine.short_traceback import short_traceback
-from fencepost.worker.task import CURRENT_TRACKER, PermanentError, Run, stop_request
+from fencepost.worker.task import CURRENT_TRACKER, PermanentError, Run, may_retry, stop_request
+from fencepost.worker.task_policy import MAX_RETRY_IN_MS, RetryLater
 
 if TYPE_CHECKING:
     from fencepost.worker.engine.tracking import Tracker
@@ -45,9 +46,10 @@ class Result(NamedTuple):
         tail: the traceback, shortened if necessary.
         called: False only if a hook raised before the function was called.
         logged: the failure is already in the application's log.
-        permanent: it raised `PermanentError`.
+        permanent: it raised `PermanentError`, or an exception that `retry_on` does not list.
         gave_up: it raised after a stop request.
         possibly_completed: names tracked work that was then in flight and did not fail (`tracking.Tracker`).
+        retry_in_ms: the delay of the `RetryLater` that it raised.
     """
 
     succeeded: bool
@@ -58,6 +60,7 @@ class Result(NamedTuple):
     permanent: bool = False
     gave_up: bool = False
     possibly_completed: str = ""
+    retry_in_ms: int | None = None
 
     def with_work_of(self, tracker: "Tracker") -> "Result":
         """Return the result with what is now known of the work that was in flight when the function gave up."""
@@ -94,12 +97,12 @@ def _whole_repr(value: object) -> str | None:
     return None
 
 
-def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True) -> Result:
+def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Result:
     """Return the result of a function that raised, and log the traceback. `sys.exit(0)` is a success.
 
-    Without `exit_succeeds` it is a failure. After a stop request that may be a cancellation, the engine logs instead.
+    Unless the task was `called`, it is a failure. After a stop request that may be a cancellation, the engine logs instead.
     """
-    if exit_succeeds and exit_status(fault) == 0:
+    if called and exit_status(fault) == 0:
         return Result(succeeded=True, evidence="called sys.exit(0)")
     text = summary = describe_exception(fault)
     with suppress(BaseException):
@@ -109,19 +112,38 @@ def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True
     request = stop_request(run)
     evidence = f"was asked to stop, and raised {summary}" if request.is_set else f"raised {summary}"
     is_failure = not request.is_set or bool(request.fails_for)
-    permanent = _is_permanent(fault)
+    members = _members(fault)
+    permanent = any(issubclass(type(each), PermanentError) for each in members)
+    if called and not permanent and not _is_listed(fault, run):
+        permanent, evidence = True, f"{evidence}; not listed in retry_on"
     reason = "permanent" if permanent else request.fails_for or "raised"
     logged = is_failure and task_log.log_failure(run, reason, evidence, fault=fault)
     tail = escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
-    return Result(succeeded=False, evidence=evidence, tail=tail, logged=logged, permanent=permanent)
+    result = Result(succeeded=False, evidence=evidence, tail=tail, logged=logged, permanent=permanent)
+    return result._replace(retry_in_ms=_requested_delay_ms(members)) if called else result
 
 
-def _is_permanent(fault: BaseException) -> bool:
-    """Return whether an exception is a `PermanentError`, or a group that contains one, as a `TaskGroup` raises."""
+def _members(fault: BaseException) -> list[BaseException]:
+    """Return an exception and, if it is a group as a `TaskGroup` raises, all that it contains."""
     with suppress(BaseException):
-        members = fault.exceptions if isinstance(fault, BaseExceptionGroup) else ()
-        return isinstance(fault, PermanentError) or any(map(_is_permanent, members))
+        if isinstance(fault, BaseExceptionGroup):
+            return [fault, *(member for each in fault.exceptions for member in _members(each))]
+    return [fault]
+
+
+def _is_listed(fault: BaseException, run: Run) -> bool:
+    """Return whether `retry_on` allows a retry after an exception, which may run application code to find out."""
+    with suppress(BaseException):
+        return may_retry(run, fault)
     return False
+
+
+def _requested_delay_ms(members: list[BaseException]) -> int | None:
+    """Return the longest delay of any `RetryLater` among the exceptions."""
+    with suppress(BaseException):
+        delays_ms = (each.after_ms for each in members if isinstance(each, RetryLater))
+        return max((min(max(int(each), 0), MAX_RETRY_IN_MS) for each in delays_ms if each is not None), default=None)
+    return None
 
 
 def exit_status(fault: BaseException) -> int:

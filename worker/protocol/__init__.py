@@ -35,6 +35,7 @@ from fencepost.worker.protocol.targets import TaskTarget as TaskTarget
 from fencepost.worker.protocol.targets import Value as Value
 from fencepost.worker.protocol.targets import WebhookTarget as WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.task_policy import MAX_RETRY_IN_MS
 
 VERSION: Final = 1
 MAX_ITEMS: Final = 1_000
@@ -281,6 +282,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
         http_status: webhook response status; None without a response.
         retry_after_ms: delay requested by the response, at most `MAX_RETRY_AFTER_MS`.
         permanent: the failure must not be retried. Before cluster version 3 this is ignored.
+        retry_in_ms: the delay that a task chose instead of the backoff. Before cluster version 4 this is ignored.
     """
 
     succeeded: bool
@@ -292,6 +294,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     http_status: Annotated[int, Meta(ge=0, le=999)] | None = None
     retry_after_ms: Annotated[int, Meta(ge=0, le=MAX_RETRY_AFTER_MS)] | None = None
     permanent: bool | UnsetType = UNSET
+    retry_in_ms: Annotated[int, Meta(ge=0, le=MAX_RETRY_IN_MS)] | UnsetType = UNSET
 
 
 WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]

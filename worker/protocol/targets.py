@@ -77,6 +77,9 @@ def method_of(target: WebhookTarget) -> str:
     return "POST" if target.method is UNSET else target.method
 
 
+ClassName = Annotated[str, Meta(max_length=256, pattern=r"^[^\s.]+(\.[^\s.]+)*\Z")]
+
+
 class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="task"):
     """A Python function to call on a worker that has registered it.
 
@@ -84,11 +87,13 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
         task: the name that `@task` gives to the function.
         args: its arguments by name, as JSON.
         timeout_ms: how long it may run, milliseconds, or None for no limit.
+        retry_on: replaces the task's list of exceptions to retry, such as `OSError` or `requests.Timeout`.
     """
 
     task: Name
     args: dict[str, Any] = {}
     timeout_ms: Ordinal | None = None
+    retry_on: Annotated[tuple[ClassName, ...], Meta(max_length=64)] | UnsetType = UNSET
 
 
 class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="remote"):

@@ -72,7 +72,12 @@ class Parameter(Struct, frozen=True):
 
 
 class TaskForm(Struct, frozen=True, cache_hash=True):
-    """A registered task: its name and parameters, excluding the run context."""
+    """A registered task: its name and parameters, excluding the run context.
+
+    Attributes:
+        defaults: which of `retry` and `timeout` it declares, so that the owner can warn of calls that lack them.
+    """
 
     name: Name
     parameters: Annotated[tuple[Parameter, ...], Meta(max_length=MAX_PARAMETERS)] = ()
+    defaults: Annotated[tuple[Name, ...], Meta(max_length=16)] | UnsetType = UNSET

@@ -1,16 +1,19 @@
 """Converts Python arguments to their API form. Invalid ones raise TypeError or ValueError before anything is sent."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final, TypeAlias
 
 from fencepost.client.application.task_arguments import encode_arguments
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import to_json
+from fencepost.worker.task_policy import exception_names
 
 Duration: TypeAlias = timedelta | float
 """A timedelta or a number of seconds."""
+RetryOn: TypeAlias = type[BaseException] | Sequence[type[BaseException] | str]
+"""Exception classes, or their qualified names."""
 
 _UNITS_PER_SECOND: Final = {
     **dict.fromkeys(("backoff", "jitter", "max", "timeout"), 1_000),
@@ -88,6 +91,11 @@ def to_webhook_body(body: object) -> str:
         return str(body, "utf-8")
     except UnicodeDecodeError:
         raise ValueError("body is not valid UTF-8; encode binary data as text, such as Base64") from None
+
+
+def to_retry_on(retry_on: object) -> dict[str, object]:
+    """Return the `retry_on` key of a task target, or nothing for None."""
+    return {} if retry_on is None else {"retry_on": exception_names(retry_on)}
 
 
 def to_call(task: object, args: object) -> dict[str, object]:

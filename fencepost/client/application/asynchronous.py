@@ -41,7 +41,7 @@ class AsyncJob:
 
     Attributes:
         created: the submission that returned this handle created the job, rather than finding it.
-        warnings: why no worker could start the job when it was created.
+        warnings: why no worker could start the job when it was created, and defaults of its task that it lacks.
         state: as of that submission; None for a handle from `job`. `status` fetches the current one.
         at: the due time in RFC 3339, likewise. Submitting an existing job again does not change it.
         _existed: a submission returned this handle, so a missing job may have run.

@@ -14,8 +14,10 @@ import msgspec
 from fencepost.client import api
 from fencepost.client.application.arguments import (
     Duration,
+    RetryOn,
     split_name,
     to_call,
+    to_retry_on,
     to_seconds,
     to_timestamp,
     to_webhook_body,
@@ -58,6 +60,7 @@ from fencepost.models.schedules import (
     Triggered,
 )
 from fencepost.worker.task import interruptible_run
+from fencepost.worker.task_policy import policy_of, with_task_defaults
 
 T = TypeVar("T")
 Status = TypeVar("Status", JobForm, ShowForm)
@@ -76,7 +79,7 @@ class JobOptions(TypedDict):
         delay: time until the job is due; alternatively `at`. By default it is due now.
         deadline: how long after its due time a task may start or a webhook is retried.
         retention: how long the finished job is kept and its `id` deduplicated.
-        retry: the retry policy for confirmed failures, such as `{"attempts": 3}`.
+        retry: the retry policy for confirmed failures, such as `{"attempts": 3}`. Its keys override the task's.
         key: the idempotency key of an earlier call to repeat.
     """
 
@@ -103,12 +106,13 @@ class Operations:
         *,
         args: Mapping[str, object] | None = None,
         run_timeout: Duration | None = None,
+        retry_on: RetryOn | None = None,
         on_unknown: Literal["hold", "prove", "release"] | None = None,
         **options: Unpack[JobOptions],
     ) -> Steps[JobChanged]:
         """Call a task once, now or later. The same `id` returns the same job; a different call raises `Conflict`."""
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
-        call = to_call(task, args) | {"timeout_ms": timeout_ms}
+        call = to_call(task, args) | {"timeout_ms": timeout_ms} | to_retry_on(retry_on)
         submission = self._submit({"call": call, "on_unknown": on_unknown}, options, base64_arguments(call["args"]))
         return self._accept_equal_job(submission, call, options)
 
@@ -128,7 +132,9 @@ class Operations:
                 job = yield from self.job_status(options["namespace"], options["id"])
             except Refused:
                 raise conflict from None
-            if job.call is None or not equals_json(call, msgspec.structs.asdict(job.call)):
+            if job.call is not None and call["timeout_ms"] is None and policy_of(call["task"]).timeout:
+                call = {**call, "timeout_ms": job.call.timeout_ms}  # the task's default may have changed since
+            if job.call is None or not equals_json(call, _set_fields(job.call)):
                 raise
         found = {name: getattr(job, name) for name in ("namespace", "id", "state", "run_id", "at")}
         return JobChanged(**found, created=False, again=False)
@@ -156,7 +162,8 @@ class Operations:
             "deadline_s": to_whole_units("deadline", options.get("deadline")),
             "retention_s": to_whole_units("retention", options.get("retention")),
         }
-        call = Change(SUBMIT_JOB.path, JobChanged, body=to_json(with_durations(without_none(body))).encode())
+        encoded = to_json(with_durations(with_task_defaults(without_none(body))))
+        call = Change(SUBMIT_JOB.path, JobChanged, body=encoded.encode())
         if base64_args:
             return _logging_warnings(self._change_checking_bytes(call, base64_args, options.get("key")))
         return _logging_warnings(self.retrier.change(call, options.get("key")))
@@ -205,6 +212,7 @@ class Operations:
         task: TaskCall | str | None = None,
         args: Mapping[str, object] | None = None,
         run_timeout: Duration | None = None,
+        retry_on: RetryOn | None = None,
         cron: str | None = None,
         every: Duration | None = None,
         key: str | None = None,
@@ -217,9 +225,11 @@ class Operations:
         """
         if task is None and (args is not None or run_timeout is not None):
             raise TypeError(f"{'run_timeout' if args is None else 'args'} requires task")
+        if task is None and retry_on is not None:
+            raise TypeError("retry_on requires task")
         namespace, name = split_name(schedule)
         timeout = without_none({"timeout_ms": to_whole_units("run_timeout", run_timeout, per_second=1_000)})
-        call = None if task is None else to_call(task, args) | timeout
+        call = None if task is None else to_call(task, args) | timeout | to_retry_on(retry_on)
         every_s = to_whole_units("every", every)
         fields = without_none({"namespace": namespace, "name": name, "cron": cron, "every_s": every_s, "call": call})
         if repeated := fields.keys() & settings.keys():
@@ -354,6 +364,11 @@ class Operations:
         return list(page.value), page.next_page
 
 
+def _set_fields(struct: msgspec.Struct) -> dict[str, object]:
+    fields = msgspec.structs.asdict(struct).items()
+    return {name: list(each) if isinstance(each, tuple) else each for name, each in fields if each is not msgspec.UNSET}
+
+
 def _logging_warnings(submission: Steps[JobChanged]) -> Steps[JobChanged]:
     job = yield from submission
     for warning in job.warnings or ():
@@ -363,10 +378,10 @@ def _logging_warnings(submission: Steps[JobChanged]) -> Steps[JobChanged]:
 
 @lru_cache(maxsize=128)  # a batch of jobs has the same warning for each
 def _log_once(namespace: str, warning: str) -> None:
-    logging.getLogger("fencepost.client").warning(
-        "a job submitted to namespace %s cannot start yet: %s", namespace, warning
-    )
+    logging.getLogger("fencepost.client").warning("a job submitted to namespace %s: %s", namespace, warning)
 
 
 def _apply_call(definitions: Mapping[str, object]) -> Change[Applied]:
+    if isinstance(schedules := definitions.get("schedules"), list | tuple):
+        definitions = {**definitions, "schedules": [with_task_defaults(each) for each in schedules]}
     return api.apply(msgspec.Raw(to_json(with_durations(definitions))))

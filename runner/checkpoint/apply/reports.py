@@ -33,6 +33,7 @@ from fencepost.runner.checkpoint.states.attempt_guards import is_from_its_ledger
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.evidence import report_fact
 from fencepost.runner.checkpoint.states.former_holders import former_workers
+from fencepost.runner.checkpoint.states.retry_backoff import RequestedDelay
 from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp
@@ -156,7 +157,7 @@ def _store_reported(
 ) -> None:
     """Store the attempt; if its status changed, update the run and, for a finished delivery, endpoint health.
 
-    A retry waits at least the `retry_after_ms` of the report.
+    A retry waits at least the `retry_after_ms` of the report. Its `retry_in_ms` replaces the backoff.
     """
     attempt = find_attempt(history.attempts, reported.n)
     assert attempt is not None, "it was read a moment ago"
@@ -168,7 +169,8 @@ def _store_reported(
     is_delivery = run.is_delivery
     honours_retry_after = is_delivery or commit.has(Feature.REMOTE_RETRY_AFTER)  # version 1 ignores it for remote jobs
     retry_after_ms = report.retry_after_ms if isinstance(report, Finish) and honours_retry_after else None
-    write_transition(commit, run, history, after, cause, min_retry_delay_ms=retry_after_ms or 0)
+    chosen_ms = report.retry_in_ms if isinstance(report, Finish) and report.retry_in_ms is not UNSET else None
+    write_transition(commit, run, history, after, cause, requested=RequestedDelay(retry_after_ms or 0, chosen_ms))
     if is_delivery and isinstance(report, Finish):
         endpoints.record_delivery_result(commit, run, reported)
     if reported.reason == NOT_STARTED and status.state is RunState.PENDING and commit.has(Feature.BOUNDED_ATTEMPTS):

@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
-from fencepost.runner.checkpoint.states.retry_backoff import retry_delay_ms
+from fencepost.runner.checkpoint.states.retry_backoff import NO_REQUEST, RequestedDelay, retry_delay_ms
 from fencepost.runner.checkpoint.states.run import RunHistory, RunStatus
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -48,7 +48,13 @@ def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
 
 
 def write_transition(
-    commit: Commit, run: Run, before: RunHistory, after: RunHistory, cause: Cause, *, min_retry_delay_ms: int = 0
+    commit: Commit,
+    run: Run,
+    before: RunHistory,
+    after: RunHistory,
+    cause: Cause,
+    *,
+    requested: RequestedDelay = NO_REQUEST,
 ) -> RunStatus:
     """Store a run's attempts, row, audit events and slot holder, notify matching rules, and return its new status.
 
@@ -56,7 +62,7 @@ def write_transition(
     A retry gets its backoff, and a finished scheduled run is queued in `commit` to trigger its dependants.
 
     Args:
-        min_retry_delay_ms: minimum delay before a retry.
+        requested: what the failed work asked of the delay before a retry.
     """
     status = run_states.derive_status(after)
     new_state = None if status.state is run.state else status.state.value
@@ -66,7 +72,7 @@ def write_transition(
         earlier = before.attempts[index] if index < known else None
         if attempt != earlier:
             is_audited |= put_attempt(commit, earlier, attempt, cause, new_state)
-    _put_run(commit, run, after, status, min_retry_delay_ms)
+    _put_run(commit, run, after, status, requested)
     if new_state is not None and not is_audited:
         commit.audit(cause, run_id=run.run_id, from_state=run.state.value, to_state=new_state)
     return status
@@ -94,11 +100,11 @@ def pass_slot_to_next_run(commit: Commit, schedule_id: str) -> None:
     commit.set_slot_holder(schedule_id, commit.cache.next_queued_run(schedule_id))
 
 
-def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, min_retry_delay_ms: int) -> None:
+def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, requested: RequestedDelay) -> None:
     """Store the run's status and retry delay; as needed, notify, queue it for dependants and pass its slot on."""
     not_before_ms = run.not_before_ms
     if status.state is _PENDING and run.state is not _PENDING:
-        delay_ms = max(retry_delay_ms(run, history.attempts), min_retry_delay_ms)
+        delay_ms = retry_delay_ms(run, history.attempts, requested)
         not_before_ms = max(not_before_ms, commit.now_ms + delay_ms)
     ended = run_states.is_finished_or_released(history, status)
     keeps_end_time = (run.state in run_states.TERMINAL) == (status.state in run_states.TERMINAL)

@@ -131,3 +131,5 @@ class Feature(Enum):
     """A submission carries its namespace's quota."""
     EVENTS_EXPIRE = 4
     """Audit events that belong to no run are pruned, unless a decision depends on them."""
+    TASK_RETRIES = 4
+    """A retry policy can have jitter, a task can choose its retry delay, and a call can list the exceptions to retry."""

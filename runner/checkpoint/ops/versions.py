@@ -40,9 +40,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Trigger,
     WorkStranded,
 )
-from fencepost.runner.schedule_spec import CONDITION, STRANDED, Manual, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import CONDITION, STRANDED, Manual, OnNews, Retry, ScheduleSpec
 from fencepost.worker.protocol import AnyReport, ConfirmStopped, Finish, Interruption, Quiet
-from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
+from fencepost.worker.protocol.targets import PodTarget, TaskTarget, WebhookTarget
 
 FIRST_VERSION: Final = 1
 
@@ -96,6 +96,9 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (CancelJob, "only_pending"): Feature.CANCEL_JOB_IF_PENDING,
     (ClaimOp, "host"): Feature.HOSTS,
     **{(report, "host"): Feature.HOSTS for report in get_args(AnyReport)},
+    (Finish, "retry_in_ms"): Feature.TASK_RETRIES,
+    (TaskTarget, "retry_on"): Feature.TASK_RETRIES,
+    (Retry, "jitter_ms"): Feature.TASK_RETRIES,
     AdoptOp: Feature.ADOPTION,
     AttestHostOp: Feature.HOSTS,
 }
@@ -123,6 +126,8 @@ def downgrade(op: Op, version: int) -> Op:
         op = replace(op, **{name: UNSET})
     if type(op) is ReportOp and type(op.report) is Finish and not Feature.PERMANENT_FAILURES.is_in(version):
         op = replace(op, report=replace(op.report, permanent=UNSET))
+    if type(op) is ReportOp and type(op.report) is Finish and not Feature.TASK_RETRIES.is_in(version):
+        op = replace(op, report=replace(op.report, retry_in_ms=UNSET))
     if type(op) is ReportOp and not Feature.HOSTS.is_in(version):
         op = replace(op, report=replace(op.report, host=UNSET))
     match None if Feature.STORED_FACTS.is_in(version) else op:

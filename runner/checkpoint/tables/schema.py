@@ -107,7 +107,7 @@ CREATE TABLE runs (
     cancelled INTEGER NOT NULL, closed INTEGER NOT NULL,
     beside INTEGER NOT NULL, apart INTEGER NOT NULL DEFAULT 0, caught_up TEXT,
     created_ms INTEGER NOT NULL, ended_ms INTEGER, revision INTEGER NOT NULL,
-    backlog TEXT,
+    backlog TEXT, retry_jitter_ms INTEGER,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 

@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Callable, Collection, Container, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from itertools import count
@@ -115,7 +115,7 @@ def prepare(
     op = yield from _validate(body)
     op = replace(op, bounded=principal.namespaces is not None, force=force or UNSET)
     finish = partial(_preview, principal) if is_dry_run else _change
-    return _slice_read(op, 0, (), finish)
+    return Read(lambda _, fleet: _slice_read(op, 0, _missed_defaults(body, fleet), finish), needs_fleet=True)
 
 
 def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:
@@ -128,7 +128,30 @@ def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:
         return _change(_EMPTY, [])
     outcomes = stored.detail.get("schedules", ())
     edited = {(each["namespace"], each["name"]) for each in outcomes if each["outcome"] != "unchanged"}
-    return Read(partial(_repeat_warnings, specs=op.schedules, edited=edited, warnings=()), needs_diagnosis=True)
+
+    def repeat(_: sqlite3.Connection, fleet: Fleet) -> Read:
+        query = partial(_repeat_warnings, specs=op.schedules, edited=edited, warnings=_missed_defaults(body, fleet))
+        return Read(query, needs_diagnosis=True)
+
+    return Read(repeat, needs_fleet=True)
+
+
+def _missed_defaults(body: ApplyBody, fleet: Fleet) -> list[str]:
+    """Return warnings about schedules that lack the `retry` or `timeout` that their task declares."""
+    affected = defaultdict[str, list[str]](list)
+    for each in body.schedules:
+        if each.call and (message := fleet.describe_missed_defaults(each.call, each.retry, each.pool, each.namespace)):
+            affected[message].append(f"{each.namespace}/{each.name}")
+    return _grouped_warnings(affected)
+
+
+def _grouped_warnings(affected: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return a warning for each schedule that has a message, or one for all of them if they are many."""
+    return [
+        f"{name}: {message}"
+        for message, names in affected.items()
+        for name in (names if len(names) <= _MAX_REPEATED else [f"{names[0]} and {len(names) - 1} more"])
+    ]
 
 
 def _repeat_warnings(
@@ -319,12 +342,7 @@ def _check_targets(
             message = f"call: {problem.message}; first deploy a worker that accepts these arguments"
             raise _invalid(f"schedule {_full_name(spec)}", message)
         affected[describe_problem(problem)].append(_full_name(spec))
-    warnings = [
-        f"{name}: {message}"
-        for message, names in affected.items()
-        for name in (names if len(names) <= _MAX_REPEATED else [f"{names[0]} and {len(names) - 1} more"])
-    ]
-    return [*warnings, *filter(None, (target_warning(spec) for spec, _ in pairs))]
+    return [*_grouped_warnings(affected), *filter(None, (target_warning(spec) for spec, _ in pairs))]
 
 
 def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) -> None:

@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.ports import JoinConfig, Voter
+from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import Target
 
@@ -76,7 +77,7 @@ class Change:
     extra_fields: Mapping[str, object] = field(default_factory=dict)
     join_fields: Callable[[JoinConfig], Mapping[str, object]] = lambda _: {}
     result_fields: Callable[[Mapping[str, Any]], Mapping[str, object]] = lambda _: {}
-    warnings: Callable[[Mapping[str, Any], DiagnoseTarget], list[str]] | None = None
+    warnings: Callable[[Mapping[str, Any], Fleet], list[str]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

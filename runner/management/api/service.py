@@ -256,7 +256,7 @@ class Management:
             raise outcome_unknown("Leadership was lost while the change was pending") from error
         log.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
         fields = {**change.extra_fields, **change.result_fields(result.detail), **join_fields}
-        if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet().diagnose)):
+        if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
             fields["warnings"] = warnings
         return result_reply(result, model, fields)
 

@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.models.common import Overlap
 from fencepost.models.definitions import CatchUpBody, RetryBody
 from fencepost.runner.checkpoint.limits import MAX_BACKOFF_MS, MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
@@ -54,7 +56,10 @@ def checked_retry(body: RetryBody, *, is_webhook: bool = False, has_exit_code: b
         )
     if body.on_exit_codes is not None and not has_exit_code:
         raise InvalidDefinition(("retry", "on_exit_codes"), "only a command has an exit code; leave it out")
-    return Retry(attempts, body.backoff_ms, factor_milli, body.max_ms, _checked_exit_codes(body.on_exit_codes))
+    if (body.jitter_ms or 0) > MAX_JITTER_MS:
+        raise InvalidDefinition(("retry", "jitter_ms"), f"{body.jitter_ms} ms is out of range; use 0 s to 24 h")
+    exit_codes = _checked_exit_codes(body.on_exit_codes)
+    return Retry(attempts, body.backoff_ms, factor_milli, body.max_ms, exit_codes, body.jitter_ms or UNSET)
 
 
 def checked_retention(retention_s: int) -> int:

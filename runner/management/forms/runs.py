@@ -159,7 +159,10 @@ def _stored_retry_policy(run: Run) -> RetryBody:
     """Return the retry policy stored on the run, in its API form."""
     codes = retried_exit_codes(run)
     kept = None if codes is None else tuple(sorted(codes))
-    return retry_body(Retry(run.attempts_allowed, run.backoff_ms, run.factor_milli, run.max_backoff_ms, kept))
+    jitter_ms = run.retry_jitter_ms or UNSET
+    return retry_body(
+        Retry(run.attempts_allowed, run.backoff_ms, run.factor_milli, run.max_backoff_ms, kept, jitter_ms)
+    )
 
 
 def _run_fields(run: Run, timezone: str) -> _RunFields:

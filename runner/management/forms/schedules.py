@@ -75,7 +75,7 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
 def retry_body(policy: Retry) -> RetryBody:
     """Convert a stored retry policy back to its apply body."""
     factor = policy.factor_milli / 1_000
-    return RetryBody(policy.attempts, policy.backoff_ms, factor, policy.max_ms, policy.on_exit_codes)
+    return RetryBody(policy.attempts, policy.backoff_ms, factor, policy.max_ms, policy.on_exit_codes, policy.jitter_ms)
 
 
 def schedule_form(

@@ -309,3 +309,12 @@ async def test_a_marker_that_reappears_after_a_reboot_is_no_proof(folder):
     for boot_id, reason in (("an earlier boot", "exit"), (host.boot_id(), "not_started")):
         (directory / "uncalled").write_text(boot_id)
         assert engine(folder).late_outcome(ref).reason == reason
+
+
+@pytest.mark.parametrize(
+    ("how", "permanent", "retry_in_ms"),
+    [("listed", False, None), ("later", False, 7_200_000), ("unlisted", True, None), ("crash", True, None)],
+)
+async def test_retry_on_and_retry_later_cross_the_process_boundary(folder, how, permanent, retry_in_ms):
+    outcome = await run(folder, "selective", how=how)
+    assert (outcome.succeeded, outcome.permanent, outcome.retry_in_ms) == (False, permanent, retry_in_ms)

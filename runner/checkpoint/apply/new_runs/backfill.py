@@ -43,7 +43,7 @@ IN_SHADOW: Final = "in_shadow"
 
 _DEFINITION: Final = (
     *("schedule_revision", "pool", "digest", "needs", "endpoint", "attempts_allowed", "backoff_ms", "factor_milli"),
-    *("max_backoff_ms", "on_exit_codes", "on_unknown"),
+    *("max_backoff_ms", "on_exit_codes", "on_unknown", "retry_jitter_ms"),
 )
 """The columns that a run copies from its schedule."""
 _REDEFINE: Final = f"UPDATE runs SET {', '.join(f'{name} = ?' for name in _DEFINITION)} WHERE run_id = ?"  # noqa: S608 -- constants

@@ -98,6 +98,7 @@ def _build_run(
         backoff_ms=retry.backoff_ms,
         factor_milli=retry.factor_milli,
         max_backoff_ms=retry.max_ms,
+        retry_jitter_ms=retry.jitter_ms or None,
         on_exit_codes=None if retry.on_exit_codes is None else ",".join(map(str, retry.on_exit_codes)),
         on_unknown=spec.on_unknown,
         not_before_ms=at_ms if placement.start_ms is None else placement.start_ms,

@@ -65,7 +65,7 @@ def post_job(request: Request) -> ParsedRequest:
     bounded = request.principal.namespaces is not None
     change = Change(
         lambda operation, new_id: SubmitJob(operation, replace(spec, schedule_id=new_id()), delay_ms, bounded),
-        warnings=partial(_submission_warnings, spec),
+        warnings=partial(_submission_warnings, spec, body),
     )
     if options.base64_args is None:
         return change
@@ -107,10 +107,16 @@ def get_job(request: Request, query: JobQuery) -> ParsedRequest:
     return Read(find, needs_diagnosis=True)
 
 
-def _submission_warnings(spec: ScheduleSpec, result: Mapping[str, Any], diagnose: DiagnoseTarget) -> list[str]:
-    """Warn if no worker could start a new job. It is accepted anyway, since the worker may be deployed next."""
-    problem = diagnose(spec.target, spec.pool, spec.namespace) if result.get("created") else None
-    return [f"{problem.message}; the job waits for a compatible worker"] if problem and problem.waits else []
+def _submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
+    """Warn if a new job lacks its task's defaults, or no worker could start it. The worker may be deployed next."""
+    if not result.get("created"):
+        return []
+    problem = fleet.diagnose(spec.target, spec.pool, spec.namespace)
+    waits = f"{problem.message}; the job waits for a compatible worker" if problem and problem.waits else None
+    missed = (
+        None if body.call is None else fleet.describe_missed_defaults(body.call, body.retry, spec.pool, spec.namespace)
+    )
+    return [each for each in (waits, missed) if each]
 
 
 @router.get(LIST_JOBS)

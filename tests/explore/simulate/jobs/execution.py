@@ -3,6 +3,9 @@
 import math
 from dataclasses import dataclass
 
+RETRY_LATER_S = 25
+"""Longer than any backoff of a plan."""
+
 
 @dataclass(eq=False)
 class Execution:
@@ -38,4 +41,4 @@ class Execution:
 
     @property
     def failed_permanently(self):
-        return self.end == "failed" and self.behaviour == "fails permanently"
+        return self.end == "failed" and self.behaviour in {"fails permanently", "fails unlisted"}

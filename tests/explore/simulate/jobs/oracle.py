@@ -6,6 +6,7 @@ from copy import copy
 from dataclasses import dataclass
 
 from tests import promises
+from tests.explore.simulate.jobs.execution import RETRY_LATER_S
 from tests.explore.simulate.operations.timetable import seconds
 
 KEY_KEPT_S = 7 * 86_400
@@ -49,6 +50,7 @@ class Job:
     retention_s: int
     due_s: float
     first_try_s: float
+    jitter_s: int = 0
     starts_by_s: float = math.inf
     cancelled: bool = False
     in_doubt: bool = False
@@ -221,6 +223,9 @@ class Oracle:
         else:
             is_retry = 0 < job.launches < job.attempts and last.end in {"failed", "stopped"}
             is_retry = is_retry and not last.failed_permanently
+            if is_retry and last.end == "failed" and last.behaviour == "retries later":
+                self.counts["retries after a chosen delay"] += 1
+                self.require(self._now_s() >= last.ended_s + RETRY_LATER_S - 1, f"{job_id} was retried too early")
         is_rerun = job.reruns > 0 and job.launches == 0
         self.counts["retries"] += not is_rerun
         self.counts["repeats of completed work"] += last.completed

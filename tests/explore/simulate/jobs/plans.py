@@ -10,7 +10,7 @@ LONGEST_DELAY_S = 403
 WORKERS = ("w1", "w2")
 _TASKS = (
     *("finishes", "finishes", "finishes anyway", "gives up", "raises", "hangs"),
-    *("fails", "fails late", "fails permanently"),
+    *("fails", "fails late", "fails permanently", "fails unlisted", "retries later"),
     *("overruns", "hands off", "hands off", "hands off a failure", "hands off an overrun"),
 )
 _RESPONSES = ("accepts", "accepts", "unavailable", "rejects", "loses reply", "too slow")
@@ -101,6 +101,7 @@ def _job(random, token, delay_s):
         "delay_s": delay_s,
         "timeout_s": random.choice((None, None, 12)),
         "attempts": random.choice((1, 3)),
+        "jitter_s": 3 * (token % 2),
         "deadline_s": random.choice((None, None, 20)),
         "retention_s": random.choice((1, 150, 10**7, 10**7)),
     }

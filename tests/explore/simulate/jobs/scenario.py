@@ -191,4 +191,5 @@ def job_body(job_id, job):
     if job["kind"] == "webhook":
         return body | {"webhook": {"endpoint": "shop", "body": json.dumps(args)}, "retry": {"backoff_ms": 4_000}}
     call = {"task": job["kind"], "args": args, "timeout_ms": job["timeout_s"] and job["timeout_s"] * 1000}
-    return body | {"call": call, "retry": {"attempts": job["attempts"], "backoff_ms": 4_000}}
+    retry = {"attempts": job["attempts"], "backoff_ms": 4_000, "jitter_ms": job.get("jitter_s", 0) * 1000}
+    return body | {"call": call, "retry": retry}

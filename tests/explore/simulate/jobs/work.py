@@ -11,7 +11,8 @@ import aiohttp
 from msgspec import Meta
 
 from fencepost.worker.task import CURRENT_TRACKER, PermanentError
-from tests.explore.simulate.jobs.execution import Execution
+from fencepost.worker.task_policy import RetryLater, TaskPolicy
+from tests.explore.simulate.jobs.execution import RETRY_LATER_S, Execution
 from tests.explore.simulate.loop import INCARNATION
 
 STEP_S = 5
@@ -27,7 +28,7 @@ class Behaviour:
 
     Attributes:
         on_stop: "continue", "return" or "raise"; None if it neither reads `run.cancelled` nor catches CancelledError.
-        fails: "early" or "late" if it raises an error before or after its effect; "permanently" for PermanentError.
+        fails: "early" or "late" if it raises an error before or after its effect; a key of `ERRORS` for that error.
         hands_off: a tracked job that cannot be stopped does the work, as in a thread pool. The task only waits for it.
     """
 
@@ -50,8 +51,16 @@ TASKS = {
     "fails": Behaviour(fails="early"),
     "fails late": Behaviour(fails="late"),
     "fails permanently": Behaviour(fails="permanently"),
+    "fails unlisted": Behaviour(fails="unlisted"),
+    "retries later": Behaviour(fails="later"),
     "quick": Behaviour(step_s=0.25),
 }
+ERRORS = {
+    "permanently": PermanentError,
+    "unlisted": KeyError,
+    "later": lambda _: RetryLater(RETRY_LATER_S),
+}
+POLICY = TaskPolicy(retry_on=(ValueError, asyncio.CancelledError))
 RESPONSES = {
     # status (None: the connection breaks), whether the request takes effect, seconds to the response
     "accepts": (200, True, 8),
@@ -240,7 +249,7 @@ class Application:
         execution.completed = behaviour.fails in {None, "late"}
         self._end(execution, "failed" if behaviour.fails else "returned")
         if behaviour.fails:
-            raise (PermanentError if behaviour.fails == "permanently" else ValueError)("the card was declined")
+            raise ERRORS.get(behaviour.fails, ValueError)("the card was declined")
 
     def _end(self, execution, how):
         del self._running[execution]

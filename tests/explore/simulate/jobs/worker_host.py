@@ -10,7 +10,7 @@ from unittest.mock import Mock, patch
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
-from fencepost.worker import lost_work
+from fencepost.worker import lost_work, task_policy
 from fencepost.worker.admission.client import ReplyLost, Unreachable
 from fencepost.worker.engine import tasks
 from fencepost.worker.engine.engines import Engines
@@ -24,7 +24,7 @@ from fencepost.worker.protocol import NotOwner
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing
 from fencepost.worker.worker import Worker
-from tests.explore.simulate.jobs.work import SteppedThread
+from tests.explore.simulate.jobs.work import POLICY, SteppedThread
 from tests.explore.simulate.loop import Incarnation
 
 # Idle timers dominate the cost of a plan, so they are rare.
@@ -46,6 +46,7 @@ def deterministic_engines():
         stack.enter_context(patch.object(tasks.TaskEngine, "has_disk_space", lambda _: True))
         stack.enter_context(patch.object(lost_work, "CHECK_INTERVAL_S", 120))
         stack.enter_context(patch.object(logging.getLogger("fencepost.tasks"), "disabled", new=True))
+        stack.enter_context(patch.dict(task_policy._policies, {"blocking": POLICY, "async": POLICY}))
         yield
 
 

@@ -1,0 +1,153 @@
+"""`retry`, `retry_on` and `timeout` on a task, `RetryLater`, and retry jitter."""
+
+import asyncio
+import json
+from datetime import UTC, datetime, timedelta
+from itertools import pairwise
+
+import pytest
+
+import fencepost
+from fencepost import RetryLater
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
+from fencepost.worker import task_policy
+from fencepost.worker.protocol import Finish
+
+JOB = {"namespace": "shop", "id": "a"}
+
+
+@pytest.fixture
+def client():
+    return fencepost.testing.Client(now=datetime(2026, 1, 1, tzinfo=UTC))
+
+
+def failing(client, error, **policy):
+    """Register a task that always raises, and return the list of the times of its calls."""
+    calls = []
+
+    @fencepost.task("work", **policy)
+    def work():
+        calls.append(client.now)
+        raise error
+
+    return calls
+
+
+def gaps_s(times):
+    return [(later - earlier).total_seconds() for earlier, later in pairwise(times)]
+
+
+@pytest.mark.parametrize(
+    ("override", "gaps"), [(None, [10, 20]), ({"attempts": 2}, [10]), ({"backoff_ms": 1000}, [1, 2])]
+)
+def test_a_submission_overrides_the_retry_of_its_task_key_by_key(client, override, gaps):
+    calls = failing(client, OSError(), retry={"attempts": 3, "backoff": 10})
+    job = client.submit("work", retry=override, **JOB)
+    assert (job.wait().state, gaps_s(calls), job.warnings) == ("Failed", gaps, ())
+
+
+@pytest.mark.parametrize(("override", "expected_s"), [(None, 600), (5, 5)])
+def test_jobs_and_schedules_get_the_timeout_of_their_task(client, override, expected_s):
+    limits = []
+    fencepost.task("work", timeout="10m")(lambda run: limits.append(run.deadline - client.now))
+    client.submit("work", run_timeout=override, **JOB)
+    client.put_schedule("shop/work", task="work", run_timeout=override, cron="30 0 * * *")
+    client.advance(3600)
+    assert limits == [timedelta(seconds=expected_s)] * 2
+
+
+def test_a_changed_default_timeout_does_not_make_a_repeated_submission_conflict(client):
+    failing(client, OSError(), timeout=60)
+    client.submit("work", **JOB)
+    failing(client, OSError(), timeout=90)
+    assert not client.submit("work", **JOB).created
+    with pytest.raises(fencepost.Conflict):
+        client.submit("work", run_timeout=90, **JOB)
+
+
+def test_a_caller_that_has_not_imported_the_task_is_warned(client, monkeypatch):
+    failing(client, OSError(), retry={"attempts": 3}, timeout=60)
+    client.advance()  # the worker advertises the task
+    monkeypatch.setattr(task_policy, "_policies", {})
+    (warning,) = client.submit("work", **JOB).warnings
+    assert "the retry and timeout that task work declares will not apply" in warning
+    (warning,) = client.put_schedule("shop/work", task="work", every=60, retry={"attempts": 1}).warnings
+    assert warning.startswith("shop/work: the timeout that task work declares will not apply")
+
+
+@pytest.mark.parametrize(
+    ("error", "count"),
+    [
+        (ConnectionResetError(), 3),
+        (RetryLater(0), 3),
+        (ExceptionGroup("", [ConnectionError(), ExceptionGroup("", [RetryLater(1)])]), 3),
+        (ValueError(), 1),
+        (asyncio.CancelledError(), 1),
+        (ExceptionGroup("", [ConnectionError(), ValueError()]), 1),
+        (ExceptionGroup("", [RetryLater(1), fencepost.PermanentError()]), 1),
+    ],
+)
+def test_only_listed_exceptions_are_retried(client, error, count):
+    calls = failing(client, error, retry={"attempts": 3}, retry_on=(ConnectionError,))
+    job = client.submit("work", **JOB).wait()
+    assert (len(calls), job.state, job.reason) == (count, "Failed", "permanent" if count == 1 else "raised")
+
+
+@pytest.mark.parametrize("after_s", [0, 5, 7200])
+def test_retry_later_replaces_the_backoff_and_uses_an_attempt(client, after_s):
+    calls = failing(client, RetryLater(after=after_s), retry={"attempts": 3, "backoff": 60})
+    assert (client.submit("work", **JOB).wait().state, gaps_s(calls)) == ("Failed", [after_s] * 2)
+
+
+@pytest.mark.parametrize("error", [OSError(), RetryLater(10)])
+def test_jitter_spreads_the_retries_of_jobs_that_fail_together(client, error):
+    calls = failing(client, error, retry={"attempts": 2, "backoff": 10, "jitter": "30s"})
+    for n in range(8):
+        client.submit("work", namespace="shop", id=str(n))
+    client.advance(40)
+    delays_s = [(each - calls[0]).total_seconds() for each in calls[8:]]
+    assert len(delays_s) == 8
+    assert 10 <= min(delays_s) < max(delays_s) <= 40
+
+
+@pytest.mark.parametrize(
+    ("mistake", "message"),
+    [
+        (lambda: fencepost.task("a", retry=5), "must be a dictionary"),
+        (lambda: fencepost.task("a", retry={"max_retries": 5}), "unknown key 'max_retries'; use attempts"),
+        (lambda: fencepost.task("a", retry={"attempts": 0}), "at least 1"),
+        (lambda: fencepost.task("a", retry={"jitter": True}), "jitter must be a timedelta"),
+        (lambda: fencepost.task("a", retry_on=[OSError()]), "must list exception classes"),
+        (lambda: fencepost.task("a", timeout=-1), "must not be negative"),
+        (lambda: RetryLater(timedelta(days=8)), "the maximum is 7 days"),
+        (lambda: RetryLater(float("nan")), "must be a timedelta"),
+    ],
+)
+def test_an_invalid_policy_is_refused_where_it_is_written(mistake, message):
+    with pytest.raises((TypeError, ValueError), match=message):
+        mistake()
+
+
+def test_a_chosen_delay_does_not_keep_a_report_from_an_older_cluster():
+    identity = {"run_id": "r", "attempt": 1, "incarnation": "i", "ledger": "l"}
+    report = Finish(**identity, succeeded=False, ended_ms=1, retry_after_ms=5, retry_in_ms=5)
+    op = ReportOp(worker="w", report=report)
+    assert (required_version(op), required_version(downgrade(op, 3)), downgrade(op, 3).report.retry_after_ms) == (
+        4,
+        1,
+        5,
+    )
+
+
+@pytest.mark.parametrize(
+    ("override", "count"),
+    [(ValueError, 3), (["json.JSONDecodeError"], 3), (json.JSONDecodeError, 3), (OSError, 1), ((), 1)],
+)
+@pytest.mark.parametrize("declared", [None, KeyError])
+def test_a_job_or_schedule_replaces_the_retry_on_of_its_task(client, declared, override, count):
+    calls = failing(client, json.JSONDecodeError("", "", 0), retry={"attempts": 3}, retry_on=declared)
+    client.submit("work", retry_on=override, **JOB)
+    client.put_schedule("shop/work", task="work", retry_on=override, cron="30 0 * * *")
+    client.advance(3600)
+    assert len(calls) == 2 * count

@@ -1,0 +1,152 @@
+"""The retry policy and timeout that a task declares.
+
+`retry` and `timeout` are copied into each job and schedule by the process that defines it, so the cluster stores and shows
+the policy that applies. The worker evaluates `retry_on`, unless the call replaces it with class names.
+"""
+
+import math
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Any, Final
+
+MAX_RETRY_IN_MS: Final = 7 * 86_400_000
+_RETRY_DURATIONS: Final = ("backoff", "max", "jitter")
+_RETRY_KEYS: Final = ("attempts", "factor", *_RETRY_DURATIONS)
+
+Exceptions = tuple[type[BaseException], ...]
+
+
+class RetryLater(Exception):
+    """Raise it in a task to fail this attempt and start the next after a chosen delay, if `retry` allows one.
+
+    Attributes:
+        after_ms: the delay, which replaces the backoff.
+    """
+
+    after_ms: int | None = None
+
+    def __init__(self, after: timedelta | float) -> None:
+        """`after` is a timedelta or a number of seconds, up to 7 days. A negative one, as for a past time, counts as 0."""
+        seconds = _to_seconds("RetryLater: after", after)
+        if seconds * 1000 > MAX_RETRY_IN_MS:
+            raise ValueError(f"RetryLater: after is {seconds:g} s, but the maximum is 7 days; submit a new job instead")
+        super().__init__(after)
+        self.after_ms = _to_ms(max(seconds, 0))
+
+    def __str__(self) -> str:
+        """Describe the request, for the attempt's evidence."""
+        return super().__str__() if self.after_ms is None else f"asked for a retry after {self.after_ms / 1000:g} s"
+
+
+@dataclass(frozen=True, slots=True)
+class TaskPolicy:
+    """What `@task` declares. `retry` and `timeout` are spelled as in a schedule file.
+
+    Attributes:
+        retry_on: the exceptions that may be retried; None for any failure.
+    """
+
+    retry: Mapping[str, object] = field(default_factory=dict)
+    retry_on: Exceptions | None = None
+    timeout: str | None = None
+
+    @property
+    def defaults(self) -> tuple[str, ...]:
+        """The names of the defaults that it has for jobs and schedules."""
+        return tuple(name for name, value in (("retry", self.retry), ("timeout", self.timeout)) if value)
+
+
+_NO_POLICY: Final = TaskPolicy()
+_policies: Final[dict[str, TaskPolicy]] = {}
+
+
+def build_policy(task: str, retry: object, retry_on: object, timeout: object) -> TaskPolicy:
+    """Check the types of `@task`'s arguments, or raise TypeError or ValueError. Ranges are checked on submission."""
+    if not isinstance(retry, Mapping | None):
+        raise TypeError(f'task {task}: retry must be a dictionary, such as {{"attempts": 5}}, not {retry!r}')
+    table = dict(retry or {})
+    for key, value in table.items():
+        if key not in _RETRY_KEYS:
+            raise ValueError(f"task {task}: retry has the unknown key {key!r}; use {', '.join(_RETRY_KEYS)}")
+        if key in _RETRY_DURATIONS:
+            table[key] = _duration_text(f"task {task}: retry {key}", value)
+        elif type(value) not in ({int} if key == "attempts" else {int, float}) or value < 1:
+            raise ValueError(f"task {task}: retry {key} is {value!r}; use a number of at least 1")
+    timeout_text = None if timeout is None else _duration_text(f"task {task}: timeout", timeout)
+    return TaskPolicy(
+        table, None if retry_on is None else _exception_classes(f"task {task}: retry_on", retry_on), timeout_text
+    )
+
+
+def set_policy(task: str, policy: TaskPolicy) -> None:
+    """Register a task's policy, replacing any earlier one."""
+    _policies[task] = policy
+
+
+def policy_of(task: object) -> TaskPolicy:
+    """Return a task's policy, which is empty if this process has not imported the task."""
+    return _policies.get(task, _NO_POLICY) if isinstance(task, str) else _NO_POLICY
+
+
+def with_task_defaults(definition: Any) -> Any:  # noqa: ANN401 - not validated yet
+    """Return a job or schedule with its task's `timeout` and `retry` keys, wherever it does not set them itself."""
+    call = definition.get("call") if isinstance(definition, Mapping) else None
+    if not isinstance(call, Mapping):
+        return definition
+    policy, merged = policy_of(call.get("task")), {**definition}
+    if policy.timeout is not None and call.get("timeout") is None and call.get("timeout_ms") is None:
+        merged["call"] = {key: each for key, each in call.items() if key != "timeout_ms"} | {"timeout": policy.timeout}
+    if policy.retry and isinstance(own := definition.get("retry") or {}, Mapping):
+        merged["retry"] = {**{key: each for key, each in policy.retry.items() if f"{key}_ms" not in own}, **own}
+    return merged
+
+
+def exception_names(retry_on: object) -> list[str]:
+    """Return the `retry_on` of a job or schedule as names; raise TypeError unless it lists classes or their names."""
+    members = retry_on if isinstance(retry_on, tuple | list) else (retry_on,)
+    return [each if isinstance(each, str) else _names(*_exception_classes("retry_on", [each]))[0] for each in members]
+
+
+def is_listed(fault: BaseException, task: str, override: Collection[str] | None) -> bool:
+    """Return whether an exception may be retried, by the names that a call lists or else by its task's `retry_on`."""
+    if isinstance(fault, RetryLater):
+        return True
+    if override is not None:
+        return any(name in override for kind in type(fault).__mro__ for name in _names(kind))
+    listed = policy_of(task).retry_on
+    return listed is None or isinstance(fault, listed)
+
+
+def _names(kind: type) -> tuple[str, ...]:
+    """Return a class's full name, and its name in its top-level package, which usually exports it."""
+    if kind.__module__ == "builtins":
+        return (kind.__qualname__,)
+    return f"{kind.__module__}.{kind.__qualname__}", f"{kind.__module__.partition('.')[0]}.{kind.__qualname__}"
+
+
+def _exception_classes(label: str, retry_on: object) -> Exceptions:
+    classes = tuple(retry_on) if isinstance(retry_on, tuple | list) else (retry_on,)
+    for each in classes:
+        if not (isinstance(each, type) and issubclass(each, BaseException)):
+            raise TypeError(f"{label} must list exception classes, such as OSError, not {each!r}")
+    return classes
+
+
+def _duration_text(label: str, duration: object) -> str:
+    if isinstance(duration, str) and duration:
+        return duration
+    if (seconds := _to_seconds(label, duration)) < 0:
+        raise ValueError(f"{label} must not be negative, but is {seconds:g} seconds")
+    return f"{_to_ms(seconds)}ms"
+
+
+def _to_seconds(label: str, duration: object) -> float:
+    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not math.isfinite(seconds):
+        raise TypeError(f"{label} must be a timedelta or a number of seconds, not {duration!r}")
+    return seconds
+
+
+def _to_ms(seconds: float) -> int:
+    return math.ceil(round(seconds * 1000, 6))
