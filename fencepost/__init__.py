@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from fencepost import testing as testing  # not in `__all__`, which `import *` would load
     from fencepost.client.application.asynchronous import AsyncClient, AsyncJob
     from fencepost.client.application.blocking import Client, Job
+    from fencepost.client.application.declared_schedules import schedule
     from fencepost.client.application.retries import new_key
     from fencepost.client.application.task_call import TaskCall, call
     from fencepost.process.serving import serving
@@ -55,6 +56,7 @@ __all__ = [
     "detached",
     "new_key",
     "process_setup",
+    "schedule",
     "serving",
     "task",
 ]
@@ -67,6 +69,7 @@ _CLIENT_MODULES = {
     "TaskCall": "task_call",
     "call": "task_call",
     "new_key": "retries",
+    "schedule": "declared_schedules",
 }
 
 

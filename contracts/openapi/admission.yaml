@@ -2115,6 +2115,14 @@ components:
             maximum: 9007199254740991
           - type: 'null'
           default: null
+        retry_on:
+          description: replaces the task's list of exceptions to retry, such as `OSError` or `requests.Timeout`.
+          type: array
+          items:
+            type: string
+            maxLength: 256
+            pattern: ^[^\s.]+(\.[^\s.]+)*$
+          maxItems: 64
     ValueType:
       description: One alternative of a type. Each index refers to `Parameter.types`, and None accepts anything.
       type: object

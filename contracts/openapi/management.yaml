@@ -8341,6 +8341,14 @@ components:
           minimum: 1
           maximum: 9007199254740991
           default: null
+        retry_on:
+          description: replaces the task's list of exceptions to retry, such as `OSError` or `requests.Timeout`.
+          type: array
+          items:
+            type: string
+            maxLength: 256
+            pattern: ^[^\s.]+(\.[^\s.]+)*$
+          maxItems: 64
     TriggerBody:
       description: A trigger; set exactly one field.
       type: object

@@ -42,7 +42,7 @@ class _StoreOnce(argparse.Action):
         option_string: str | None = None,
     ) -> None:
         """Store the value; report a usage error if it is missing or the option is repeated."""
-        if values == [] or (option_string and values == "--"):  # `--key=--`, depending on the Python version
+        if (values == [] and self.nargs != "*") or (option_string and values == "--"):  # as for `--key=--`
             parser.error(f"argument {option_string}: expected one argument")
         if getattr(namespace, self.dest) is not self.default:
             parser.error(f"argument {option_string or self.dest}: given twice")

@@ -18,6 +18,7 @@ from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
 from fencepost.client.formatting import cell
 from fencepost.client.sync import Client
+from fencepost.commands.validate import add_declarations_option, load_sources
 from fencepost.errors import Exit, Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.definitions import ApplyBody, EndpointBody, PreviewForm, ScheduleBody
 from fencepost.models.schedules import DELETE_SCHEDULE
@@ -26,15 +27,17 @@ from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.importing.files import STDIN
-from fencepost.schedules.schedule_set import load_schedule_files
 
 _SIGNS: Final = {"-": Bad, "+": Good}
 
 
 def register(commands: Commands) -> None:
-    apply = add_change(commands, "apply", "Create or update schedules from files, atomically.", _apply)
+    apply = add_change(
+        commands, "apply", "Create or update schedules from files or Python declarations, atomically.", _apply
+    )
     several = "schedule file, or - for standard input; repeat to apply several files as one set"
-    apply.add_argument("-f", "--file", type=Path, action="append", required=True, metavar="FILE", help=several)
+    apply.add_argument("-f", "--file", type=Path, action="append", default=[], metavar="FILE", help=several)
+    add_declarations_option(apply)
     apply.add_argument(
         "--dry-run", action="store_true", help="show the changes without applying them; exit with 10 if there are any"
     )
@@ -54,7 +57,9 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
     """
     if STDIN in arguments.file and shell.body is None and shell.sleep is None:
         raise InputError("-f - is available only in a shell: this standard input carries commands")
-    body = msgspec.Raw(msgspec.json.encode(load_schedule_files(arguments.file)) if shell.body is None else shell.body)
+    if arguments.tasks and shell.sleep is None:
+        raise InputError("--tasks is available only in a shell: it would import the application into this process")
+    body = msgspec.Raw(shell.body or msgspec.json.encode(load_sources(arguments.file, arguments.tasks)))
     to_prune = _find_prunable(body, shell) if arguments.prune else []
     try:
         if arguments.dry_run:
@@ -64,7 +69,7 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
         key = shell.key(arguments)
         code = shell.change(Namespace(key=key, because=arguments.because), api.apply(body, force=arguments.force))
     except Unprocessable as error:
-        raise Unprocessable(f"{', '.join(map(str, arguments.file))}: {error}") from error
+        raise Unprocessable(f"{', '.join(map(str, [*arguments.file, *arguments.tasks]))}: {error}") from error
     return _prune(to_prune, key, arguments.because, shell) if to_prune else code
 
 

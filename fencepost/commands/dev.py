@@ -6,6 +6,7 @@ from pathlib import Path
 from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.stdio import require_linux, write_stdout
 from fencepost.commands.worker import add_tasks_option
+from fencepost.errors import InputError
 
 
 def register(commands: Commands) -> None:
@@ -15,15 +16,26 @@ def register(commands: Commands) -> None:
         ("up", "Run a schedule file on this machine as a service. Like `dev`, without the live output."),
     ):
         command = add_command(commands, name, f"{description} {reloads}")
-        command.add_argument("file", metavar="FILE", type=Path, help="schedule file (TOML)")
         command.add_argument(
-            "--data", metavar="DIR", type=Path, help="data directory (default: .fencepost next to FILE)"
+            "file",
+            metavar="FILE",
+            type=Path,
+            nargs="?",
+            help="schedule file (TOML); optional with --tasks, whose fencepost.schedule declarations are applied too",
+        )
+        command.add_argument(
+            "--data",
+            metavar="DIR",
+            type=Path,
+            help="data directory (default: .fencepost next to FILE, or here without one)",
         )
         add_tasks_option(command)
         command.set_defaults(main=_serve)
 
 
 def _serve(arguments: Namespace) -> int:
+    if arguments.file is None and not arguments.tasks:
+        raise InputError("a schedule file or --tasks MODULE is required")
     require_linux(arguments.command)
     from fencepost.process import one_machine
 

@@ -2,14 +2,16 @@
 
 import time
 from argparse import Namespace
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
 
 from fencepost.cli.output import Table, as_json, plain
-from fencepost.cli.parser import Commands, add_command
+from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.stdio import warn, write_stdout
-from fencepost.errors import Exit
+from fencepost.errors import Exit, InputError
+from fencepost.models.definitions import ApplyBody
 from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.schedules.validation import Report, validate
@@ -17,21 +19,38 @@ from fencepost.schedules.validation import Report, validate
 
 def register(commands: Commands) -> None:
     description = (
-        "Check schedule files without a cluster. Prints the next occurrence of each schedule. Exits with 0 if the "
-        "files are valid and 2 otherwise."
+        "Check schedule files and Python declarations without a cluster. Prints the next occurrence of each schedule. "
+        "Exits with 0 if they are valid and 2 otherwise."
     )
     validate = add_command(commands, "validate", description)
     files = "schedule file, or - for standard input; several files are checked as one set"
-    validate.add_argument("file", metavar="FILE", type=Path, nargs="+", help=files)
+    validate.add_argument("file", metavar="FILE", type=Path, nargs="*", help=files)
+    add_declarations_option(validate)
     validate.add_argument("--json", action="store_true", help="print JSON")
     validate.set_defaults(main=validate_files)
     schema = add_command(commands, "schema", "Print the JSON Schema of schedule files, for editors. Works offline.")
     schema.set_defaults(main=print_schema)
 
 
+def add_declarations_option(command: Parser) -> None:
+    description = "import this module for its fencepost.schedule declarations and its tasks' defaults; repeatable"
+    command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
+
+
+def load_sources(files: Sequence[Path], modules: Sequence[str]) -> ApplyBody:
+    """Load the definitions that a command line names; raise InputError if it names none or they are invalid."""
+    if modules:
+        from fencepost.process.definitions import load_definitions
+
+        return load_definitions(files, modules)
+    if not files:
+        raise InputError("a schedule file or --tasks MODULE is required")
+    return load_schedule_files(files)
+
+
 def validate_files(arguments: Namespace) -> Exit:
     """Check schedule files offline, print each next occurrence and any warnings; raise InputError if invalid."""
-    report = validate(load_schedule_files(arguments.file), time.time_ns() // 1_000_000)
+    report = validate(load_sources(arguments.file, arguments.tasks), time.time_ns() // 1_000_000)
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")

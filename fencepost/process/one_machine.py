@@ -60,7 +60,7 @@ DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
 def run(
-    file: Path, data: Path | None, write: Callable[[str], None], *, live: bool, modules: Sequence[str] = ()
+    file: Path | None, data: Path | None, write: Callable[[str], None], *, live: bool, modules: Sequence[str] = ()
 ) -> Exit:
     """Run and supervise local voters, a worker and the console as child processes until SIGINT, SIGTERM or SIGHUP.
 
@@ -69,7 +69,7 @@ def run(
         data: the cluster folder, created if missing; None for `FOLDER` next to the file.
         write: prints to the user.
         live: also print each run's result.
-        modules: modules with Python tasks.
+        modules: modules with Python tasks, and with schedules, which are applied together with the file's.
 
     Raises:
         InputError: the schedule file is invalid; nothing was created.
@@ -77,8 +77,9 @@ def run(
         Failure: the folder is unusable, or a process keeps crashing.
     """
     require_sqlite()
-    load_watched_file(file)
-    folder = (file.parent / FOLDER if data is None else data).absolute()  # shown in `ps`, and usable from any folder
+    load_watched_file(file, modules=modules)
+    beside = Path() if file is None else file.parent
+    folder = (beside / FOLDER if data is None else data).absolute()  # shown in `ps`, and usable from any folder
     if not (folder / "operator.toml").exists():
         _create_cluster_folder(folder)
     with _stop_on_signal() as stopping, _supervise_processes(folder, modules, write, is_dev=live) as restart_exited:
@@ -100,7 +101,9 @@ def run(
 
         operator = load_client(folder / "operator.toml")
         client = http_client(operator, RetryPolicy(mono_s=time.monotonic, sleep=sleep))
-        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, lambda: time.time_ns() // 1_000_000)
+        follower = ScheduleFollower(
+            file, folder / NAMES_FILE, client, write, lambda: time.time_ns() // 1_000_000, modules=modules
+        )
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         deadline_s = time.monotonic() + READY_S
         while not stopping.wait(POLL_S) and not supervise_during(follower.has_owner):

@@ -1,7 +1,7 @@
 """Keeps a cluster in sync with one schedule file, and prints the results of its runs."""
 
 from base64 import b64decode
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -18,6 +18,7 @@ from fencepost.models.calls import Change
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
+from fencepost.process.definitions import load_in_new_process
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
@@ -34,10 +35,15 @@ _TASK_AT_STOP: Final = "is a task: if it runs in this worker's process, it is ca
 T = TypeVar("T")
 
 
-def load_watched_file(file: Path, *, allow_empty: bool = True) -> ApplyBody:
-    """Load the watched schedule file. Raises InputError if it is invalid, or cannot be reread, like a pipe."""
-    if file.exists() and not file.is_file():
+def load_watched_file(file: Path | None, *, modules: Sequence[str] = (), allow_empty: bool = True) -> ApplyBody:
+    """Load the watched schedule file, and the schedules that the modules declare.
+
+    Raises InputError if they are invalid, or the file cannot be reread, like a pipe.
+    """
+    if file is not None and file.exists() and not file.is_file():
         raise InputError(f"{file}: not a regular file, so it cannot be watched; save its contents to a file")
+    if file is None or modules:
+        return load_in_new_process([] if file is None else [file], modules, allow_empty=allow_empty or file is None)
     return load_schedules(file, allow_empty=allow_empty)
 
 
@@ -54,15 +60,24 @@ class ScheduleFollower:
     """Applies a schedule file when it changes, and reports runs to the user."""
 
     def __init__(
-        self, file: Path, state_file: Path, client: Client, write: Callable[[str], None], now_ms: Callable[[], int]
+        self,
+        file: Path | None,
+        state_file: Path,
+        client: Client,
+        write: Callable[[str], None],
+        now_ms: Callable[[], int],
+        *,
+        modules: Sequence[str] = (),
     ) -> None:
         """Report runs from now on; nothing is applied yet.
 
         Args:
             state_file: records the names that came from `file`, so that schedules applied by others are left alone.
+            modules: their declared schedules count as part of the file.
         """
         self._file, self._state_file, self._client, self._write, self._now_ms = file, state_file, client, write, now_ms
-        self._file_versions: dict[Path, tuple[int, ...] | None] = {}
+        self._modules, self._label = modules, str(file or ", ".join(modules))
+        self._file_versions: dict[Path, tuple[int, ...] | None] | None = None
         self._last_error = ""
         self._since = self._last_event_at = format_timestamp(now_ms())
         self._reported: set[str] = set()
@@ -80,25 +95,30 @@ class ScheduleFollower:
 
         Disables definitions removed from the file and enables those added back. The next call retries a cluster error.
         """
-        if self._file_versions and all(_file_version(path) == stamp for path, stamp in self._file_versions.items()):
+        if self._file_versions is not None and all(
+            _file_version(path) == stamp for path, stamp in self._file_versions.items()
+        ):
             return
-        versions = {
-            self._file: _file_version(self._file)
-        }  # stamp before reading, so that a concurrent save is not missed
-        versions |= {path: _file_version(path) for path in referenced_files(self._file)}
+        files = [] if self._file is None else [self._file]
+        versions = {path: _file_version(path) for path in files}  # before reading, so that no concurrent save is missed
+        versions |= {path: _file_version(path) for each in files for path in referenced_files(each)}
         try:
             # An editor may empty the file while saving it, which must not disable its schedules.
-            body = load_watched_file(self._file, allow_empty=not any(self._load_names()))
-            if body.schedules or body.pools or body.endpoints or body.notify:
+            is_first_with_modules = bool(self._modules) and self._file_versions is None  # they may hold every name
+            has_names = any(self._load_names())
+            body = load_watched_file(
+                self._file, modules=self._modules, allow_empty=is_first_with_modules or not has_names
+            )
+            if body != ApplyBody(calendars=body.calendars) or has_names:
                 self._apply(body)
             else:
-                self._write(f"{self._file}: no schedules; submitted jobs will run")
+                self._write(f"{self._label}: no schedules; submitted jobs will run")
         except (InputError, Unprocessable) as error:
             lines = error.lines if isinstance(error, InputError) else (str(error),)
             self._write("\n".join([*lines, "the schedules are unchanged"]))
         except (Failure, Uncertain) as error:  # transient or unknown: retry at the next poll
             if str(error) != self._last_error:
-                self._write(f"{error}\n{self._file} has not been applied yet")
+                self._write(f"{error}\n{self._label} has not been applied yet")
             self._last_error = str(error)
             return
         self._file_versions, self._last_error = versions, ""
@@ -113,7 +133,7 @@ class ScheduleFollower:
         before, pending = self._load_names()
         self._save_names(before, pending | names)  # first, so that removals are detected even after a crash
         try:
-            done = self._send_change(api.apply(body))
+            done = None if body == ApplyBody(calendars=body.calendars) else self._send_change(api.apply(body)).value
         except Failure:  # others may have applied the same names
             self._save_names(before, pending)
             raise
@@ -127,15 +147,17 @@ class ScheduleFollower:
             self._send_change(ENABLE_SCHEDULE.call(EnableBody(namespace, name)))
         self._save_names(names)
         changed = [
-            f"{row.namespace}/{row.name} {row.outcome}" for row in done.value.schedules if row.outcome != "unchanged"
+            f"{row.namespace}/{row.name} {row.outcome}"
+            for row in (done.schedules if done else ())
+            if row.outcome != "unchanged"
         ]
         summary = [
             *changed,
             *(f"{name} enabled" for name in to_enable),
             *(f"{name} disabled: removed from the file" for name in to_disable),
         ]
-        self._write(f"{self._file}: {', '.join(map(cell, summary)) or 'no changes'}")
-        for warning in done.value.warnings or ():
+        self._write(f"{self._label}: {', '.join(map(cell, summary)) or 'no changes'}")
+        for warning in (done and done.warnings) or ():
             self._write(cell(warning))
 
     def _load_names(self) -> tuple[set[str], set[str]]:

@@ -24,6 +24,7 @@ from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.spelling import FILE_KEYS, Normalizer
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.calendar_files import load_calendars
+from fencepost.worker.task_policy import with_task_defaults
 
 MAX_ERRORS: Final = 20
 MAX_ENTRIES: Final = {"pool": MAX_POOLS, "schedule": MAX_SCHEDULES, "endpoint": MAX_ENDPOINTS, "notify": MAX_RULES}
@@ -65,7 +66,11 @@ def load_schedules(path: Path, stream: BinaryIO | None = None, *, allow_empty: b
     Raises:
         InputError: with one line per error, up to `MAX_ERRORS`.
     """
-    file = TomlFile.read(path, stream)
+    return convert_schedules(TomlFile.read(path, stream), allow_empty=allow_empty)
+
+
+def convert_schedules(file: TomlFile, *, allow_empty: bool = False) -> ApplyBody:
+    """Validate a parsed schedule file, adding the defaults of any imported tasks. Raises like `load_schedules`."""
     sections = file.convert(_Sections)
     if not (allow_empty or sections.schedule or sections.pool or sections.endpoint or sections.notify):
         raise file.error_at((), "no definitions; add a [[schedule]], [[notify]], [[endpoint]] or [[pool]]")
@@ -107,7 +112,7 @@ class _Loader:
         bodies: list[B] = []
         for index, entry in enumerate(self._file.table.get(kind, ())):
             context = TypeContext(struct, (kind, index), FILE_KEYS, _SCHEDULE_HINTS if kind == "schedule" else {})
-            remaining, removed = entry, list[Keys]()
+            remaining, removed = with_task_defaults(entry) if kind == "schedule" else entry, list[Keys]()
             while remaining is not None and len(self.errors) < MAX_ERRORS:
                 try:
                     bodies.append(self._convert(remaining, struct, check, context))

@@ -1,25 +1,32 @@
-"""Merges several schedule files into one apply request."""
+"""Merges several schedule files, and schedules declared in Python, into one apply request."""
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 from fencepost.errors import InputError, InputErrors
 from fencepost.models.definitions import ApplyBody
+from fencepost.schedules.declared_file import Declared, DeclaredFile
 from fencepost.schedules.importing.files import STDIN
-from fencepost.schedules.schedule_file import load_schedules
+from fencepost.schedules.schedule_file import convert_schedules, load_schedules
 
 
-def load_schedule_files(paths: Sequence[Path]) -> ApplyBody:
-    """Load and merge schedule files, which may repeat an identical calendar; the path `STDIN` reads standard input.
+def load_schedule_files(paths: Sequence[Path], declared: Declared = (), *, allow_empty: bool = False) -> ApplyBody:
+    """Load and merge schedule files and Python declarations. Files may repeat a calendar; `STDIN` is standard input.
 
     Raises:
-        InputError: a file is invalid, or two files define the same name. It has one line per error.
+        InputError: a file is invalid, or two sources define the same name. It has one line per error.
     """
-    bodies, errors, defined = list[ApplyBody](), list[InputError](), dict[str, tuple[Path, object]]()
-    for path in paths:
+    bodies, errors, defined = list[ApplyBody](), list[InputError](), dict[str, tuple[Path | str, object]]()
+    sources: list[tuple[Path | str, Callable[[], ApplyBody]]] = [
+        (path, partial(_load_file, path, allow_empty=allow_empty)) for path in paths
+    ]
+    if declared:
+        sources.insert(0, ("a call of fencepost.schedule", partial(convert_schedules, DeclaredFile(declared))))
+    for path, load in sources:
         try:
-            body = load_schedules(path, sys.stdin.buffer if path == STDIN and sys.stdin else None)
+            body = load()
         except InputError as error:
             errors.append(error)
             continue
@@ -39,6 +46,10 @@ def load_schedule_files(paths: Sequence[Path]) -> ApplyBody:
         notify=tuple(each for body in bodies for each in body.notify),
         calendars=tuple({each.name: each for body in bodies for each in body.calendars}.values()),
     )
+
+
+def _load_file(path: Path, *, allow_empty: bool) -> ApplyBody:
+    return load_schedules(path, sys.stdin.buffer if path == STDIN and sys.stdin else None, allow_empty=allow_empty)
 
 
 def _named_definitions(body: ApplyBody) -> Iterator[tuple[str, object]]:

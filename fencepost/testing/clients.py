@@ -4,20 +4,26 @@ import asyncio
 import math
 import os
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
+from pathlib import Path
 from typing import Final, Self, TypeVar
 
-from fencepost.client import aio, sync
+from fencepost.client import aio, api, sync
 from fencepost.client.application import asynchronous, blocking
 from fencepost.client.application.arguments import Duration, to_seconds, to_timestamp, to_whole_units
 from fencepost.client.application.base import DEFAULT_TIMEOUT_S, BaseClient
+from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.client.application.errors import WaitTimeout
 from fencepost.client.application.operations import Operations, Status
 from fencepost.client.application.retries import Retrier
 from fencepost.client.failover import Request, Response, Steps
+from fencepost.errors import InputError
 from fencepost.models.calls import Read
+from fencepost.models.definitions import Applied
+from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.testing.inline_worker import Calls, InlineWorker, Webhook
 from fencepost.testing.memory_voter import TOKEN
 from fencepost.testing.prepared_call import PreparedCall, TaskLoop
@@ -94,6 +100,17 @@ class _InMemory(BaseClient[Pool]):
         """The webhooks that have fallen due, oldest first. Each counts as answered with HTTP 200."""
         return self._worker.webhooks
 
+    def _load_steps(self, files: Sequence[str | os.PathLike[str]]) -> Steps[Applied]:
+        """Return the steps that apply schedule files or, without any, the declared schedules; or raise ValueError."""
+        try:
+            declared = [] if files else declared_entries()
+            if not (files or declared):
+                raise ValueError("no schedules are declared; import the modules that call fencepost.schedule first")
+            body = load_schedule_files([*map(Path, files)], declared)
+        except InputError as error:
+            raise ValueError("\n".join(error.lines)) from None
+        return self._operations.retrier.change(api.apply(body), None)
+
     def _send(self, request: Request) -> Response:
         self._worker.advertise_new_tasks()
         return self._worker.voter.send(request)
@@ -116,6 +133,10 @@ class Client(_InMemory[blocking.ConnectionPool], blocking.Client):
             result = self._task_loop.call(call) if call.is_async else outside_event_loop(call.call_blocking)
             call = _resume(calls, result)
 
+    def load_schedules(self, *files: str | os.PathLike[str]) -> Applied:
+        """Apply schedule files or, without any, the `fencepost.schedule` declarations. Raises ValueError if invalid."""
+        return self._run(self._load_steps(files))
+
     @cached_property
     def _task_loop(self) -> TaskLoop:
         return TaskLoop()
@@ -133,6 +154,10 @@ class AsyncClient(_InMemory[asynchronous.SessionPool], asynchronous.AsyncClient)
         call = _resume(calls, None)
         while call is not None:
             call = _resume(calls, await call.call_async())
+
+    async def load_schedules(self, *files: str | os.PathLike[str]) -> Applied:
+        """Apply schedule files or, without any, the `fencepost.schedule` declarations. Raises ValueError if invalid."""
+        return await self._run(self._load_steps(files))
 
     async def _run(self, steps: Steps[T]) -> T:
         async def send(request: Request) -> Response:

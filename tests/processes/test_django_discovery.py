@@ -1,4 +1,4 @@
-"""Where a Django project's task modules are imported. These tests need no database."""
+"""Where a Django project's task modules are imported, and its schedules applied. These tests need no database."""
 
 import os
 import subprocess
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.processes import ENVIRON, HANG_S, ROOT
+from tests.support.processes import ENVIRON, HANG_S, ROOT, running_cluster
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 
@@ -23,6 +23,8 @@ from shop.views import LIMIT
 @fencepost.task("purge")
 def purge(everything=False):
     print("purged", everything, LIMIT)
+
+fencepost.schedule("shop/purge", fencepost.call(purge), cron="0 3 * * *")
 """,
 }
 
@@ -54,3 +56,14 @@ print(sorted({"shop.tasks", "urls"} & sys.modules.keys()))
 fencepost.testing.Client().submit("purge", namespace="shop", id="a").wait()
 """
     assert python("-c", program) == "[]\npurged False 3\n"
+
+
+def test_management_commands_validate_apply_and_prune(python, tmp_path):
+    assert "shop/purge" in python("-m", "django", "fencepost_validate")
+    (tmp_path / "cluster").mkdir()
+    with running_cluster(tmp_path / "cluster", voters=1) as cluster:
+        cluster.apply('[[schedule]]\nnamespace = "shop"\nname = "old"\nevery = "9d"\ncall.task = "purge"\n')
+        apply = ("-m", "django", "fencepost_apply", "--prune", "--config", cluster.dir / "operator.toml")
+        assert "would delete shop/old" in python(*apply, "--dry-run", status=10)
+        python(*apply, "--yes")
+        assert [each["name"] for each in cluster.json("schedules")] == ["purge"]

@@ -21,6 +21,7 @@ from fencepost.config.client_file import ClientConfig
 from fencepost.models.common import JobStateName
 from fencepost.models.jobs import JobChanged, JobForm
 from fencepost.models.runs import RunForm
+from fencepost.models.schedules import ScheduleForm
 
 # ruff: noqa: SLF001 - the wrappers and the job handle are parts of the client
 
@@ -216,6 +217,14 @@ class AsyncClient(BaseClient[SessionPool]):
             jobs, cursor = await self._run(self._operations.page_of_jobs(state, filters, cursor))
             for job in jobs:
                 yield job
+
+    async def schedules(self, *, namespace: str | None = None) -> AsyncIterator[ScheduleForm]:
+        """Iterate over schedules by namespace and name, fetching pages on demand."""
+        cursor: str | None = ""
+        while cursor is not None:
+            schedules, cursor = await self._run(self._operations.page_of_schedules(namespace, cursor))
+            for schedule in schedules:
+                yield schedule
 
     async def runs(
         self,

@@ -23,6 +23,7 @@ from fencepost.config.client_file import ClientConfig
 from fencepost.models.common import JobStateName
 from fencepost.models.jobs import JobChanged, JobForm
 from fencepost.models.runs import RunForm
+from fencepost.models.schedules import ScheduleForm
 
 # ruff: noqa: SLF001 - the wrappers and the job handle are parts of the client
 
@@ -219,6 +220,13 @@ class Client(BaseClient[ConnectionPool]):
         while cursor is not None:
             jobs, cursor = self._run(self._operations.page_of_jobs(state, filters, cursor))
             yield from jobs
+
+    def schedules(self, *, namespace: str | None = None) -> Iterator[ScheduleForm]:
+        """Iterate over schedules by namespace and name, fetching pages on demand."""
+        cursor: str | None = ""
+        while cursor is not None:
+            schedules, cursor = self._run(self._operations.page_of_schedules(namespace, cursor))
+            yield from schedules
 
     def runs(
         self,

@@ -56,6 +56,7 @@ from fencepost.models.schedules import (
     EnableBody,
     ManualBody,
     ScheduleDeleted,
+    ScheduleForm,
     ScheduleSwitched,
     Triggered,
 )
@@ -354,6 +355,12 @@ class Operations:
         call = call.with_query(**filter_query(filters))
         page = yield from self.retrier.read(call)
         return [row for row in page.value if isinstance(row, RunForm)], page.next_page
+
+    def page_of_schedules(self, namespace: str | None, cursor: str) -> Steps[tuple[list[ScheduleForm], str | None]]:
+        """Fetch the schedules after `cursor` (empty at first) and the next cursor (None at the end)."""
+        match = None if namespace is None else f"{namespace}/"
+        page = yield from self.retrier.read(api.schedules(match=match, after=cursor or None, limit=PAGE_ROWS))
+        return [row for row in page.value if namespace in {None, row.namespace}], page.next_page
 
     def page_of_jobs(
         self, state: JobStateName | None, filters: Filters, cursor: str

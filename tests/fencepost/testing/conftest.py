@@ -10,6 +10,7 @@ from tests.support.processes import ROOT
 def shop(monkeypatch):
     """Return the shop's tasks, which are the only registered ones during the test."""
     monkeypatch.setattr("fencepost.worker.task_policy._policies", {})
+    monkeypatch.setattr("fencepost.client.application.declared_schedules._declarations", [])
     for name in ("_tasks", "_isolated", "_hooks"):
         monkeypatch.setattr(f"fencepost.worker.task.{name}", {})
     return SimpleNamespace(**runpy.run_path(str(ROOT / "tests/support/shop_tasks.py")))

@@ -1,0 +1,40 @@
+"""`manage.py fencepost_apply`."""
+
+from argparse import ArgumentParser
+from collections.abc import Sequence
+from typing import Final
+
+from fencepost.django.cli_command import CliCommand
+
+_FLAGS: Final = {
+    "dry-run": "show the changes without applying them; exit with 10 if there are any",
+    "prune": "delete the other schedules and notification rules of the namespaces that are used",
+    "yes": "prune without asking for confirmation",
+    "force": "run a past `at` even if another schedule already ran the same target at that time",
+    "json": "print JSON",
+}
+_VALUES: Final = {
+    "config": "client configuration (default: $FENCEPOST_CONFIG, or .fencepost/operator.toml)",
+    "key": "idempotency key, to retry a change whose outcome is unknown",
+    "because": "reason to record in the audit log",
+}
+
+
+class Command(CliCommand):
+    """`fencepost apply`, as a deployment step."""
+
+    help = "Create or update the schedules that this project declares with fencepost.schedule, atomically."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        """Add the options of `fencepost apply`."""
+        parser.add_argument("-f", "--file", action="append", default=[], help="also apply this schedule file")
+        for name, description in _FLAGS.items():
+            parser.add_argument(f"--{name}", action="store_true", help=description)
+        for name, description in _VALUES.items():
+            parser.add_argument(f"--{name}", help=description)
+
+    def handle(self, *_: object, file: Sequence[object], **options: object) -> None:
+        """Apply the schedules, or raise CommandError."""
+        flags = [f"--{name}" for name in _FLAGS if options[name.replace("-", "_")]]
+        values = [f"--{name}={options[name]}" for name in _VALUES if options[name] is not None]
+        self.run_fencepost("apply", [*(f"--file={each}" for each in file), *flags, *values])
