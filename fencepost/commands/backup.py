@@ -35,7 +35,6 @@ from fencepost.cluster.storage.sqlite import open_reader, open_unmodified
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.calls import Read
 from fencepost.models.cluster import RECORD_BACKUP, BackupBody
-from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.ids import format_timestamp
 
 MAX_KEPT: Final = 10_000
@@ -154,6 +153,8 @@ def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, 
 
     The tables lag the log, so the remaining entries are applied to a temporary copy. Warns if that fails.
     """
+    from fencepost.runner.checkpoint.apply.machine import Checkpoint
+
     require_disk(data_dir)
     with ExitStack() as stack:
         stack.callback(FolderLock.take(data_dir).release)
