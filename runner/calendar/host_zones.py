@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 _VERSION: Final = re.compile(r"# version ([0-9]{4})([a-z])\b")
 _NAME: Final = r"[A-Za-z][\w+-]*(?:/[\w+-]+)*"
 _ZONE: Final = re.compile(rf"^Z ({_NAME}) ", re.MULTILINE | re.ASCII)
-_LINK: Final = re.compile(rf"^L ({_NAME}) ({_NAME})$", re.MULTILINE | re.ASCII)
+_LINK: Final = re.compile(rf"^L ({_NAME}) ({_NAME}) *$", re.MULTILINE | re.ASCII)
 
 
 class HostZones(NamedTuple):
