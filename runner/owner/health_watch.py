@@ -126,12 +126,12 @@ class HealthWatch:
         return list(islice(ops, MAX_CHANGES))
 
     def _retries(self, status: StatusForm, recorded: OpenAlerts) -> Iterator[ConditionChanged]:
-        """While cluster time stands still, repeat that alert once a minute, which ends the backoff of its delivery."""
+        """While cluster time stands still, repeat its log entry once a minute, which ends every notification's wait."""
         key = AlertKey("clock_behind", "", "")
-        if status.clock == key.name and self._watched_s >= self._retried_s + CLEAR_AFTER_S:
+        is_logged = key in recorded.conditions.get(LOG, ())
+        if status.clock == key.name and is_logged and self._watched_s >= self._retried_s + CLEAR_AFTER_S:
             self._retried_s = self._watched_s
-            rules = (rule for rule in recorded.subscribers if key in recorded.conditions.get(rule, ()))
-            yield from (ConditionChanged(rule, *key, is_over=False, is_immediate=True) for rule in rules)
+            yield ConditionChanged(LOG, *key, is_over=False, is_immediate=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,6 +35,7 @@ from fencepost.runner.checkpoint.tables.notifications import (
     draft_of,
     is_alert,
 )
+from fencepost.runner.checkpoint.tables.schema import Lane, pending_in
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import CONDITION, STRANDED, OnNews, ScheduleSpec
 from fencepost.worker.protocol import INTERRUPTED, CommandTarget, Target, WebhookTarget
@@ -61,7 +62,9 @@ _WRITE: Final = (
     "INSERT OR REPLACE INTO notices (schedule_id, run_id, count, news, quiet_until_ms) VALUES (?, ?, ?, ?, ?)"
 )
 
-_WAITING: Final = "SELECT run_id FROM runs WHERE schedule_id = ? AND state = 'Pending' AND not_before_ms > ? ORDER BY run_id LIMIT 100"
+_LATEST_FIRST: Final = "ORDER BY not_before_ms DESC, run_id LIMIT 100"
+_WAITING: Final = f"SELECT run_id FROM runs WHERE schedule_id = ? AND state = 'Pending' {_LATEST_FIRST}"  # noqa: S608 -- constants only
+_ALL_WAITING: Final = f"SELECT run_id FROM runs {pending_in(Lane.NOTIFICATION)} {_LATEST_FIRST}"  # noqa: S608 -- the same
 
 _encoder = msgspec.msgpack.Encoder()
 
@@ -184,18 +187,27 @@ def on_condition_changed(commit: Commit, op: ConditionChanged) -> OpResult:
             commit.emit(event)
         elif rule is not None:
             _add_to_batch(commit, rule, event)
-    if rule is not None and op.is_immediate:
-        _end_waits(commit, rule)
+    if op.is_immediate:
+        _end_waits(commit, op.rule_id)
     return OpResult("done", detail={} if is_change else {"unchanged": True})
 
 
-def _end_waits(commit: Commit, rule: Schedule) -> None:
-    """Make a rule's notifications due that wait for the end of its quiet interval or of a backoff."""
-    for (run_id,) in commit.tables.execute(_WAITING, (rule.schedule_id, commit.now_ms)).fetchall():
+def _end_waits(commit: Commit, rule_id: str) -> None:
+    """End the quiet intervals and backoffs of a rule's notifications, or for `LOG` of all rules'.
+
+    An open circuit breaker of their endpoints allows its next probe.
+    """
+    query, of_rule = (_ALL_WAITING, ()) if rule_id == LOG else (_WAITING, (rule_id,))
+    for (run_id,) in commit.tables.execute(query, of_rule).fetchall():
         run = commit.cache.run(run_id)
         assert run is not None
-        commit.cache.put_run(replace(run, not_before_ms=commit.now_ms, revision=commit.revision))
-        commit.mark_changed(f"run:{run_id}")
+        if run.not_before_ms > commit.now_ms:
+            commit.cache.put_run(replace(run, not_before_ms=commit.now_ms, revision=commit.revision))
+            commit.mark_changed(f"run:{run_id}")
+        endpoint = None if run.endpoint is None else commit.cache.endpoint(run.namespace, run.endpoint)
+        if endpoint is not None and (endpoint.rests_until_ms or 0) > commit.now_ms:
+            commit.cache.put_endpoint(replace(endpoint, rests_until_ms=commit.now_ms))
+            commit.mark_changed(f"endpoint:{run.namespace}/{run.endpoint}")
 
 
 def _record_problem(commit: Commit, subject: tuple[str, str], *, is_over: bool) -> bool:

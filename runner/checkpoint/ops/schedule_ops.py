@@ -238,7 +238,8 @@ class ConditionChanged(Struct, frozen=True, tag="condition"):
     Attributes:
         rule_id: the rule's schedule ID; "" for the log.
         text: the cause and the next step, worded by the owner.
-        is_immediate: cluster time may stand still, so the rule's notifications must not wait for it.
+        is_immediate: cluster time may stand still, so the rule's notifications must not wait for it; for the log, no
+            rule's.
     """
 
     rule_id: str
