@@ -12,7 +12,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from fencepost.runner.checkpoint.tables.schema import FAILED_ATTEMPT, FAILED_JOB, JOB_TASK
+from fencepost.runner.checkpoint.tables.schema import EXPIRING, FAILED_ATTEMPT, FAILED_JOB, JOB_TASK
+from fencepost.runner.ids import is_worker_listed
 
 TASK_WINDOW_MS: Final = 86_400_000
 MIN_FAILED_JOBS: Final = 10
@@ -52,6 +53,10 @@ _SUCCEEDED_ATTEMPTS: Final = f"""
     SELECT {_WORK}, worker, attempts.ended_ms
     FROM (SELECT run_id, needs, endpoint, schedule FROM {_SUCCEEDED} ORDER BY run_id DESC LIMIT {_SUCCESS_SAMPLE}) AS runs
     CROSS JOIN attempts ON attempts.run_id = runs.run_id WHERE attempts.state = 'Succeeded' AND attempts.ended_ms >= ?"""
+_UNDRAINED: Final = (
+    "SELECT json_extract(fact, '$.worker'), at_ms FROM events INDEXED BY events_expiring"
+    f" WHERE {EXPIRING} AND at_ms >= ? AND op = 'undrain'"
+)
 
 
 class FailingTask(NamedTuple):
@@ -162,21 +167,27 @@ def _failing_workers(db: sqlite3.Connection, since_ms: int, cost: Failures) -> I
         failed.setdefault(namespace, {}).setdefault(work, []).append(_Result(worker, ended_ms, run_id))
         cost.rows_read += 2
     suspects = [name for name, works in failed.items() if any(len(each) >= MIN_FAILED_RUNS for each in works.values())]
+    undrained = db.execute(_UNDRAINED, (since_ms,)).fetchall() if suspects else []
     for namespace in suspects[:_MAX_NAMESPACES]:
         succeeded: dict[str, list[_Result]] = {}
         for work, worker, ended_ms in db.execute(_SUCCEEDED_ATTEMPTS, (namespace, since_ms)):
             succeeded.setdefault(work, []).append(_Result(worker, ended_ms))
             cost.rows_read += 2
         for work, failures in failed[namespace].items():
-            for worker, runs in _blamed_workers(failures, succeeded.get(work, ())):
+            for worker, runs in _blamed_workers(failures, succeeded.get(work, ()), undrained):
                 yield FailingWorker(worker, namespace, work, len(runs), runs[0])
 
 
-def _blamed_workers(failures: Sequence[_Result], successes: Sequence[_Result]) -> Iterator[tuple[str, list[str]]]:
+def _blamed_workers(
+    failures: Sequence[_Result], successes: Sequence[_Result], undrained: Sequence[tuple[str, int]]
+) -> Iterator[tuple[str, list[str]]]:
     """Yield each worker with the runs that it failed since its last success, if reliable workers succeeded meanwhile.
 
     A worker is reliable if it rarely failed the same work, which excludes an outage that affected all of them.
-    `failures` are sorted newest first.
+
+    Args:
+        failures: newest first.
+        undrained: names and times. An operator who undrains a worker has dealt with its earlier failures.
     """
     failed, succeeded = Counter(each.worker for each in failures), Counter(each.worker for each in successes)
     witnessed = sorted(
@@ -185,7 +196,8 @@ def _blamed_workers(failures: Sequence[_Result], successes: Sequence[_Result]) -
     last_success_ms = {each.worker: each.ended_ms for each in sorted(successes, key=lambda each: each.ended_ms)}
     streaks: dict[str, dict[str, int]] = {}
     for each in failures:
-        if each.ended_ms > last_success_ms.get(each.worker, -1):
+        is_dealt_with = is_worker_listed(each.worker, [name for name, at_ms in undrained if at_ms >= each.ended_ms])
+        if each.ended_ms > last_success_ms.get(each.worker, -1) and not is_dealt_with:
             streaks.setdefault(each.worker, {})[each.run_id] = each.ended_ms
     for worker, runs in sorted(streaks.items()):
         since = len(witnessed) - bisect_right(witnessed, min(runs.values()) - 1)

@@ -14,7 +14,7 @@ from fencepost.runner import job_quotas
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, Rerun, SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
-from fencepost.runner.checkpoint.tables import failures
+from fencepost.runner.checkpoint.tables import failures, queries
 from fencepost.runner.management.api.metrics import load_series
 from fencepost.runner.management.api.run_totals import pending_by_pool
 from fencepost.runner.schedule_spec import At, NamedDates, Retry
@@ -130,6 +130,18 @@ async def test_a_worker_that_fails_what_another_completes_is_the_only_alert(one,
     failed = [run.run_id for run in one.runs() if run.state.value == "Failed"]
     await one.runner.submit_all([Rerun(operation(f"again {each}"), each) for each in failed])
     assert alerts(await serve(worker, 90)) == [("resolve", "worker_failing/w2")]
+    await one.runner.submit(SetDrained(operation("repaired"), "w2", drained=False))
+    assert await asyncio.gather(serve(worker, 60), serve(broken, 60)) == [[], []]
+    assert names(one) == []
+
+    def finishing_now(each, **result):
+        return lambda claim: each.report(structs.replace(each.finish(claim, **result), ended_ms=one.clock.wall_ms()))
+
+    await submit(one, 60, "later")
+    pages, _ = await asyncio.gather(
+        serve(worker, 60, finishing_now(worker)), serve(broken, 60, finishing_now(broken, succeeded=False))
+    )
+    assert alerts(pages) == [("trigger", "worker_failing/w2")]
 
 
 @scenario
@@ -376,3 +388,25 @@ async def test_a_new_owner_waits_for_its_workers_before_it_resolves_their_alerts
     await fail_over(one, worker)
     await asyncio.sleep(25)
     assert await serve(worker, 100) == []
+
+
+@scenario
+async def test_time_that_stands_still_holds_up_no_retry_of_a_rule_without_conditions(one, worker):
+    await one.runner.submit(Delete(operation("delete"), "demo", "page"))
+    await one.apply(rule("each", ("failed",)))
+    await submit(one, 1)
+    refused, *_ = await serve(worker, 1, failing(worker), http_status=503)
+    one.clock.step_ms -= 3 * HOUR_MS
+    await serve(worker, 200, http_status=503)
+    assert one.runner.clock_state() == "clock_behind"
+    assert await serve(worker, 70) == [refused]
+
+
+@scenario
+async def test_time_that_stands_still_keeps_no_circuit_breaker_open(one, worker):
+    reporting(worker, Resources(free_inodes=0))
+    one.clock.step_ms -= 3 * HOUR_MS
+    await serve(worker, 400, http_status=503)
+    assert queries.endpoint(one.log.db, "demo", "pager").rests_until_ms is not None
+    assert len(await serve(worker, 180, http_status=503)) in {3, 4}, "one probe a minute"
+    assert {("trigger", "clock_behind"), ("trigger", "worker_disk/w1")} <= set(alerts(await serve(worker, 70)))
