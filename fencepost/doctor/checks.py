@@ -43,6 +43,8 @@ CLOCK_TOLERANCE_S: Final = 2.0
 _RELEASED_CODES: Final = {"stranded": "work", "long_wait": "work"}
 """The `check` of conditions that doctor reported before they had names."""
 _AUTHENTICATED: Final = (HTTPStatus.OK, HTTPStatus.NOT_FOUND)  # older voters lack /v1/scope
+_ConditionKey = tuple[str | None, str, str, str]
+"""The cluster ID, and the name, namespace and subject of a condition."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +78,7 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
     nodes = [each for each in facts if isinstance(each, NodeFacts)]
     reporters = {each.config.cluster_id: each for each in sorted(nodes, key=_is_running)}.values()
     voter_runs = not nodes or any(map(_is_running, nodes))
-    findings, reported = [], set[Check]()
+    findings, reported, seen = [], set[Check](), set[_ConditionKey]()
     for each in facts:
         match each:
             case Unreadable():
@@ -91,7 +93,7 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
                 result = [
                     *_credential_mismatches(each.config.token, nodes, each.voters),
                     _check_management(each.voters, voter_runs=voter_runs),
-                    *(one for one in _check_conditions(each) if one not in reported),
+                    *(one for one in _check_conditions(each, seen) if one not in reported),
                 ]
                 reported.update(result)
         findings += [Finding(each.file.name, *one) for one in result]
@@ -414,11 +416,21 @@ def _check_admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
         yield from _check_clocks(accepting, Timing().clock_step_s)
 
 
-def _check_conditions(facts: ClientFacts) -> Iterator[Check]:
-    """Yield the conditions and notification gaps that a credential can see. Only critical conditions fail."""
+def _check_conditions(facts: ClientFacts, seen: set[_ConditionKey]) -> Iterator[Check]:
+    """Yield the conditions and notification gaps that a credential can see. Only critical conditions fail.
+
+    Conditions in `seen` are left out, even if their counts have changed since, and the others are added to it.
+    """
     status = next(filter(None, (probe.decode(StatusForm) for probe in facts.voters.values())), None)
     workers = None if facts.owner is None else facts.owner.decode(WorkersForm)
-    found = [] if status is None else find_conditions(with_workers(status, workers))
+    found = []
+    if status is not None:
+        keyed = [
+            ((status.cluster_id, each.name, each.finding.namespace, each.finding.subject), each)
+            for each in find_conditions(with_workers(status, workers))
+        ]
+        found = [each for key, each in keyed if key not in seen]
+        seen.update(key for key, _ in keyed)
     for kind, message in summarize(found, limit=len(found)):
         verdict: Verdict = "wrong" if kind.severity == "critical" else "note"
         yield _RELEASED_CODES.get(kind.name, kind.name), verdict, message.removesuffix(".")

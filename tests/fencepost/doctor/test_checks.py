@@ -359,3 +359,17 @@ def test_slots_for_a_pool_that_the_worker_cannot_serve_are_reported(scope, expec
 async def test_a_cluster_without_a_rule_for_conditions_gets_a_note(subscribed, warns):
     status = decoded(await cluster()[0].ask("GET", "/v1/status")) | {"notifies_conditions": subscribed}
     assert ('on = ["condition"]' in told(client(Probe(outcome="answered", status=200, body=status)))) is warns
+
+
+async def test_a_condition_is_reported_once_although_it_grows_between_two_credentials():
+    status = decoded(await cluster()[0].ask("GET", "/v1/status"))
+
+    def seeing(**failed):
+        tasks = [{"namespace": "shop", "task": task, "failed": n, "run_id": "r"} for task, n in failed.items()]
+        return client(Probe(outcome="answered", status=200, body=status | {"failing_tasks": tasks}))
+
+    findings = evaluate([seeing(charge=904), seeing(charge=905, mail=10)])
+    assert [each.says.partition(" in ")[0] for each in findings if each.check == "task_failing"] == [
+        "904 jobs of task charge",
+        "10 jobs of task mail",
+    ]
