@@ -37,7 +37,7 @@ def _show(arguments: Namespace, shell: Shell) -> Exit:
     """Print a run's details, a job without a run, or the definition if the name is that of a schedule or endpoint."""
     namespace, _, name = arguments.run.partition("/")
     bare = name.removeprefix(SCHEDULE_PREFIX)
-    may_be_defined, run = bool(NAME.fullmatch(namespace) and NAME.fullmatch(bare)), None
+    may_be_defined, run, no_run = bool(NAME.fullmatch(namespace) and NAME.fullmatch(bare)), None, None
     try:
         run = shell.client.read(api.run(arguments.run))
     except Failure as error:
@@ -45,8 +45,14 @@ def _show(arguments: Namespace, shell: Shell) -> Exit:
             return shell.show(arguments, read_job(arguments.run, shell), job_fields)
         if not may_be_defined or error.code == AMBIGUOUS_NAME or isinstance(error, NoResponse):
             raise
+        no_run = error
     if run is None or (may_be_defined and not is_of_job(run.value)):
-        return _show_definition(arguments, shell, f"{namespace}/{bare}", None if run is None else run.value)
+        try:
+            return _show_definition(arguments, shell, f"{namespace}/{bare}", None if run is None else run.value)
+        except Failure as error:
+            if no_run is not None and no_run.code == error.code == "no_such_schedule":
+                raise no_run from None  # it also mentions jobs
+            raise
     return shell.show(arguments, run, partial(run_text.run, recovery_config=shell.recovery_config()))
 
 

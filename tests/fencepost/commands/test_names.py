@@ -71,3 +71,8 @@ def test_a_name_that_a_schedule_and_a_job_share_needs_a_prefix(cluster):
     assert cluster.json("show", "crm/job:digest")["state"] == "Scheduled"
     assert 'every = "1d"' in cluster.cli("show", "crm/schedule:digest").stdout
     assert "scheduled" in cluster.cli("logs", "crm/schedule:digest").stdout
+
+
+def test_a_mistyped_name_points_to_jobs_too(cluster):
+    done = cluster.cli("show", "crm/order-44")
+    assert (done.returncode, "no schedule or one-off job 'crm/order-44'" in done.stderr) == (1, True)
