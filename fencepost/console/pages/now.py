@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Final
+from urllib.parse import urlencode
 
 from fencepost.client import api
 from fencepost.client.records import schedule_of
@@ -59,7 +60,8 @@ async def _load_problems(ctx: PageContext) -> PageData:
     found = needing_action(status) if status else []
     stalled = await _load_stalled_pools(ctx, [each for each in found if each.name == "pool_stalled"])
     listed = (each for each in found if each.name not in OWN_HEADLINE and each.name != "pool_stalled")
-    problems = [message for _, message in summarize(listed)]
+    pages = {each.message: _failed_jobs_page(each) for each in found if each.name == "task_failing"}
+    problems = [(message, pages.get(message)) for _, message in summarize(listed)]
     return {
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
@@ -70,6 +72,13 @@ async def _load_problems(ctx: PageContext) -> PageData:
         "stalled": stalled,
         "findings": list(findings(status, found, len(held))) if status else [],
     }
+
+
+def _failed_jobs_page(failing: Condition) -> str:
+    """Return the path of the page that lists, and can rerun, the jobs of a `task_failing` condition."""
+    return "jobs?" + urlencode(
+        {"state": "Failed", "namespace": failing.finding.namespace, "task": failing.finding.subject}
+    )
 
 
 async def _fetch_attempt_details(

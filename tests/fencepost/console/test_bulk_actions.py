@@ -7,7 +7,7 @@ import re
 import pytest
 
 from fencepost.cluster.errors import OutcomeUnknown
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import queries, selection
 from fencepost.runner.management.api.resources import bulk as routes
 from tests.fencepost.commands.test_bulk import Shop
 from tests.fencepost.console.test_job_pages import browser_sign_in
@@ -66,6 +66,33 @@ async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_i
     assert titles[:3] == ["Reran 1 of 5 …", "Reran 1 of 5; the next batch is unconfirmed.", "Reran 3 of 5 …"]
     assert titles[-1] == "Reran 5 of 5."
     assert [len(queries.attempts(shop.owner.db, each)) for each in shop.failed + shop.others] == [2] * 5 + [1] * 2
+
+
+@pytest.fixture
+def outage(shop):
+    for n in range(5, 10):
+        shop.run(shop.submit(f"shop/{n}"))
+
+
+@pytest.mark.usefixtures("outage")
+async def test_the_overview_links_a_mass_failure_to_the_page_that_reruns_it(shop):
+    async with serve(shop) as site:
+        site.voters.unreachable.add("node2")  # its tables are empty
+        await site.sign_in()
+        (path,) = re.findall(r'href="./([^"]*)">Show these jobs', await site.get())
+        text = await site.get(html.unescape(path))
+    assert "Rerun all" in text
+    assert ("id=declined" in text, "id=mail" in text) == (True, False)
+
+
+async def test_the_jobs_page_searches_past_pages_without_a_match(shop, monkeypatch):
+    monkeypatch.setattr(selection, "MAX_EXAMINED", 2)
+    async with serve(shop) as site:
+        await site.sign_in()
+        scheduled, none = await site.get("jobs?state=Scheduled"), await site.get("jobs?state=Active")
+    assert sorted(set(re.findall(r"id=(import-\d)", scheduled))) == ["import-0", "import-1", "import-2"]
+    assert "No matches." in none
+    assert 'rel="next"' not in scheduled + none
 
 
 async def confirm(window, url, button):
