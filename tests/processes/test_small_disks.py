@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 
 import fencepost
-from tests.processes.test_full_disk import mounts, move_to_small_disk  # noqa: F401 - a fixture
+from tests.processes.test_full_disk import filled, mounts, move_to_small_disk  # noqa: F401 - a fixture
 from tests.support.processes import STABLE_OWNER, Cluster, events, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.extended, pytest.mark.timeout(600)]
@@ -67,3 +67,29 @@ def test_disks_at_70_percent(tmp_path, mounts):  # noqa: F811
         cluster.start_voters()
         submit(0)
         assert not any(events(cluster, name, "checkpoint.db is corrupt") for name in cluster.voters)
+
+
+def test_a_disk_without_room_for_a_snapshot_is_a_condition_until_space_is_freed(tmp_path, mounts):  # noqa: F811
+    """The headroom exceeds the threshold of `disk_low` only for tables of over 192 MiB."""
+    cluster = Cluster(tmp_path, voters=1)
+    disk, path = cluster.dir / "data" / "node1", cluster.dir / "node1.toml"
+    move_to_small_disk(disk, mounts, 600)
+    path.write_text(path.read_text().replace('role = "operator"', 'role = "operator"\nrate_limit = 100000'))
+
+    def submit(n):
+        client.submit("mail", args={"text": f"{n:06}" * 10_000}, namespace="shop", id=str(n), delay=timedelta(days=1))
+
+    def disk_conditions():
+        return {each["name"] for each in cluster.json("status")["conditions"]} & {"snapshot_space", "disk_low"}
+
+    with (
+        running_cluster(tmp_path, workers=0, made=cluster),
+        ThreadPoolExecutor(10) as threads,
+        fencepost.Client.from_config(cluster.dir / "operator.toml") as client,
+    ):
+        list(threads.map(submit, range(4_500)))
+        assert disk_conditions() == set()
+        with filled(disk, but_bytes=58 << 20):
+            wait_for("the condition", lambda: disk_conditions() == {"snapshot_space"})
+            assert "snapshots and backups may need" in cluster.cli("status").stdout
+        wait_for("its recovery", lambda: not disk_conditions())
