@@ -51,7 +51,7 @@ def wait_for_state(cluster, run_id, state):
     wait_for(state, lambda: (cluster.json("show", run_id) or {}).get("state") == state)
 
 
-@pytest.mark.parametrize("later_epochs", [0, pytest.param(2, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("later_epochs", [0, pytest.param(2, marks=[pytest.mark.extended, pytest.mark.timeout(300)])])
 def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_epochs):
     cluster = Cluster(tmp_path, voters=1)
     data, snapshot = cluster.dir / "data" / "node1", tmp_path / "snapshot"
@@ -95,6 +95,8 @@ def test_a_reverted_voter_halts_until_the_documented_recovery(tmp_path, later_ep
         assert (status["rollback"], status["rollback_reports"], status["frozen"]) == (None, [], None)
         assert cluster.json("show", run_id)["state"] == "Unknown"
         assert launches(tmp_path, "charge").total() == 1
+        if later_epochs:
+            wait_for("the recovery", lambda: "Resolved: rollback" in notified.read_text(), 150)
 
 
 @pytest.mark.extended
