@@ -105,7 +105,7 @@ def _in_contact(status: StatusForm) -> Iterator[WorkerForm]:
     "warning",
     subject="host",
     cause=f"A worker's data directory has less than {LOW_DISK_BYTES >> 20} MiB or {LOW_INODES:,} inodes free. Without"
-    " space it accepts no work, and without inodes it loses job output.",
+    " space it accepts no work, and without inodes it cannot start commands.",
     next_step="Free space or files on that file system, or enlarge it. Workers since 0.4.0 evict their old output first,"
     " so look for other data.",
     notify_after_s=SOON_S,
@@ -141,7 +141,8 @@ def _worker_certificate(status: StatusForm) -> Iterator[Finding]:
     "worker_failing",
     "critical",
     subject="host",
-    cause="In the last 15 minutes, a worker failed three or more runs of one task in a row, which others completed.",
+    cause="In the last 15 minutes, a worker failed three or more runs of one task in a row, which others completed."
+    " Failures from before it was undrained do not count.",
     next_step="Drain it with `fencepost drain WORKER`, and compare its host with the others.",
     notify_after_s=SOON_S,
 )
