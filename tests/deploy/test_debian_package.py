@@ -174,10 +174,10 @@ def test_a_voter_follows_an_update_of_the_systems_time_zone_data(host):
     host.put(
         "tzdata.control", b"Package: tzdata\nVersion: 2099c-1\nArchitecture: all\nMaintainer: test\nDescription: test\n"
     )
-    host.run(
-        "mkdir -p tz/DEBIAN tz/usr/share && cp tzdata.control tz/DEBIAN/control && cp -a /usr/share/zoneinfo tz/usr/share"
-    )
-    host.run("cd tz/usr/share/zoneinfo && sed -i '1s/.*/# version 2099c/' tzdata.zi && cp Asia/Tokyo Europe/Berlin")
+    host.put("tzdata.zi", b"# version 2099c\nZ Europe/Berlin 9 - JST\n")
+    host.run("install -D tzdata.control tz/DEBIAN/control && install -D tzdata.zi tz/usr/share/zoneinfo/tzdata.zi")
+    tokyo = "/usr/lib/fencepost/lib/*/site-packages/tzdata/zoneinfo/Asia/Tokyo"
+    host.run(f"install -D {tokyo} tz/usr/share/zoneinfo/Europe/Berlin")
     assert wait_for("the voter", version) != "2099.3"
     host.run("chmod -R go+rX tz && dpkg-deb -Znone --build tz tz.deb && dpkg --install tz.deb")
     wait_for("the new version", lambda: version() == "2099.3")
