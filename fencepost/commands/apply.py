@@ -32,9 +32,7 @@ _SIGNS: Final = {"-": Bad, "+": Good}
 
 
 def register(commands: Commands) -> None:
-    apply = add_change(
-        commands, "apply", "Create or update schedules from files or Python declarations, atomically.", _apply
-    )
+    apply = add_change(commands, "apply", "Create or update schedules from files or code, atomically.", _apply)
     several = "schedule file, or - for standard input; repeat to apply several files as one set"
     apply.add_argument("-f", "--file", type=Path, action="append", default=[], metavar="FILE", help=several)
     add_declarations_option(apply)

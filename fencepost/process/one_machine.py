@@ -78,8 +78,7 @@ def run(
     """
     require_sqlite()
     load_watched_file(file, modules=modules)
-    beside = Path() if file is None else file.parent
-    folder = (beside / FOLDER if data is None else data).absolute()  # shown in `ps`, and usable from any folder
+    folder = (data or (file or Path()).parent / FOLDER).absolute()  # shown in `ps`, and usable from any folder
     if not (folder / "operator.toml").exists():
         _create_cluster_folder(folder)
     with _stop_on_signal() as stopping, _supervise_processes(folder, modules, write, is_dev=live) as restart_exited:
@@ -101,9 +100,7 @@ def run(
 
         operator = load_client(folder / "operator.toml")
         client = http_client(operator, RetryPolicy(mono_s=time.monotonic, sleep=sleep))
-        follower = ScheduleFollower(
-            file, folder / NAMES_FILE, client, write, lambda: time.time_ns() // 1_000_000, modules=modules
-        )
+        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, _now_ms, modules=modules)
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         deadline_s = time.monotonic() + READY_S
         while not stopping.wait(POLL_S) and not supervise_during(follower.has_owner):
@@ -122,6 +119,10 @@ def run(
             stopping.wait(POLL_S)
         write("\n".join(["stopping; press Ctrl-C again to force it", *follower.still_running_messages()]))
     return Exit.DONE
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
 
 
 def _quorum_wait_message(folder: Path) -> str:

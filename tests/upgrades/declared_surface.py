@@ -103,7 +103,8 @@ def python_api(name, value):
         yield from (f"python {name}.{member}" for member in members if not member.startswith("_"))
         if issubclass(value, BaseException):
             yield from (f"python {name} is {base.__name__}" for base in value.__mro__[1:])
-            yield from (f"python {name}.{member}" for member in vars(value("message")) if not member.startswith("_"))
+            instance = value(1 if value.__name__ == "RetryLater" else "message")
+            yield from (f"python {name}.{member}" for member in vars(instance) if not member.startswith("_"))
             return
     for position, each in enumerate(inspect.signature(value).parameters.values()):
         if each.name.startswith("_"):
