@@ -256,7 +256,7 @@ class CommandWork:
     """A handle to stop or await a command through its keeper, whichever incarnation started it (`base.Work`)."""
 
     def __init__(self, keeper: Keeper, record: Record, limits: Limits, *, is_cancelled: bool = False) -> None:
-        self._is_cancelled, self._is_interrupted = is_cancelled, False
+        self._is_cancelled = is_cancelled
         self._keeper = keeper
         self._record = record
         self._limits = limits
@@ -273,12 +273,11 @@ class CommandWork:
 
     def stop(self) -> None:
         """Stop the command because its run was cancelled."""
-        self._is_cancelled |= not self._is_interrupted  # the first request decides the outcome
+        self._is_cancelled = True
         self._signal_keeper()
 
     def interrupt(self) -> None:
         """Stop the command because its host is shutting down (see `base.InterruptibleWork`)."""
-        self._is_interrupted = True
         self._signal_keeper()
 
     def kill(self) -> None:
@@ -351,7 +350,7 @@ def _attribute_stop(record: Record, *, is_cancelled: bool) -> Record:
 
 
 def stop_cause(record: Record) -> StopCause | None:
-    """Return what first asked the command to stop, if anything did."""
+    """Return what asked the command to stop, if anything did."""
     return StopCause.SHUTDOWN if record.shutdown else _STOP_CAUSES.get(record.cause)
 
 

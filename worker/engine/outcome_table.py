@@ -17,7 +17,7 @@ from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind
 
 
 class StopCause(Enum):
-    """What first asked the work to stop."""
+    """What first asked the work to stop. A cancellation also replaces the worker's earlier request for a shutdown."""
 
     CANCEL = "cancellation"
     TIMEOUT = "timeout"

@@ -207,6 +207,8 @@ class Call:
 
     def stop(self) -> None:
         """Ask the function to stop, or prevent the call (see `base.Work`)."""
+        if self._cause is StopCause.SHUTDOWN:
+            self._cause, stop_request(self._run).fails_for = StopCause.CANCEL, ""
         self._request_stop(StopCause.CANCEL)
 
     def interrupt(self) -> None:

@@ -177,6 +177,9 @@ class Machine:
                 self._world.checker.causes.stopped(work.key)
             if work.behaviour.stop_delay_s is not None:
                 self._world.loop.after(work.behaviour.stop_delay_s, None, self.end, work, work.behaviour.stop_exit_code)
+        elif (cause, work.cause) == (StopCause.CANCEL, StopCause.SHUTDOWN) and work.alive:
+            work.cause = cause
+            self._world.checker.causes.stopped(work.key)
 
     def worker_died(self, life: Incarnation, *, power: bool) -> None:
         """Mark a dead worker's jobs unwatched and kill those that die with it. With `power`, kill all and reboot."""

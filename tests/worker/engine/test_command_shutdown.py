@@ -43,18 +43,20 @@ async def running(folder, exit_code):
 async def test_an_interrupted_command_names_the_shutdown(folder, exit_code, reason):
     work = await running(folder, exit_code)
     work.interrupt()
-    work.stop()  # a later cancellation did not cause the stop
     outcome = await work.observe()
     assert (outcome.succeeded, outcome.reason, outcome.exit_code) == (False, reason, exit_code)
     assert "shutdown of its host" in outcome.evidence
 
 
-async def test_an_earlier_cancellation_decides_the_outcome(folder):
-    work = await running(folder, 0)
-    work.stop()
-    work.interrupt()
+@pytest.mark.parametrize("requests", [("stop", "interrupt"), ("interrupt", "stop")])
+@pytest.mark.parametrize(("exit_code", "reason"), [(0, "possibly_complete"), (3, "exit")])
+async def test_a_cancellation_before_or_during_a_shutdown_decides_the_outcome(folder, requests, exit_code, reason):
+    """As Failed, the run would notify someone, and a bulk rerun would start it again."""
+    work = await running(folder, exit_code)
+    for request in requests:
+        getattr(work, request)()
     outcome = await work.observe()
-    assert (outcome.reason, outcome.evidence) == ("possibly_complete", "")
+    assert (outcome.reason, outcome.evidence, outcome.before_stop) == (reason, "", False)
 
 
 @pytest.mark.parametrize(("cancelled", "reason"), [(False, "interrupted"), (True, "possibly_complete")])

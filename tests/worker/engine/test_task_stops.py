@@ -199,6 +199,19 @@ async def test_a_blocking_task_that_gives_up_between_jobs_has_failed(tmp_path, j
     assert (await outcome).reason == FAILED
 
 
+async def test_a_cancellation_during_a_shutdown_decides_the_outcome(tmp_path, job):
+    def work(run):
+        job.block()
+        run.raise_if_cancelled()
+
+    call, outcome = await start(tmp_path, work)
+    await until(job.started.exists)
+    call.interrupt()
+    call.stop()
+    job.release.touch()
+    assert not (await outcome).before_stop
+
+
 async def test_a_failure_before_the_request_stays_a_failure(tmp_path, job):
     async def work(_):
         job.pool.submit(job.block)
