@@ -19,3 +19,7 @@ class Container:
     worker_ticks: int
     name: str | None = None
     instance: str | None = None
+
+    def shares_namespace_with(self, other: "Container") -> bool:
+        """Return whether both are one PID namespace, and not merely one inode number that was reused."""
+        return (self.namespace, self.init_ticks) == (other.namespace, other.init_ticks)

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from fencepost.log import get_logger
-from fencepost.worker.engine.base import Engine, HostEngine, Work, WorkRef
+from fencepost.worker.engine.base import Engine, HostEngine, Liveness, Work, WorkRef
 from fencepost.worker.engine.engines import ISOLATED_TASK
 from fencepost.worker.engine.outcome_table import RESULTS, Ending
 from fencepost.worker.ledger.ledger import Key
@@ -22,6 +22,10 @@ _EMPTIED_UNCONFINED: Final = (
 _ENDS_WITH_WORKER: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.is_delivery)
 _RUNS_ON_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_on_host)
 _SENDER_EXITED: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
+_OUT_OF_SIGHT: Final = Liveness(
+    "it ran in another container, whose processes this worker cannot see; it stops when that container exits",
+    alive=False,
+)
 _TASK_ENDED: Final = (
     "stopped by a shutdown of its worker: the task ignored the stop request, so its threads and processes were killed"
 )
@@ -48,14 +52,15 @@ def recover_rows(
         if row.state not in open_states or row.binding.incarnation == incarnation:
             continue
         key = (row.binding.run_id, row.binding.attempt)
-        work = engine.reattach(work_ref(row)) if row.state is not RowState.RESERVED else None
+        is_hidden = _is_in_another_container(row, host) and engine.late_outcome(work_ref(row)) is None
+        work = None if row.state is RowState.RESERVED or is_hidden else engine.reattach(work_ref(row))
         if work is not None:
             resumed.append((row, work))
             if row.receipt is None and work.receipt is not None:
                 commands.append((key, StoreReceipt(work.receipt)))
             _log.info("attempt_resumed", run_id=key[0], attempt=key[1])
             continue
-        loss = loss_command(row, engine)
+        loss = loss_command(row, engine, is_hidden=is_hidden)
         proof = _SENDER_EXITED if row.kind in _ENDS_WITH_WORKER else _proof_of_stop(row, engine, host)
         if proof is not None:
             loss = MarkLost(f"{proof}; before that: {loss.evidence}", quiet=True)
@@ -64,6 +69,14 @@ def recover_rows(
         commands.append((key, loss))
         _log.warning("attempt_lost", run_id=key[0], attempt=key[1], evidence=loss.evidence)
     return resumed, commands
+
+
+def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
+    """Return whether a command or isolated task ran in another PID namespace of this boot, so its PIDs mean nothing."""
+    if row.kind != "command" or row.host is None or host is None or row.host.boot != host.boot:
+        return False
+    earlier, current = row.host.container, host.container
+    return earlier is not None and current is not None and not earlier.shares_namespace_with(current)
 
 
 def stuck_tasks(rows: Iterable[LedgerRow], incarnation: str) -> list[Key]:
@@ -138,7 +151,7 @@ def _cgroup_evidence(row: LedgerRow, engine: HostEngine, host: Host | None) -> s
     return _EMPTIED_UNCONFINED if _empty_cgroup(row, engine, host) else ""
 
 
-def loss_command(row: LedgerRow, engine: Engine) -> MarkLost:
+def loss_command(row: LedgerRow, engine: Engine, *, is_hidden: bool = False) -> MarkLost:
     """Return the command that marks a row lost, citing its last phase and, if it was consumed, the host's state."""
     if row.state is RowState.RESERVED:
         return MarkLost(
@@ -146,7 +159,7 @@ def loss_command(row: LedgerRow, engine: Engine) -> MarkLost:
             " the process that reserved it has exited"
         )
     stop = "" if row.stop_noted_ms is None else "; a stop had been requested"
-    host = engine.check_liveness(work_ref(row))
+    host = _OUT_OF_SIGHT if is_hidden else engine.check_liveness(work_ref(row))
     if row.receipt is None:
         perhaps = "" if host.quiet else ": it may or may not have been launched"
         phase = f"consumed_without_receipt{perhaps}{stop}"

@@ -100,6 +100,8 @@ def restart_without_proof(site, program):
     with site.container(PROGRAMS[program]):
         results(site, program, "Unknown", "Quiesced")
         wait_for_rechecks(site)
+        for engine in ("command", "isolated"):  # their supervisors may be alive
+            assert "in another container" in site.run(engine)["attempts"][0]["evidence"]
         return results(site, program, "Unknown", "Quiesced")
 
 
