@@ -246,6 +246,8 @@ def _confirm_host(host: str, shell: Shell) -> tuple[AttestedBody, ...]:
     preview = preview_host(host, rows, shell.client.full_status().value if rows else None)
     if not preview.covered:
         problem = f"host {host} has no attempts to attest; see `fencepost unknown`"
+        if not rows:
+            problem += ". If it has only just been lost, repeat this once `fencepost status` shows it as out of contact"
         raise Failure(". ".join((problem, *(each.removesuffix(".") for each in preview.warnings))))
     listed, count = attested_rows(preview.covered), plural(len(preview.covered), "attempt")
     lines = [
