@@ -19,7 +19,7 @@ from fencepost.log import ROOT, get_logger
 from fencepost.process.accounts import root_warnings
 from fencepost.process.certificates import open_admission
 from fencepost.process.host_identity import identify_host
-from fencepost.process.host_shutdown import stop_scope
+from fencepost.process.host_shutdown import SHELL_WARNING, is_behind_shell, stop_scope
 from fencepost.process.system import SystemClock
 from fencepost.process.task_engines import task_engines
 from fencepost.worker import errors
@@ -88,7 +88,7 @@ async def run_embedded(
                 output_log=OutputLog(folder, ledger, clock) if settings.log_output else None,
                 output_retention=OutputRetention(folder, ledger, settings.output_limits, clock),
             )
-            _log_start(settings, ledger.worker, tasks)
+            _log_start(settings, ledger.worker, tasks, scope)
             worker_task = asyncio.get_running_loop().create_task(worker.run())
             stop_requested = asyncio.Event()
             worker_task.add_done_callback(partial(_report_failure, stop_requested, on_failure))
@@ -111,7 +111,9 @@ def _prepare_process() -> None:
     _add_fallback_handler()
 
 
-def _log_start(settings: WorkerConfig, worker: str, tasks: Iterable[str]) -> None:
+def _log_start(settings: WorkerConfig, worker: str, tasks: Iterable[str], scope: Stopping) -> None:
+    if scope is Stopping.CONTAINER and is_behind_shell():
+        _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
     cluster = " ".join(settings.admission_urls)
     _log.info("serving tasks", worker=worker, host=settings.host_id, tasks=sorted(tasks), cluster=cluster)
 

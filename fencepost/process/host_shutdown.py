@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
@@ -19,6 +20,11 @@ MARKER: Final = "host-shutdown"
 """The unit's `ExecStop=` creates this in the service's runtime directory before the signal."""
 _EXIT_S: Final = 15.0
 _SERVICE_MANAGERS: Final = frozenset({"systemd", "supervisord"})
+_SHELLS: Final = frozenset({"sh", "ash", "bash", "dash"})
+SHELL_WARNING: Final = (
+    "a shell runs this container's program and does not forward SIGTERM, so stopping the container makes running jobs"
+    ' Unknown: start the program with `exec`, or write the Dockerfile\'s CMD as ["program", "argument"]'
+)
 
 
 def is_host_shutting_down(environ: Mapping[str, str]) -> bool:
@@ -44,6 +50,27 @@ def scope_in_container(pid: int, parent: int, init: str, *, hands_over: bool) ->
     """
     is_main = pid == 1 or parent == 0 or (parent == 1 and init not in _SERVICE_MANAGERS)
     return Stopping.CONTAINER if is_main or not (hands_over or init == "systemd") else Stopping.PROCESS
+
+
+def is_behind_shell() -> bool:
+    """Return whether the container's main process is a shell that will not pass SIGTERM on to this one.
+
+    The shell may be the parent or, as with a server's worker process, the grandparent.
+    """
+    parent = None if host.is_in_host_pid_namespace() else host.read_process(os.getppid())
+    ancestors = filter(None, (parent, parent and host.read_process(parent.parent)))
+    return any(each.parent in {0, 1} and _is_shell_without_trap(each.pid) for each in ancestors)
+
+
+def _is_shell_without_trap(pid: int) -> bool:
+    try:
+        program = Path(f"/proc/{pid}/cmdline").read_text(errors="replace").partition("\0")[0]
+        masks = re.findall(
+            r"^Sig(?:Ign|Cgt):\s*(\w+)", Path(f"/proc/{pid}/status").read_text(errors="replace"), re.MULTILINE
+        )
+    except OSError:
+        return False
+    return Path(program).name in _SHELLS and not any(int(mask, 16) >> (signal.SIGTERM - 1) & 1 for mask in masks)
 
 
 def notify_systemd(environ: Mapping[str, str], message: bytes) -> None:

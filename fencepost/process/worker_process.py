@@ -20,7 +20,7 @@ from fencepost.process.certificates import open_admission
 from fencepost.process.crash_dumps import enable_crash_dumps
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_limits import ensure_limits
-from fencepost.process.host_shutdown import drain_for_signal, notify_systemd, stop_scope
+from fencepost.process.host_shutdown import SHELL_WARNING, drain_for_signal, is_behind_shell, notify_systemd, stop_scope
 from fencepost.process.ledger_upgrade import await_migrated_voters
 from fencepost.process.orphans import adopt_orphans
 from fencepost.process.pod_engine import check_kubernetes_client, open_pod_engine
@@ -238,6 +238,8 @@ def _drain_on_signal(worker: Worker, config: WorkerConfig, scope: Stopping) -> N
     """Install the signal handlers. After a SIGTERM during startup, the worker only adopts its jobs and drains."""
     drain = partial(drain_for_signal, worker, os.environ, config.timing, scope)
     on_signal(drain)
+    if scope is Stopping.CONTAINER and is_behind_shell():
+        _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
     if (elapsed_s := seconds_since_sigterm()) is not None:
         drain(elapsed_s)
 

@@ -10,6 +10,7 @@ import pytest
 from fencepost.process.supervised_process import SupervisedProcess
 from fencepost.worker.engine import host
 from tests.processes.containers.harness import PROGRAMS, WORKER, running_site
+from tests.support.pid_namespaces import INIT, UNSHARE, require_pid_namespaces
 from tests.support.processes import ENVIRON, FENCEPOST, HANG_S, events, wait_for
 from tests.support.side_effects import release_jobs
 
@@ -84,6 +85,31 @@ def test_a_sigterm_that_the_parent_deferred_is_remembered(tmp_path):
         argv = [*FENCEPOST, "worker", "--config", str(site.cluster.dir / "worker.toml")]
         SupervisedProcess("worker", argv, site.cluster.log("worker"), print, defers_sigterm=True).stop(HANG_S)
         assert events(site.cluster, "worker", "drained")
+
+
+@pytest.mark.parametrize(
+    ("script", "init", "is_warned"),
+    [
+        ('"$@"; true', [], True),
+        ('"$@"; true', INIT, True),
+        ('exec "$@"', [], False),
+        ('exec "$@"', INIT, False),
+        ('trap "kill $!" TERM; "$@" & wait', [], False),
+    ],
+)
+def test_a_shell_that_keeps_sigterm_from_the_worker_is_detected(script, init, is_warned):
+    require_pid_namespaces()
+    probe = "from fencepost.process.host_shutdown import is_behind_shell; print(is_behind_shell())"
+    argv = [*UNSHARE, *init, "/bin/sh", "-c", script, "sh", sys.executable, "-c", probe]
+    done = subprocess.run(argv, env=ENVIRON, capture_output=True, text=True, timeout=HANG_S, check=False)
+    assert done.stdout.strip() == str(is_warned), done.stderr
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("program", ["pid-1", "embedded"])
+def test_a_worker_behind_a_shell_warns_at_startup(tmp_path, program):
+    with running_site(tmp_path) as site, site.container(["sh", "-c", '"$@"; true', "sh", *PROGRAMS[program]]):
+        wait_for("the warning", lambda: "sigterm_not_forwarded" in site.cluster.log("worker").read_text())
 
 
 @pytest.mark.extended
