@@ -118,7 +118,14 @@ def stop_request(run: Run) -> StopRequest:
 
 
 def may_retry(run: Run, fault: BaseException) -> bool:
-    """Return whether the `retry_on` of a run's call or task lists an exception. Of a group, it must list every part."""
+    """Return whether the `retry_on` of a run's call or task lists an exception. Of a group, it must list every part.
+
+    Giving up at a stop request needs no listing, or every deployment would fail running jobs for good.
+    """
+    from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and only failures need it
+
+    if stop_request(run).is_set and isinstance(fault, CancelledError):
+        return True
     if is_listed(fault, run.task, run._retry_on):  # noqa: SLF001 - hidden from task authors
         return True
     return isinstance(fault, BaseExceptionGroup) and all(may_retry(run, each) for each in fault.exceptions)

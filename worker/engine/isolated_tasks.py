@@ -235,7 +235,7 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
             notes.insert(0, "the function returned, but its tracked work had not finished")
         observed = replace(process, reason="exit", evidence="; ".join(filter(None, notes)))
         ending, cause = _classify_exit(record.exit_code, cause, has_returned=has_returned)
-        if ending is Ending.FAILED and _read_request(folder).has_retry_on:
+        if ending is Ending.FAILED and cause is None and _read_request(folder).has_retry_on:
             ending = Ending.PERMANENT
         return apply_verdict(observed, "task", ending, cause)
     if record.stopped_mono_s is not None and stored.finished_mono_s < record.stopped_mono_s:

@@ -94,6 +94,18 @@ def test_only_listed_exceptions_are_retried(client, error, count):
     assert (len(calls), job.state, job.reason) == (count, "Failed", "permanent" if count == 1 else "raised")
 
 
+def test_a_task_that_gives_up_at_a_stop_request_is_retried_although_unlisted(client):
+    calls = []
+
+    @fencepost.task("work", retry={"attempts": 3}, retry_on=(ConnectionError,))
+    def work(run):
+        calls.append(run.attempt)
+        run.cancel()
+        run.raise_if_cancelled()
+
+    assert (client.submit("work", **JOB).wait().state, calls) == ("Failed", [1, 2, 3])
+
+
 @pytest.mark.parametrize("after_s", [0, 5, 7200])
 def test_retry_later_replaces_the_backoff_and_uses_an_attempt(client, after_s):
     calls = failing(client, RetryLater(after=after_s), retry={"attempts": 3, "backoff": 60})

@@ -60,7 +60,7 @@ ERRORS = {
     "unlisted": KeyError,
     "later": lambda _: RetryLater(RETRY_LATER_S),
 }
-POLICY = TaskPolicy(retry_on=(ValueError, asyncio.CancelledError))
+POLICY = TaskPolicy(retry_on=(ValueError,))
 RESPONSES = {
     # status (None: the connection breaks), whether the request takes effect, seconds to the response
     "accepts": (200, True, 8),
