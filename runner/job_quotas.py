@@ -2,25 +2,14 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Annotated, Final
-
-from msgspec import Meta, Struct
+from typing import Final
 
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA, JobQuota
+from fencepost.runner.settings import ANY_NAMESPACE, JobQuotaForm
 
-ANY_NAMESPACE: Final = "*"
 DISK_BYTES_PER_JOB: Final = 8 << 10
 """A job takes about half of this besides its arguments, so that one namespace cannot fill the disk by default."""
 DISK_BYTES_PER_ARGUMENT_BYTE: Final = 8
-
-_Limit = Annotated[int, Meta(ge=0, le=10**12)]
-
-
-class JobQuotaForm(Struct, frozen=True, forbid_unknown_fields=True):
-    """An entry of `[job_quota]`: the number of retained jobs, and the size of their targets."""
-
-    jobs: _Limit | None = None
-    mib: _Limit | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,20 @@
-"""The owner's timeouts and intervals (see Deadlines in docs/design/failover.md)."""
+"""The owner's settings: job quotas, and its timeouts and intervals (see Deadlines in docs/design/failover.md)."""
 
 from dataclasses import dataclass
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+ANY_NAMESPACE: Final = "*"
+
+_Limit = Annotated[int, Meta(ge=0, le=10**12)]
+
+
+class JobQuotaForm(Struct, frozen=True, forbid_unknown_fields=True):
+    """An entry of `[job_quota]`: the number of retained jobs, and the size of their targets."""
+
+    jobs: _Limit | None = None
+    mib: _Limit | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -42,8 +42,8 @@ from fencepost.config.values import parse_url, parse_urls, resolve_path
 from fencepost.config.worker_slots import SlotsForm, parse_slots
 from fencepost.models.scope import RateLimit
 from fencepost.runner.ids import NAME
-from fencepost.runner.job_quotas import ANY_NAMESPACE, JobQuotaForm
 from fencepost.runner.management.forms.log_url import check_log_url
+from fencepost.runner.settings import ANY_NAMESPACE, JobQuotaForm
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.engine.output_folder import OutputLimits
 from fencepost.worker.engine.pods.settings import KubernetesSettings

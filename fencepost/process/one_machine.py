@@ -78,9 +78,7 @@ def run(
     """
     require_sqlite()
     load_watched_file(file, modules=modules)
-    folder = (data or (file or Path()).parent / FOLDER).absolute()  # shown in `ps`, and usable from any folder
-    if not (folder / "operator.toml").exists():
-        _create_cluster_folder(folder)
+    folder = _prepare_folder(file, data)
     with _stop_on_signal() as stopping, _supervise_processes(folder, modules, write, is_dev=live) as restart_exited:
         background = DaemonThread("follower")
 
@@ -119,6 +117,14 @@ def run(
             stopping.wait(POLL_S)
         write("\n".join(["stopping; press Ctrl-C again to force it", *follower.still_running_messages()]))
     return Exit.DONE
+
+
+def _prepare_folder(file: Path | None, data: Path | None) -> Path:
+    """Return the cluster folder, after creating it if necessary."""
+    folder = (data or (file or Path()).parent / FOLDER).absolute()  # shown in `ps`, and usable from any folder
+    if not (folder / "operator.toml").exists():
+        _create_cluster_folder(folder)
+    return folder
 
 
 def _now_ms() -> int:

@@ -3,8 +3,9 @@
 import pytest
 
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
-from fencepost.runner.job_quotas import JobQuotaForm, JobQuotas
+from fencepost.runner.job_quotas import JobQuotas
 from fencepost.runner.management.api.service import CHANGES_PER_S
+from fencepost.runner.settings import JobQuotaForm
 from tests.support.live_management import change, live_cluster
 from tests.support.management import TENANT, decoded
 
