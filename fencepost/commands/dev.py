@@ -35,7 +35,7 @@ def register(commands: Commands) -> None:
 
 def _serve(arguments: Namespace) -> int:
     if arguments.file is None and not arguments.tasks:
-        raise InputError("a schedule file or --tasks MODULE is required")
+        raise InputError(f"a schedule file or --tasks MODULE is required (see `fencepost {arguments.command} --help`)")
     require_linux(arguments.command)
     from fencepost.process import one_machine
 

@@ -44,7 +44,7 @@ def load_sources(files: Sequence[Path], modules: Sequence[str]) -> ApplyBody:
 
         return load_definitions(files, modules)
     if not files:
-        raise InputError("a schedule file or --tasks MODULE is required")
+        raise InputError("a schedule file or --tasks MODULE is required (see `fencepost apply --help`)")
     return load_schedule_files(files)
 
 
