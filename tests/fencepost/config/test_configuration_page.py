@@ -26,6 +26,7 @@ FORMS = {
     "### `[credentials]`": files._CredentialsForm,
     "### Voter `[tls]`": files.NodeTlsForm,
     "### `[[principal]]`": files._PrincipalForm,
+    "### `[job_quota]`": files.JobQuotaForm,
     "## `worker.toml`": files._WorkerForm,
     "### Worker `slots`": files.SlotsForm,
     "### Worker `tls`": files.WorkerTlsForm,

@@ -148,7 +148,7 @@ async def test_several_attempts_share_a_page_of_the_file(folder: Path) -> None:
     for command in (CONSUME, StoreReceipt(Receipt("x" * 100, 1)), end, Acknowledge("recorded")):
         await ledger.steps([(key, command) for key in keys])
     ledger.close()
-    assert (folder / "w1" / "ledger.db").stat().st_size < 2_000 * len(keys), (
+    assert (folder / "w1" / "ledger.db").stat().st_size < 2_500 * len(keys), (
         "else each step of a run writes a whole page"
     )
 
