@@ -34,7 +34,8 @@ async def successes(monkeypatch):
             await step(rig, incident)
         await scenario.invitations(rig)
         await scenario.oddities(rig, incident)
-    await scenario.replays(whole_incarnation=True)
+    for attestation in ("attest/incarnation", "attest/host"):
+        await scenario.replays(attestation)
     assert {operation.name for operation, _ in found} == {operation.name for operation in OPERATIONS.values()}
     return found
 

@@ -22,12 +22,13 @@ def test_a_voter_without_room_for_a_snapshot_is_behind_until_it_has_some(tmp_pat
         world.propose(leader.name)
         world.run(0.1)
     world.free[away] = RESERVE_BYTES + 1
+    world.cramped.add(away)  # it may delete its outdated tables, which frees nothing here
     world.start(away)
     world.connect_all()
     world.run(5.0)
     for process in world.live.values():
         assert [each.name for each in process.replica.status().voters if each.behind] == [away]
-    assert "has not caught up" in world.live[away].replica.status().trouble
+    assert "to make room for a snapshot" in world.live[away].replica.status().trouble
     assert {each.name: each.disk_bytes[0] for each in leader.replica.status().voters}[away] == RESERVE_BYTES + 1
     world.free_disk_space(away)
     heal(world)

@@ -218,6 +218,7 @@ def test_a_receiver_rejects_a_snapshot_that_would_use_its_disk_reserve(tmp_path:
     world.kill(late)
     compacted_beyond(world, leader, late)
     world.free[late] = RESERVE_BYTES + 1000
+    world.cramped.add(late)  # it may delete its outdated tables, which frees nothing here
     come_back(world, late)
     world.run(2.0)
     assert world.installed == 0
