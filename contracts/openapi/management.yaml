@@ -8040,6 +8040,7 @@ components:
       - failing_workers
       - quotas
       - notifies_conditions
+      - checked_at
       - conditions
       properties:
         caller:
@@ -8247,6 +8248,12 @@ components:
             caller, or if the cluster version lacks that event.
           type:
           - boolean
+          - 'null'
+        checked_at:
+          description: the later of `now` and this voter's clock. Unlike `now`, it advances while the cluster is
+            idle.
+          type:
+          - string
           - 'null'
         conditions:
           description: everything that needs an operator, as far as the other fields show it.

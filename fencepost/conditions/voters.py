@@ -280,7 +280,7 @@ def _snapshot_space(status: StatusForm) -> Iterator[Finding]:
 )
 def _backup_old(status: StatusForm) -> Iterator[Finding]:
     if status.backup and status.now:
-        age = datetime.fromisoformat(status.now) - datetime.fromisoformat(status.backup)
+        age = datetime.fromisoformat(status.checked_at or status.now) - datetime.fromisoformat(status.backup)
         if age > BACKUP_OLD:
             yield Finding(f"The last backup is {plural(age.days, 'day')} old.")
 

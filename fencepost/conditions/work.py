@@ -236,7 +236,7 @@ def _quota(status: StatusForm) -> Iterator[Finding]:
 )
 def _calendar_ending(status: StatusForm) -> Iterator[Finding]:
     for each in status.survey.calendars if status.survey else ():
-        if is_calendar_ending(each.last_date, status.now):
+        if is_calendar_ending(each.last_date, status.checked_at or status.now):
             cause = (
                 f"Calendar {each.name} has no dates after {each.last_date}, and is excluded by"
                 f" {plural(each.schedules, 'schedule')} in {each.namespace}."

@@ -290,6 +290,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         quotas: those that are at least half used, of namespaces that have credentials of their own.
         notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
             namespace-restricted caller, or if the cluster version lacks that event.
+        checked_at: the later of `now` and this voter's clock. Unlike `now`, it advances while the cluster is idle.
         conditions: everything that needs an operator, as far as the other fields show it.
     """
 
@@ -338,6 +339,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     failing_workers: list[FailingWorkerForm] = []
     quotas: list[QuotaForm] = []
     notifies_conditions: bool | None = None
+    checked_at: str | None = None
     conditions: list[ConditionForm] = []
 
 

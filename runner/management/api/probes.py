@@ -70,7 +70,7 @@ def status_query(
         failures = management.failures.get(db, wall_ms, mono_s)
         quota_of = management.job_quotas.of if Feature.JOB_QUOTAS.is_in(form.cluster_version) else lambda _: FIXED_QUOTA
         limited = {name: quota_of(name) for name in management.bearers.scoped_namespaces("operator")}
-        return with_conditions(db, form, principal, failures, limited)
+        return with_conditions(db, form, principal, failures, limited, wall_ms=wall_ms)
 
     return query
 

@@ -269,7 +269,13 @@ def status_form(
 
 
 def with_conditions(
-    db: sqlite3.Connection, form: StatusForm, principal: Principal, failures: Failures, limited: Mapping[str, JobQuota]
+    db: sqlite3.Connection,
+    form: StatusForm,
+    principal: Principal,
+    failures: Failures,
+    limited: Mapping[str, JobQuota],
+    *,
+    wall_ms: int,
 ) -> StatusForm:
     """Add the measurements that only conditions need, and the conditions. Quotas apply to the `limited` namespaces."""
     can_subscribe = principal.namespaces is None and Feature.CONDITIONS.is_in(form.cluster_version)
@@ -281,6 +287,7 @@ def with_conditions(
         failing_workers=list(measurements.failing_worker_forms(failures, principal)),
         quotas=list(measurements.quota_forms(db, limited, principal)),
         notifies_conditions=alerts.has_global_subscriber(db) if can_subscribe else None,
+        checked_at=format_timestamp(max(wall_ms, queries.head(db).now_ms)),
     )
     return replace(form, conditions=[each.form() for each in find_conditions(form)])
 

@@ -154,19 +154,21 @@ async def test_an_unconnected_replacement_reports_no_outage():
             assert [claim for claim in claims if claim in text] == []
 
 
-async def test_a_backup_is_old_after_two_days() -> None:
+@pytest.mark.parametrize(
+    ("age_ms", "age", "old"), [(42 * 60_000, "42 min ago", False), (49 * 3_600_000, "2 d 1 h ago", True)]
+)
+async def test_a_backup_is_old_after_two_days(age_ms, age, old) -> None:
     incident = payouts.build_payouts(bad=False)
-    at_ms = incident.now_ms
     incident.do(NoteBackup(incident.operation(), "node2", 40))
+    now_ms = incident.now_ms + age_ms
     voters = payouts.voters(bad=False, driver=incident)
-    async with console(voters, now_ms=lambda: at_ms + 42 * 60_000) as site:
+    for voter in voters:
+        voter.clock.now_ms = now_ms
+    async with console(voters, now_ms=lambda: now_ms) as site:
         await site.sign_in()
         said = shown(await site.get("cluster"), "state")
-        assert "Last backup 03:12:40 , 42 min ago" in said
-        assert "docs/how-to/backup.md" not in said
-    async with console(voters, now_ms=lambda: at_ms + 49 * 3_600_000) as site:
-        await site.sign_in()
-        assert "docs/how-to/backup.md" in shown(await site.get("cluster"), "state")
+    assert age in said
+    assert ("docs/how-to/backup.md" in said) is old
 
 
 async def test_freeze_and_unfreeze_each_ask_for_confirmation(voters: tuple[Voter, Voter]) -> None:
