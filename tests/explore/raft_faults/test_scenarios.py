@@ -199,7 +199,9 @@ def test_c74_a_leader_with_a_full_disk_rejects_steps_down_and_does_not_campaign(
     assert full.replica.status().leader == new.name
     world.free_disk_space(full.name)
     heal(world)
-    assert world.run_until(lambda: full.replica.status().trouble is None, 2.5), "it compares its log with the next status"
+    assert world.run_until(lambda: full.replica.status().trouble is None, 2.5), (
+        "it compares its log with the next status"
+    )
     assert full.replica.read(appended) == [kept, *ops]
 
 

@@ -46,7 +46,7 @@ def test_saved_plans_violate_nothing(path: Path) -> None:
 @pytest.mark.parametrize("kind", DRAW)
 @pytest.mark.slow
 def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_path, monkeypatch, capsys):
-    if kind == "faults":
+    if kind in {"faults", "adoption"}:
         monkeypatch.setattr(promises, "check_slots", lambda usage: [f"planted at {usage}"])
     elif kind == "overload":
         monkeypatch.setattr(overload, "RECOVERY_S", 0)
