@@ -152,6 +152,12 @@ class Oracle:
         for each in self._executions[job.token]:  # including one that ended between the commit and the reply
             each.cancelled_s = min(each.cancelled_s, self._now_s())
 
+    def cancelled_while_waiting(self, job_id, state):
+        """Require Cancelled, or a final state from before a rerun that never launched."""
+        job = self.jobs[job_id]
+        has_reverted = job.reruns and (state == "Quiesced" or (state in {"Succeeded", "Failed"} and not job.launches))
+        self.require(state == "Cancelled" or has_reverted, f"a cancellation of waiting work left {job_id} {state}")
+
     def reran(self, job_id, shown, *, overrides):
         """Record a rerun of the run that was `shown` just before."""
         job = self.jobs[job_id]

@@ -139,8 +139,8 @@ class JobScenario(Deployment):
             if action == "rerun":
                 self.oracle.reran(job_id, shown[subject], overrides=False)
             else:
-                is_allowed = result["state"] == "Cancelled" or not body["only_pending"]
-                self.oracle.require(is_allowed, f"a cancellation of waiting work left {job_id} {result['state']}")
+                if body["only_pending"]:
+                    self.oracle.cancelled_while_waiting(job_id, result["state"])
                 self.oracle.cancelled(job_id, result["state"])
 
     async def do_attest(self):
