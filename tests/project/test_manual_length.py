@@ -1,15 +1,16 @@
-"""The manual stays short. Shorten it by removing repeats and merging pages, not by compressing sentences."""
+"""The guides stay short. Shorten them by removing repeats and merging pages, not by compressing sentences.
 
-from tests.project import cli_reference
+Reference pages and the recovery runbook may be as long as they need.
+"""
+
 from tests.project.design_tables import DOCS
-from tests.project.introductions import INTRODUCTIONS
 
-MAX_WORDS = 50_000
+SECTIONS = ("start", "jobs", "operate", "incidents")
+MAX_WORDS = 30_000
 
 
-def test_the_written_text_stays_within_its_word_limit():
-    generated = {cli_reference.PAGE, *(DOCS / path for path in INTRODUCTIONS)}
-    written = [page.read_text() for page in DOCS.rglob("*.md") if page not in generated]
-    written += [*INTRODUCTIONS.values(), cli_reference.INTRODUCTION, cli_reference.EXIT_CODES]
-    words = sum(len(text.split()) for text in written)
-    assert words <= MAX_WORDS, "words are counted as by `wc -w`; of a generated page, only the written text counts"
+def test_the_guides_stay_within_their_word_limit():
+    pages = {section: [*(DOCS / section).rglob("*.md")] for section in SECTIONS}
+    assert all(pages.values()), "a section has moved"
+    words = sum(len(page.read_text().split()) for section in pages.values() for page in section)
+    assert words <= MAX_WORDS, "words are counted as by `wc -w`"
