@@ -158,6 +158,7 @@ class Runner:
                 taken=contact.taken,
                 resources=contact.resources,
                 host=contact.host,
+                namespaces=contact.namespaces,
             )
             for contact in (owned.workers if owned is not None else ())
             if not (contact.leaves and contact.takes_nothing)  # it has shut down, and awaits eviction

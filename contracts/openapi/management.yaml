@@ -8883,6 +8883,13 @@ components:
           type:
           - integer
           - 'null'
+        namespaces:
+          description: namespaces that it serves; null for all. Voters before 0.5 omit it.
+          type:
+          - array
+          - 'null'
+          items:
+            type: string
     WorkerPoolsBody:
       description: Body of POST /v1/credentials/pools; `pools` replaces the pools that the worker `name` may serve.
       type: object

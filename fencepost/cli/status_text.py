@@ -3,8 +3,10 @@
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.cli.output import Bad, Good, Page, Part, Table, Warn
-from fencepost.client.formatting import format_slots
+from fencepost.client.formatting import format_slots, format_worker_scope
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, VoterForm
@@ -65,7 +67,7 @@ def _voting_cell(voter: VoterForm) -> str | None:
 
 
 def _workers_section(view: StatusForm) -> Iterator[Part]:
-    """Yield the workers table and a line about workers that the owner has not seen.
+    """Yield the workers table, their scopes and a line about workers that the owner has not seen.
 
     Instances of one credential beyond `MAX_INSTANCES` are only counted. Without worker data, it yields one note.
     """
@@ -82,6 +84,18 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
             rows.append((f"{credential}/…", f"{len(workers) - MAX_INSTANCES} more", None, "", ""))
     headings = ("WORKER", "LAST CONTACT", "DRAINED SINCE", "INCARNATION", "SLOTS USED")
     yield Table(headings, rows, empty="No workers.", droppable=("INCARNATION",))
+    yield from _worker_scopes(view)
     if unseen := health.unseen_workers(view):
         fix = "Start it, or run `fencepost doctor` on its host. If it is retired, use `fencepost credential revoke`"
         yield f"{abbreviate(unseen)}: stopped, or not seen since {view.owner} took over. {fix}."
+
+
+def _worker_scopes(view: StatusForm) -> Iterator[str]:
+    """Yield a line for each distinct scope, with the credentials that have it. An owner before 0.5 reports none."""
+    holders: dict[str, dict[str, None]] = {}
+    for credential, workers in health.workers_by_credential(view).items():
+        for each in workers:
+            if each.namespaces is not UNSET:
+                holders.setdefault(format_worker_scope(each.namespaces, each.pools), {})[credential] = None
+    for scope, credentials in holders.items():
+        yield f"Scope of {', '.join(credentials)}: {scope}."

@@ -6,7 +6,7 @@ from fencepost.models.cluster import PlacesForm
 from fencepost.models.recovery import SkippedMeanwhile
 from fencepost.models.wording import format_duration, plural
 
-__all__ = ["cell", "format_duration", "format_slots", "plural", "printable", "replay_command"]
+__all__ = ["cell", "format_duration", "format_slots", "format_worker_scope", "plural", "printable", "replay_command"]
 
 
 def printable(text: str) -> str:
@@ -41,3 +41,14 @@ def cell(value: object) -> str:
             return "yes" if value else "no"
         case _:
             return printable(str(value))
+
+
+def format_worker_scope(namespaces: Sequence[str] | None, pools: Sequence[str] | None) -> str:
+    """Format the work that a worker may receive, where None means all: `namespace shop in all pools`."""
+    return f"{_format_names('namespace', namespaces)} in {_format_names('pool', pools)}"
+
+
+def _format_names(noun: str, names: Sequence[str] | None) -> str:
+    if names is None:
+        return f"all {noun}s"
+    return f"{noun}{'s' if len(names) > 1 else ''} {', '.join(names)}" if names else f"no {noun}"

@@ -14,7 +14,7 @@ from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.client import api
-from fencepost.client.formatting import plural
+from fencepost.client.formatting import format_worker_scope, plural
 from fencepost.client.sync import http_client
 from fencepost.conditions.health import is_out_of_contact
 from fencepost.config.address import BadAddress, is_loopback, parse_base_url
@@ -188,9 +188,18 @@ def _invite(arguments: Namespace, shell: Shell, build_request: Callable[[str], C
         pools=invited.pools,
         ca=invited.ca,
     )
+    if invited.role == "worker":
+        shell.warn(_describe_worker_scope(invited))
     host = "the new host" if invited.role == "worker" else "a voter's host"
     shell.warn(f"run `fencepost join DIR` on {host} and enter the line below; it works once, until {invited.until}")
     return print_invitation(shell, invitation, key, result.json)
+
+
+def _describe_worker_scope(invited: Invited) -> str:
+    scope = f"{invited.credential} serves {format_worker_scope(invited.namespaces, invited.pools)}"
+    if invited.namespaces is not None:
+        return scope
+    return f"{scope}, so it also runs the jobs of any staging copy; add an application's worker with --namespaces"
 
 
 def print_invitation(shell: Shell, invitation: Invitation, key: str, response: object) -> Exit:

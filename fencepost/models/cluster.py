@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final, Literal
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Name
@@ -112,6 +112,7 @@ class WorkerForm(Struct, frozen=True):
         free_bytes: in its data directory; null if it does not report it.
         free_inodes: likewise.
         certificate_days: until the certificate that its next start will use expires; null likewise.
+        namespaces: namespaces that it serves; null for all. Voters before 0.5 omit it.
     """
 
     name: str
@@ -127,6 +128,7 @@ class WorkerForm(Struct, frozen=True):
     free_bytes: int | None = None
     free_inodes: int | None = None
     certificate_days: int | None = None
+    namespaces: list[str] | UnsetType | None = UNSET
 
 
 class TroubledForm(Struct, frozen=True):

@@ -50,6 +50,7 @@ class WorkerContact:
         listed_pools: the pools to which its configuration restricts it, if any.
         places: its slot limits, if reported.
         taken: its occupied slots.
+        namespaces: its credential's namespaces; None for all.
     """
 
     name: str
@@ -63,6 +64,7 @@ class WorkerContact:
     listed_pools: frozenset[str] | None = None
     host: str | None = None
     resources: Resources | None = None
+    namespaces: frozenset[str] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -77,6 +77,11 @@ class Contact(Protocol):
         ...
 
     @property
+    def namespaces(self) -> frozenset[str] | None:
+        """The namespaces that it serves; None for all."""
+        ...
+
+    @property
     def listed_pools(self) -> frozenset[str] | None:
         """The pools to which its configuration restricts it, if any."""
         ...

@@ -143,6 +143,7 @@ def _worker_forms(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
             takes_nothing=each.takes_nothing,
             pools=None if each.pools is None else sorted(each.pools),
             places=[] if each.places is None else _slot_usage(each.places, each.taken),
+            namespaces=None if each.namespaces is None else sorted(each.namespaces),
             host=each.host,
             free_bytes=None if left.free_mib is None else left.free_mib << 20,
             free_inodes=left.free_inodes,

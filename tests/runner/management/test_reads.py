@@ -305,6 +305,7 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
             "takes_nothing": False,
             "denied_pools": [],
             "listed_pools": None,
+            "namespaces": None,
             "host": None,
             "free_bytes": None,
             "free_inodes": None,
