@@ -343,7 +343,11 @@ def test_rollback_before_the_last_voter(tmp_path, release):
     assert restored.returncode == 0, restored.stderr
 
 
-CHARGES = {"use_everything": ["1", "-1", "-1", "4", "5"], "use_additions_of_0_3": ["7", "7"]}
+CHARGES = {
+    "use_everything": ["1", "-1", "-1", "4", "5"],
+    "use_additions_of_0_3": ["7", "7"],
+    "use_additions_of_0_4": ["-8", "-8", "-9", "-9"],
+}
 """The orders that each program of `shop_client.py` charges."""
 
 

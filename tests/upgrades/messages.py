@@ -8,6 +8,8 @@ import msgspec
 from fencepost.cluster import messages as voters
 from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, encode_change, encode_version_raise
 from fencepost.worker import protocol as workers
+from fencepost.worker.protocol.history import HistoryMark, RollbackProof, Witnessed
+from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
 from fencepost.worker.protocol.targets import PodTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm, ValueType
@@ -19,7 +21,7 @@ def between_voters() -> Iterator[voters.Message]:
     change = Change("node2", "d" * 32, {"node1": "a" * 32, "node2": "b" * 32})
     entries = (REGULAR + b"command", NO_OP, encode_version_raise(2), CONFIGURE + encode_change(change), COMPARE)
     digest = bytes(range(32))
-    yield voters.VoterStatus(7, 1, low=True, doubts=True)
+    yield voters.VoterStatus(7, 1, low=True, doubts=True, disk_bytes=(3, 2, 1))
     yield voters.Append(7, 6, 2, tuple((3, entry) for entry in entries))
     yield voters.Matched(7)
     yield voters.Conflict(5)
@@ -33,7 +35,7 @@ def between_voters() -> Iterator[voters.Message]:
     yield voters.Digests(((7, digest),), ((6, digest),))
     yield voters.Full()
     yield voters.Piece(7, 3, digest, 9, 4, 1, b"piece")
-    yield voters.PieceKept(digest, 9)
+    yield voters.PieceKept(digest, 4, 9)
 
 
 def with_workers() -> Iterator[Any]:
@@ -42,6 +44,7 @@ def with_workers() -> Iterator[Any]:
         (workers.CommandTarget(("true",), {"KEY": workers.SecretName("key")}, "/", 1, "ann", "027", 64, 512, 9), None),
         (workers.WebhookTarget("shop"), workers.Endpoint("https://shop.example", 5, {"X-A": "b"}, ("key",))),
         (workers.TaskTarget("close", {"day": 1}, 5), None),
+        (workers.TaskTarget("close", retry_on=("OSError",)), None),
         (workers.RemoteTarget("spark", "{}", 5), workers.Endpoint("https://spark.example", 5)),
         (PodTarget("report:4", ("report",), env={"A": "b"}, resources={"limits": {"cpu": 0.5}}, timeout_ms=5), None),
         (PodTarget(spec={"containers": [{"name": "a", "image": "b"}]}, namespace="jobs", labels={"a": "b"}), None),
@@ -53,7 +56,7 @@ def with_workers() -> Iterator[Any]:
     of: dict[str, Any] = {"run_id": "r1", "attempt": 1, "incarnation": "i", "ledger": "l", "evidence": "seen"}
     accepted = workers.Acceptance("x1", 1)
     reports = [
-        workers.Accept(**of, execution_id="x1", started_ms=1),
+        workers.Accept(**of, execution_id="x1", started_ms=1, host="node-7"),
         workers.Finish(
             **of,
             succeeded=False,
@@ -65,12 +68,14 @@ def with_workers() -> Iterator[Any]:
             retry_after_ms=1,
             permanent=True,
         ),
+        workers.Finish(**of, succeeded=False, reason="raised", ended_ms=2, retry_in_ms=7),
+        workers.ConfirmStopped(**of, consumed=True, ended_ms=2, result="succeeded", in_flight=True),
         workers.ConfirmStopped(**of, consumed=True, exit_code=-15, ended_ms=2, accepted=accepted, result="failed"),
         workers.Forfeit(**of),
         workers.HandOver(**of, by="i"),
         workers.CannotTell(**of, alive=True),
         workers.Quiet(**of),
-        workers.Quiet(**of, interrupted=workers.Interruption("succeeded", 2)),
+        workers.Quiet(**of, interrupted=workers.Interruption("succeeded", 2), in_flight=True),
     ]
     assert {*map(type, reports)} == {*get_args(workers.AnyReport)}
     claims = [
@@ -83,18 +88,27 @@ def with_workers() -> Iterator[Any]:
     taken = [Taken("command", "gpu", 1)]
     places = Places(3, {"command": 2}, {"gpu": 1})
     poll = workers.Poll(1, "i", "l", 2, 3, 4, 5, held, 1.0, ["gpu"], "c", 1, ["command"], [form], 2, places, taken)
-    yield msgspec.structs.replace(poll, extensions=["webhook.method"], reserve=4, users=["ann"], code_version="v1")
+    poll = msgspec.structs.replace(poll, extensions=["webhook.method"], reserve=4, users=["ann"], code_version="v1")
+    mark, sightings = HistoryMark(1, 4, 5, 7, "signed"), [workers.Sighting("r7", 1, "x7", adopts=True)]
+    witnessed = Witnessed(4, 7, mark, RollbackProof("claim", "r1", 1))
+    yield msgspec.structs.replace(
+        poll, host="web-1", witnessed=witnessed, resources=Resources(1, 2, 3), sightings=sightings
+    )
     stops, wanted = [workers.Stop("r8", 1)], [workers.OutputWanted("q", "r9", 1, "out", 7)]
-    yield workers.PollReply(
+    claims[2] = msgspec.structs.replace(claims[2], is_last_attempt=True)
+    reply = workers.PollReply(
         1, "node1", 4, "c", 1, claims, stops, retired=True, wanted=wanted, relist=True, urls=["https://node1.example"]
     )
+    orphans = [workers.Orphan(claims[4].binding, "remote", 1, "x7", claims[4], stop_requested=True)]
+    adoption = {"orphans": orphans, "adopted": orphans, "resolved": sightings}
+    yield msgspec.structs.replace(reply, mark=mark, rollback=True, reads_slot_updates=True, pause_s=1.5, **adoption)
     yield workers.Permits(1, 5, [workers.PermitRequest(claims[0].binding, "x")], "c", 1)
     yield workers.Fences(1, 6, [workers.FenceRequest(claims[0].binding)], "c", 1)
-    yield workers.Reports(1, 7, reports, "c", 1)
+    yield workers.Reports(1, 7, reports, "c", 1, workers.SlotUpdate("i", "l", 2, 4, taken))
     yield workers.Outputs(
         1, 8, [workers.OutputPiece("q", 7, "aGk=", may_grow=True, is_known=True, loss="disk full")], "c", 1
     )
-    yield workers.Answers([workers.Answer("granted", token=7), workers.Answer("denied", "fenced")])
+    yield workers.Answers([workers.Answer("granted", token=7, mark=mark), workers.Answer("denied", "fenced")])
     yield workers.NotOwner("node2", ["https://node2.example"])
 
 

@@ -1,10 +1,12 @@
 """Write a release's fixtures. `freeze.py` runs this inside an export of the release's source tree."""
 
+import asyncio
 import json
 import shutil
 import sys
 import tarfile
 import tempfile
+from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
 
@@ -14,6 +16,7 @@ import pytest
 import fencepost
 from fencepost.worker.protocol import PollReply
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
+from tests.support.ledger import open_ledger
 from tests.support.pods import PodNamespace
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.side_effects import WAIT_FOR_RELEASE, release_jobs
@@ -28,13 +31,15 @@ SUITES = (
     "tests/runner/admission",
     *(
         f"tests/runner/owner/test_{name}.py"
-        for name in ("accepted_clock", "cancellation", "draining", "health_watch", "loop", "restoring", "timed_pause")
+        for name in ("accepted_clock", "cancellation", "draining", "loop", "restoring", "timed_pause")
     ),
     *(f"tests/runner/owner/test_{name}.py" for name in ("failed_starts", "stranded", "task_versions")),
+    *(f"tests/runner/owner/test_{name}.py" for name in ("adoption", "attempt_hosts", "rewind")),
     *(
         f"tests/runner/management/test_{name}.py"
         for name in ("backfilling", "job_routes", "joining", "occurrence_rules", "params", "target_scope")
     ),
+    "tests/runner/management/test_condition_monitor.py",
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
@@ -68,6 +73,14 @@ def poll(run):
 @fencepost.task("shop.decline")
 def decline(run):
     raise fencepost.PermanentError("card declined")
+
+@fencepost.task("shop.refund", retry_on=(ConnectionError,))
+def refund():
+    raise KeyError("account")
+
+@fencepost.task("shop.wait")
+def wait():
+    raise fencepost.RetryLater(86_400)
 """
 KEPT = {"namespace": "demo", "retention": timedelta(days=3650)}
 
@@ -83,6 +96,13 @@ DEFINITIONS = """
 namespace = "demo"
 name = "mail"
 on = ["failed"]
+command = { argv = ["true"] }
+
+[[notify]]
+namespace = "*"
+name = "pager"
+run_in = "demo"
+on = ["condition"]
 command = { argv = ["true"] }
 
 [[endpoint]]
@@ -195,6 +215,10 @@ def submit_jobs(cluster, out):
         postponed.reschedule(delay=timedelta(days=3650))
         assert client.submit("shop.poll", id="Interrupted", run_timeout=1, **KEPT).wait(60).state == "Quiesced"
         assert client.submit("shop.decline", id="Permanent", retry={"attempts": 3}, **KEPT).wait(60).state == "Failed"
+        retry = {"attempts": 3, "jitter": "1s"}
+        assert client.submit("shop.refund", id="Excluded", retry=retry, **KEPT).wait(60).state == "Failed"
+        waiting = client.submit("shop.wait", id="Waiting", retry=retry, **KEPT).status().run_id
+        wait_for("the retry", lambda: [each.state for each in client.get_run(waiting).attempts][:1] == ["Failed"])
         wait_for_launch(cluster, client.submit("shop.render", id="Isolated", **KEPT).status().run_id)
     wait_for("the isolated task", (cluster.folder / "rendering").exists)
 
@@ -205,8 +229,8 @@ def record_cluster(folder, out):
     cluster.program = [sys.executable, "-c", WITHOUT_MACHINE_ID]
     (folder / "shop.py").write_text(TASKS)
     kube = PodNamespace(folder)
-    with (cluster.dir / "worker.toml").open("a") as config:
-        config.write(kube.worker_table())
+    config = cluster.dir / "worker.toml"
+    config.write_text(f'host_id = "web-1"\n{config.read_text()}{kube.worker_table()}')
     with kube.kubelet, running_cluster(folder, workers=0, made=cluster):
         cluster.start("worker", options=["--tasks", "shop"])
         cluster.apply(DEFINITIONS)
@@ -242,6 +266,17 @@ def record_cluster(folder, out):
     with tarfile.open(out / "folders.tar.xz", "w:xz") as archive:
         for name in (*cluster.voters, "worker1"):
             archive.add(data / name, name)
+    record_compact_ledger(data / "worker1", out)
+
+
+def record_compact_ledger(data_dir, out):
+    """Save a worker's ledger with its settled rows compacted, and those rows."""
+    with closing(open_ledger(data_dir, worker="worker1")) as ledger:
+        assert asyncio.run(ledger.compact_oldest(keep=0, limit=100)) > 0
+        rows = ledger.compact_rows(after=None, limit=100)
+    write_json(out / "compact-rows.json", [(row.binding.run_id, row.binding.attempt, row.token) for row in rows])
+    with tarfile.open(out / "compact-ledger.tar.xz", "w:xz") as archive:
+        archive.add(data_dir, "worker1")
 
 
 def write_json(path, value):

@@ -12,20 +12,24 @@ from msgspec.structs import replace
 
 from fencepost.models.definitions import RetryBody
 from fencepost.models.params import Param
-from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp, ReportOp, ResumeOp
+from fencepost.runner.checkpoint.ops.attempt_ops import AdoptOp, CloseOp, FenceOp, RecordRollback, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, RescheduleJob, StartJobs
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJobs, RescheduleJob, StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import (
+    AttestedRow,
+    AttestHostOp,
     CancelOp,
     ForgetOperations,
     NoteBackup,
     Redeliver,
     Rerun,
+    RewindClock,
     SetFrozen,
 )
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
+    ConditionChanged,
     Delete,
     EndPause,
     PinZone,
@@ -128,6 +132,11 @@ REPORTS = {
         for result in ("succeeded", "failed", "not_started")
     },
     "interrupted": lambda driver, run_id: driver.report(Quiet, run_id, interrupted=Interruption("succeeded", 1_000)),
+    "interrupted_in_flight": lambda driver, run_id: driver.report(
+        Quiet, run_id, interrupted=Interruption("succeeded", 1_000), in_flight=True
+    ),
+    "stopped_in_flight": partial(confirm_stop, consumed=True, result="succeeded", in_flight=True),
+    "retry_later": partial(fail, reason="raised", retry_in_ms=7_000),
 }
 
 
@@ -414,9 +423,115 @@ def stranded_work(event):
     driver = webhook_checkpoint(rows.rule("on-call", event, "recovered"))
     for is_over in (False, True):
         driver.do(WorkStranded("demo", "task/charge", 3, is_over))
-        for run_id in notifications(driver):
-            if n := launch(driver, run_id):
-                driver.finish(run_id, n, exit_code=None, http_status=200)
+        send_notifications(driver)
+
+
+def send_notifications(driver):
+    for run_id in notifications(driver):
+        if n := launch(driver, run_id):
+            driver.finish(run_id, n, exit_code=None, http_status=200)
+
+
+def condition(subject, is_immediate):
+    """Open a condition twice and resolve it, for a rule and for the log."""
+    driver = webhook_checkpoint(rows.rule("on-call", "condition"))
+    for is_over, rule_id in product((False, False, True), (RULE.schedule_id, "")):
+        fields = ("critical", 3, "3 jobs failed.", is_immediate)
+        driver.do(ConditionChanged(rule_id, "task_failing", "demo", subject, is_over, *fields))
+        send_notifications(driver)
+
+
+def late_report_after_a_rerun(kind, report):
+    """Attest a lost host and queue a rerun, which the worker's report then precedes."""
+    driver, run_id = pending_run(kind)
+    driver.claim(run_id, host="web-1")
+    driver.admit(run_id)
+    driver.lose(run_id)
+    driver.now_ms += 61_000
+    listed = (AttestedRow(run_id, 1, driver.attempt(run_id).revision),)
+    driver.do(AttestHostOp(driver.operation(principal="rita"), "web-1", "Rita", "host is gone", "ticket 7", listed))
+    driver.do(Rerun(driver.operation(), run_id))
+    REPORTS[report](driver, run_id)
+    launch(driver, run_id)
+
+
+def adoption(kind, recovery):
+    driver, run_id = pending_run(kind)
+    launch(driver, run_id)
+    driver.report(Accept, run_id, execution_id="x1", started_ms=1_000, host="node-7")
+    RECOVERIES[recovery](driver, run_id)
+    driver.do(AdoptOp(run_id, 1, "w2", "b", "w2-disk", driver.attempt(run_id).revision, "x1"))
+    driver.finish(run_id)
+
+
+def rollback(is_frozen):
+    driver, run_id = pending_run("command")
+    driver.do(SetFrozen(driver.operation(), frozen=is_frozen))
+    for op in (RecordRollback("w1", "token"), SetFrozen(driver.operation(), frozen=False)):
+        driver.do(op)
+    launch(driver, run_id)
+    driver.restore()
+
+
+def rewind(kind, restores):
+    """Fail, submit and start work two days ahead, rewind the clock, and then rerun and finish that work."""
+    driver = webhook_checkpoint(spec(target=TARGETS[kind]), spec("dependant", trigger=After("tick")), RULE)
+    failed = driver.create_run(2 * DAY_MS)
+    fail(driver, failed, launch(driver, failed), reason="exit", exit_code=1)
+    running = driver.create_run(2 * DAY_MS + 1_000)
+    launch(driver, running)
+    jobs = [submission(driver, name, delay_ms) for name, delay_ms in (("now", 0), ("later", 45_000))]
+    for op in jobs:
+        driver.do(op)
+    for _ in range(2):
+        driver.do(RewindClock(driver.operation(), 5_000))
+        driver.now_ms = queries.head(driver.db).now_ms
+    driver.finish(running)
+    if restores:
+        driver.restore()
+        driver.acquire()
+    driver.do(Rerun(driver.operation(), failed))
+    driver.now_ms += 45_000
+    driver.do(StartJobs((jobs[1].spec.schedule_id,)))
+
+
+def redeployment(how):
+    """Pause a schedule with `max_runs`, delete it, and apply it under its old name or another."""
+    driver, run_id = pending_run("task", max_runs=2)
+    launch(driver, run_id)
+    driver.lose(run_id)
+    switch(driver)
+    PAUSES["delete"](driver)
+    driver.now_ms = 9_000
+    driver.apply(spec("tick" if how == "return" else "renamed", target=TARGETS["task"], max_runs=2))
+
+
+def edit_beside_a_pending_run(is_claimed):
+    driver, run_id = pending_run("task")
+    if is_claimed:
+        driver.claim(run_id)
+    driver.apply(spec(target=TaskTarget("charge_card", {"order": 1}, retry_on=("OSError",))))
+    driver.admit(run_id) if is_claimed else launch(driver, run_id)
+
+
+def backoff_after_chosen_delays(kind):
+    """Fail after several delays that the task chose itself, under a policy with jitter."""
+    if kind in JOBS:
+        driver = webhook_checkpoint(RULE)
+        run_id = submit(driver, retry=RetryBody(attempts=9, backoff_ms=10_000)).detail["run_id"]
+    else:
+        driver, run_id = pending_run(kind, retry=Retry(attempts=9, backoff_ms=10_000, jitter_ms=500))
+    for fields in (*[{"retry_in_ms": 1_000}] * 3, {}, {}):
+        fail(driver, run_id, launch(driver, run_id), reason="raised", **fields)
+
+
+def quota_and_event_retention(quota):
+    driver = webhook_checkpoint(RULE)
+    for name in ("first", "second"):
+        driver.do(replace(submission(driver, name, 5_000, bounded=True), quota=JobQuota(*quota)))
+    driver.do(CancelJob(driver.operation(), "demo", job_name("first"), only_pending=True))
+    driver.now_ms = 401 * DAY_MS
+    driver.do(ForgetOperations(driver.now_ms, 100, events=True))
 
 
 BOTH = (False, True)
@@ -443,5 +558,14 @@ SCENARIOS = {
     cancellation_if_pending: product(KINDS, BOTH),
     failed_starts: product(("task", "task_job"), ("not_started", "refused")),
     stranded_work: product(("stranded", "failed")),
+    condition: product(("charge", "*"), BOTH),
+    late_report_after_a_rerun: product(("command", "task_job"), ("success", "exit", "interrupted")),
+    adoption: product(("pod", "remote", "command"), ("lost", "handed_over")),
+    rollback: product(BOTH),
+    rewind: product(("command", "task"), BOTH),
+    redeployment: product(("return", "rename")),
+    edit_beside_a_pending_run: product(BOTH),
+    backoff_after_chosen_delays: product(("task", "task_job")),
+    quota_and_event_retention: product(((1, 1 << 20), (9, 1), (9, 1 << 20))),
 }
 """Each scenario, with the arguments of each of its logs."""

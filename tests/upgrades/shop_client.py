@@ -107,6 +107,29 @@ def use_additions_of_0_3(config):
         assert client.pause("shop/unserved", hold=True).pending_runs == 1
 
 
+def use_additions_of_0_4(config):
+    """Call what release 0.4.0 added, on a cluster as for `use_everything`."""
+    with fencepost.Client.from_config(config) as client:
+        retry = {"attempts": 2, "backoff": "1s", "jitter": "1s"}
+        listed = client.submit(
+            "shop.charge", id="Listed", args={"order": -8}, retry=retry, retry_on=[ValueError], **SHOP
+        )
+        assert isinstance(done := listed.wait(WAIT_S), fencepost.JobStatus)
+        assert (done.state, len(client.get_run(done.run_id).attempts)) == ("Failed", 2)
+        other = client.submit("shop.charge", id="Other", args={"order": -9}, **SHOP).wait(WAIT_S)
+
+        failed = {"task": "shop.charge", "ended_since": datetime.now(UTC) - timedelta(hours=1), **SHOP}
+        assert {run.run_id for run in client.runs(**failed)} == {done.run_id, other.run_id}
+        assert client.rerun_many(dry_run=True, **failed).matched == 2
+        assert len(client.rerun_many(prefix="Other", **failed).changed) == 1
+        assert len(client.wait(other.run_id, WAIT_S).attempts) == 2
+
+        client.submit("shop.charge", id="Later", args={"order": 10}, delay=3_600, **SHOP)
+        assert len(client.cancel_many(**SHOP).cancelled) == 1
+        client.put_schedule("shop/yearly", task="shop.absent", every=timedelta(days=365))
+        assert [each.name for each in client.schedules(**SHOP)] == ["yearly"]
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -122,5 +145,7 @@ def submit_orders(config):
 
 
 if __name__ == "__main__":
-    programs = {each.__name__: each for each in (use_everything, use_additions_of_0_3, submit_orders)}
+    programs = {
+        each.__name__: each for each in (use_everything, use_additions_of_0_3, use_additions_of_0_4, submit_orders)
+    }
     programs[sys.argv[1]](sys.argv[2])

@@ -75,6 +75,16 @@ VERSION_3_LINES = (
     {"command": "disable", "schedule": "ops/export", "hold": True},
     "job reschedule ops/Order-43 --at 4h",
 )
+VERSION_4_COMMANDS = (
+    *("runs --namespace ops --ended-since 1d --json", "jobs --task charge --json", "unknown --host none --json"),
+    *("rerun --namespace ops --ended-since 1d --dry-run --json", "rerun --schedule ops/export --ended-since 1d"),
+    *(
+        "rerun --schedule ops/again --state Succeeded",
+        "rerun --schedule ops/again --state Succeeded --succeeded --json",
+    ),
+    *("cancel --namespace ops --task charge --dry-run --json", "cancel --namespace ops --task charge"),
+    *("schedules --allow-stale --json", "clock rewind", "voter invitations --json", "docs operate/tls"),
+)
 SPAN = {"from": "2026-01-03T00:00:00Z", "to": "2026-01-05T00:00:00Z"}
 COMMANDS = (
     *("status --json", "schedules --json", "runs --json", "events --json", "unknown --json", "show $a --json"),
@@ -186,6 +196,8 @@ def observed(build, folder):
                 cluster.cli("trigger", "ops/pod")
                 yield from _commands(cluster, VERSION_3_COMMANDS, expand)
                 yield from _stdin_replies(voter, VERSION_3_LINES, expand)
+            if version >= 4:
+                yield from _commands(cluster, VERSION_4_COMMANDS, expand)
 
 
 def _commands(cluster, lines, expand):

@@ -1,4 +1,4 @@
-"""The current build reads the unreplicated files of each release: pod rows, learned addresses and invitations."""
+"""The current build reads the unreplicated files of each release: ledger rows, learned addresses and invitations."""
 
 import json
 import tarfile
@@ -18,7 +18,15 @@ from tests.support.ledger import open_ledger
 from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
 from tests.upgrades.test_saved import holds
 
-pytestmark = pytest.mark.parametrize("release", [name for name, version in CLUSTER_VERSIONS.items() if version >= 3])
+
+def releases_since(version):
+    return pytest.mark.parametrize("release", [name for name, each in CLUSTER_VERSIONS.items() if each >= version])
+
+
+def unpack(release, name, folder):
+    with tarfile.open(fixtures_of(release) / name) as archive:
+        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian's Python 3.11.2 has none
+        archive.extractall(folder)
 
 
 def unpack_replacement(release, folder):
@@ -29,10 +37,9 @@ def unpack_replacement(release, folder):
     return saved
 
 
+@releases_since(3)
 def test_a_ledger_still_locates_its_running_pod(tmp_path, release):
-    with tarfile.open(fixtures_of(release) / "folders.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian's Python 3.11.2 has none
-        archive.extractall(tmp_path)
+    unpack(release, "folders.tar.xz", tmp_path)
     runs = json.loads((fixtures_of(release) / "runs.json").read_text())
     (run,) = (each for each in runs if each["schedule"] == "running-pod")
     (attempt,) = run["attempts"]
@@ -42,6 +49,7 @@ def test_a_ledger_still_locates_its_running_pod(tmp_path, release):
     assert (work_ref(row).kind, work_ref(row).execution_id) == ("pod", attempt["execution_id"])
 
 
+@releases_since(3)
 def test_a_voter_and_a_worker_keep_the_address_that_they_learned(tmp_path, release):
     saved = unpack_replacement(release, tmp_path)
     assert main(["init", str(tmp_path / "new")]) == 0
@@ -58,8 +66,20 @@ def test_a_voter_and_a_worker_keep_the_address_that_they_learned(tmp_path, relea
     assert [*current_admission_urls(worker)] == moved(urls)
 
 
+@releases_since(3)
 def test_open_and_used_voter_invitations_are_kept(tmp_path, release):
     saved = unpack_replacement(release, tmp_path)
     invitations = load_invitations(tmp_path / "node1")
     assert {name: each.closed for name, each in invitations.items()} == {"node2": None, "node3": "it was used"}
-    assert holds(msgspec.to_builtins([*invitations.values()]), json.loads(saved["files"]["node1/invitations.json"]))
+    assert holds(
+        json.loads(msgspec.json.encode([*invitations.values()])), json.loads(saved["files"]["node1/invitations.json"])
+    )
+
+
+@releases_since(4)
+def test_a_compacted_ledger_keeps_its_consumed_permits(tmp_path, release):
+    unpack(release, "compact-ledger.tar.xz", tmp_path)
+    saved = json.loads((fixtures_of(release) / "compact-rows.json").read_text())
+    with closing(open_ledger(tmp_path / "worker1", worker="worker1")) as ledger:
+        rows = [ledger.row(run_id, attempt) for run_id, attempt, _ in saved]
+    assert [(row.is_compact, row.token) for row in rows] == [(True, token) for _, _, token in saved] != []

@@ -58,6 +58,13 @@ def assert_listed_as_before(cluster, release, listing, key, name, fields):
     assert {field: now[field] for field in fields} == {field: then[field] for field in fields}
 
 
+def assert_version_4_features_kept(cluster, release, saved):
+    """Check the attempts' host, the job that `retry_on` excluded, and the rule for conditions."""
+    assert [each["host"] for each in cluster.json("show", saved["loses-its-keeper"]["run_id"])["attempts"]] == ["web-1"]
+    assert_listed_as_before(cluster, release, "jobs", "id", "Excluded", JOB_FIELDS)
+    assert cluster.json("show", "demo/pager")["notify"][0]["on"] == ["condition"]
+
+
 def assert_version_3_features_kept(cluster, release, saved):
     """Check postponed, interrupted and permanently failed jobs, the hold, and the pod that was running."""
     for job_id in ("Postponed", "Interrupted", "Permanent"):
@@ -115,6 +122,8 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
             assert attempt["evidence"].endswith("returned 'rendered'")
         if CLUSTER_VERSIONS[release] >= 3:
             assert_version_3_features_kept(cluster, release, saved)
+        if CLUSTER_VERSIONS[release] >= 4:
+            assert_version_4_features_kept(cluster, release, saved)
 
 
 def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
@@ -131,3 +140,5 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
             assert_version_2_features_kept(cluster, release, saved)
         if CLUSTER_VERSIONS[release] >= 3:
             assert_version_3_features_kept(cluster, release, saved)
+        if CLUSTER_VERSIONS[release] >= 4:
+            assert_version_4_features_kept(cluster, release, saved)

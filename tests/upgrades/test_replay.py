@@ -29,10 +29,15 @@ PINNED = {
     "releases/3f39708": "06789cfc5d57c78cf4c8182f26915752bb04fb3991038dc7300a0725dffc9ab9",
     "releases/bd6db154": "c67b2bcad49764722c4d1f0eda05130047048d52b0b211a0bb9ab0d18ffbf25b",
     "releases/95503831": "59de7cb909515e5e09996e29228696e185860077ec8dcb204224fa0c152b7181",
+    "releases/eab74386": "bc815221b2fb3162b67112ada92b761a6cb4fea8161e366302cd367c86767ec6",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
 each_release = pytest.mark.parametrize("release", CLUSTER_VERSIONS)
+
+
+def with_slow_large_logs():
+    return [pytest.param(name, marks=[pytest.mark.slow] * (version >= 3)) for name, version in CLUSTER_VERSIONS.items()]
 
 
 @cache
@@ -50,7 +55,7 @@ def assert_same_replay(logs, prefix=""):
             pytest.fail(f"{name}: the results are encoded differently")
 
 
-@pytest.mark.parametrize("release", [*[*CLUSTER_VERSIONS][:-1], pytest.param(PREVIOUS, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("release", with_slow_large_logs())
 def test_logs_replay_to_the_same_results_and_rows(release):
     assert_same_replay(logs_of(release))
 
@@ -108,7 +113,21 @@ def test_replay_detects_a_behavior_missing_from_version_3(monkeypatch, feature, 
         assert_same_replay(logs_of("0.3.0"), f"scenarios::{scenario}")
 
 
-@pytest.mark.parametrize(("release", "count"), [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43)])
+@pytest.mark.parametrize(
+    ("feature", "scenario"),
+    [
+        (Feature.EVERY_DEADLINE_AT_PERMIT, "permit_after_the_deadline"),
+        (Feature.CLOCK_REWIND, "rewind"),
+        (Feature.UNLIMITED_DEFAULT_POOL, "rollback"),
+    ],
+)
+def test_replay_detects_a_behavior_missing_from_version_4(monkeypatch, feature, scenario):
+    monkeypatch.setattr(feature, "since", 5)
+    with pytest.raises(AssertionError, match=r": (result|rows) of"):
+        assert_same_replay(logs_of("0.4.0"), f"scenarios::{scenario}")
+
+
+@pytest.mark.parametrize(("release", "count"), [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43), ("0.4.0", 48)])
 def test_the_logs_cover_every_operation_type(release, count):
     structs = json.loads((fixtures_of(release) / "formats.json").read_text())["structs"]
     released = {op.__name__ for op in get_args(ops.Op)} & structs.keys()
@@ -145,7 +164,8 @@ def test_existing_targets_keep_their_bytes_and_digests(release):
     for digest, text in saved.items():
         target = msgspec.json.decode(text, type=Target)
         assert (target_bytes(target).decode(), target_digest(target)) == (text, digest)
-        assert extensions_of(target) == {f"webhook.{name}" for name in ("method", "secret_fields") if name in text}
+        extensions = ("webhook.method", "webhook.secret_fields", "task.retry_on")
+        assert extensions_of(target) == {name for name in extensions if name.partition(".")[2] in text}
 
 
 @pytest.mark.parametrize("name", sorted({*PINNED, *(f"releases/{path.name}" for path in RELEASES.iterdir())}))

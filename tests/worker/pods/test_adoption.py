@@ -79,9 +79,9 @@ def test_results_timeouts_and_cancellations_outlast_a_worker_and_its_disk(tmp_pa
         assert jobs.started_runs() == sorted([finishes, cancelled, times_out])
 
 
-@pytest.mark.parametrize("release", ["current", "previous"])
+@pytest.mark.parametrize("release", ["current", "0.3.0"])
 def test_a_stalled_worker_comes_back_after_the_adoption(tmp_path, release):
-    with running_jobs(tmp_path, ROOT if release == "current" else release_build()) as jobs:
+    with running_jobs(tmp_path, ROOT if release == "current" else release_build(release)) as jobs:
         cluster = jobs.cluster
         finishes, cancelled = jobs.start("a"), jobs.start("b")
         cluster.processes["worker"].send_signal(signal.SIGSTOP)
