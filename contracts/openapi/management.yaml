@@ -4757,6 +4757,8 @@ components:
       - cause
       - next_step
       - is_symptom
+      - key
+      - caused_by
       properties:
         name:
           description: a stable name from `fencepost docs reference/conditions`. Later releases may add names.
@@ -4786,8 +4788,17 @@ components:
         next_step:
           type: string
         is_symptom:
-          description: another condition is its cause.
+          description: '`caused_by` is not null.'
           type: boolean
+        key:
+          description: '`NAME/NAMESPACE/SUBJECT`, with empty parts for null. Schedules that call one task share
+            a key.'
+          type: string
+        caused_by:
+          description: the `key` of a present condition that explains this one.
+          type:
+          - string
+          - 'null'
     CountForm:
       description: Numbers of all, disabled and unhealthy schedules.
       type: object
@@ -6457,6 +6468,7 @@ components:
       - task
       - attempts
       - run_id
+      - pools
       properties:
         namespace:
           type: string
@@ -6466,6 +6478,10 @@ components:
           type: integer
         run_id:
           type: string
+        pools:
+          type: array
+          items:
+            type: string
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
       type: object
@@ -8038,6 +8054,7 @@ components:
       - held_up
       - uncovered_namespaces
       - untold
+      - rule_endpoints
       - trouble
       - certificates
       - unresolved_hosts
@@ -8217,6 +8234,11 @@ components:
           type: array
           items:
             type: string
+        rule_endpoints:
+          description: the endpoints of those rules, by `NAMESPACE/NAME` of the rule.
+          type: object
+          additionalProperties:
+            type: string
         trouble:
           description: why this voter is not ready; null if it is ready.
           type:
@@ -8279,6 +8301,7 @@ components:
       - since
       - example
       - says
+      - pool
       properties:
         namespace:
           type: string
@@ -8310,6 +8333,11 @@ components:
         says:
           description: the reason for the example, and the fix.
           type: string
+        pool:
+          description: that of the example.
+          type:
+          - string
+          - 'null'
     SurveyForm:
       description: Results of the owner's last pass over schedules and waiting runs.
       type: object
@@ -8577,6 +8605,9 @@ components:
       - host
       - workers
       - attempts
+      - pools
+      - run_id
+      - claimed_at
       properties:
         host:
           type:
@@ -8588,6 +8619,21 @@ components:
             type: string
         attempts:
           type: integer
+        pools:
+          description: those in which they hold slots.
+          type: array
+          items:
+            type: string
+        run_id:
+          description: the run of the attempt that was claimed last.
+          type:
+          - string
+          - 'null'
+        claimed_at:
+          description: when that was.
+          type:
+          - string
+          - 'null'
     UpcomingForm:
       description: A schedule that is due soon, and its next occurrence.
       type: object

@@ -20,7 +20,11 @@ TYPES: Final[dict[str, ConditionType]] = {
 
 def find_conditions(status: StatusForm) -> list[Condition]:
     """Return the conditions that a status shows. Those of workers, clocks and load need the owner's fields."""
-    return [Condition(each, finding) for each in TYPES.values() for finding in each.detect(status)]
+    found = [Condition(each, finding) for each in TYPES.values() for finding in each.detect(status)]
+    present = {each.key for each in found}
+    return [
+        each._replace(caused_by=next(filter(present.__contains__, each.finding.explained_by), None)) for each in found
+    ]
 
 
 def needing_action(status: StatusForm) -> list[Condition]:

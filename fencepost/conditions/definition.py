@@ -1,11 +1,11 @@
 """How a condition is defined, and what its detector returns."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from fencepost.models.cluster import StatusForm
-from fencepost.models.conditions import ConditionForm, Severity
+from fencepost.models.conditions import ConditionForm, ConditionKey, Severity
 
 LASTING_S: Final = 300.0
 """Longer than a restart or a deployment."""
@@ -23,7 +23,7 @@ class Finding:
         next_step: replaces the type's; "" if `cause` already includes one.
         label: fills `{}` in `cause`, which must then be constant. Findings that differ only in it share a line.
         count: the runs, jobs or schedules that it stands for.
-        is_symptom: another condition is its cause, so it opens no alert of its own.
+        explained_by: conditions that would explain it, best first. Only those that are present count.
     """
 
     cause: str
@@ -32,7 +32,7 @@ class Finding:
     next_step: str | None = None
     label: str = ""
     count: int = 1
-    is_symptom: bool = False
+    explained_by: Sequence[ConditionKey] = ()
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]
@@ -59,10 +59,19 @@ class ConditionType:
 
 
 class Condition(NamedTuple):
-    """A condition that is present now."""
+    """A condition that is present now, and the key of a present one that explains it, if any."""
 
     type: ConditionType
     finding: Finding
+    caused_by: ConditionKey | None = None
+
+    @property
+    def key(self) -> ConditionKey:
+        return ConditionKey(self.name, self.finding.namespace, self.finding.subject)
+
+    @property
+    def is_symptom(self) -> bool:
+        return self.caused_by is not None
 
     @property
     def name(self) -> str:
@@ -87,7 +96,9 @@ class Condition(NamedTuple):
             count=self.finding.count,
             cause=self.cause,
             next_step=self.finding.next_step or self.type.next_step,
-            is_symptom=self.finding.is_symptom,
+            is_symptom=self.is_symptom,
+            key=str(self.key),
+            caused_by=None if self.caused_by is None else str(self.caused_by),
         )
 
 

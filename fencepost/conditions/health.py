@@ -10,9 +10,11 @@ from msgspec.structs import asdict, replace
 
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, WorkerForm, WorkersForm
+from fencepost.models.conditions import ConditionKey, UnresolvedHostForm
 from fencepost.models.wording import plural
 
 CERTIFICATE_WARNING_DAYS: Final = 60
+CLOCK_HALTS: Final = (ConditionKey("clock_stepped"), ConditionKey("clock_behind"))
 RESTORE_WARNING: Final = (
     "this cluster was restored from a backup; jobs started between the backup and the restore are not listed,"
     f" even if they are still running (see {cite('docs/incidents/disaster-recovery.md')})"
@@ -203,12 +205,35 @@ def describe_expiry(days: int) -> str:
     return f"expires in {plural(days, 'day')}" if days > 0 else "has expired or expires today"
 
 
-def has_faulty_workers(pool: str, status: StatusForm) -> bool:
-    """Return whether a condition of workers explains why a pool has none that is ready."""
-    if status.missing or not status.workers or any(pool in worker.denied_pools for worker in status.workers):
-        return True
-    ready = {each.name.partition("/")[0] for each in status.workers if not is_out_of_contact(each, status)}
-    return any(
-        not worker.drained and (worker.takes_nothing or worker.name.partition("/")[0] not in ready)
-        for worker in pool_workers(pool, status)
-    )
+def expiring_authority(days: int, status: StatusForm) -> list[ConditionKey]:
+    """Return the CA's condition if it is why a certificate with this many days left cannot be renewed."""
+    return [ConditionKey("certificate", "", "authority")] if status.certificates.get("authority", inf) <= days else []
+
+
+def worker_faults(pool: str, status: StatusForm) -> list[ConditionKey]:
+    """Return the conditions of workers that would explain why a pool has none that is ready."""
+    found = [ConditionKey("no_workers")]
+    for worker in status.workers or ():
+        credential = worker.name.partition("/")[0]
+        if pool in worker.denied_pools:
+            found.append(ConditionKey("pool_denied", "", credential))
+        elif not worker.drained and (worker.pools is None or pool in worker.pools):
+            found.append(ConditionKey("worker_out_of_contact", "", credential))
+            found += [ConditionKey(name, "", worker.name) for name in ("worker_no_capacity", "rollback_reported")]
+    return found
+
+
+def drained_workers(pool: str, status: StatusForm) -> list[str]:
+    """Return the names of a pool's workers that are drained and in contact."""
+    return [each.name for each in pool_workers(pool, status) if each.drained and not is_out_of_contact(each, status)]
+
+
+def halts(status: StatusForm) -> list[ConditionKey]:
+    """Return the conditions that would keep every run from starting."""
+    low = [each.name for each in status.voters if each.disk_low] if disks_block_work(status) else []
+    disks = [ConditionKey(name, "", voter) for voter in low for name in ("disk_low", "disk_full")]
+    return [ConditionKey("rollback"), *CLOCK_HALTS, *disks, ConditionKey("frozen")]
+
+
+def unresolved_key(host: UnresolvedHostForm) -> ConditionKey:
+    return ConditionKey("unresolved", "", host.host or host.workers[0])

@@ -9,6 +9,7 @@ from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm
+from fencepost.models.conditions import ConditionKey
 from fencepost.models.wording import format_duration, plural
 
 BACKUP_OLD: Final = timedelta(days=2)
@@ -133,11 +134,17 @@ def _voter_unreachable(status: StatusForm) -> Iterator[Finding]:
     next_step="If this lasts, check its log and the network, and that it and the owner have disk space for a snapshot.",
 )
 def _voter_behind(status: StatusForm) -> Iterator[Finding]:
-    is_explained = bool(_lacking_snapshot_space(status))
     for voter in status.voters:
         if voter.behind and voter.suffrage != "not_accepted" and not voter.disk_full and voter.name != status.node:
             cause = f"Voter behind and not catching up: {{}}.{_quorum_impact(status)}"
-            yield Finding(cause, voter.name, label=voter.name, is_symptom=is_explained)
+            disks = [
+                ConditionKey(name, "", each)
+                for each in (voter.name, status.node)
+                for name in ("snapshot_space", "disk_low")
+            ]
+            yield Finding(
+                cause, voter.name, label=voter.name, explained_by=disks if _lacking_snapshot_space(status) else ()
+            )
 
 
 def _quorum_impact(status: StatusForm) -> str:
@@ -166,8 +173,8 @@ def _certificate(status: StatusForm) -> Iterator[Finding]:
             yield Finding(f"The CA certificate {expiry}, and all others with it.", holder)
         else:
             next_step = f"Check the log of {holder} for renewal errors."
-            is_symptom = status.certificates.get("authority", inf) <= days
-            yield Finding(f"The certificate of {holder} {expiry}.", holder, next_step=next_step, is_symptom=is_symptom)
+            causes = health.expiring_authority(days, status)
+            yield Finding(f"The certificate of {holder} {expiry}.", holder, next_step=next_step, explained_by=causes)
 
 
 @catalog.define(
@@ -211,7 +218,7 @@ def _clock_skew(status: StatusForm) -> Iterator[Finding]:
         if voter.connected and abs(ahead_s := voter.clock_ahead_s or 0.0) > status.timing.get("clock_step_s", inf):
             offset = f"{format_duration(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'}"
             cause = f"The clock of {voter.name} is {offset} that of {status.node}."
-            yield Finding(cause, voter.name, is_symptom=status.clock not in {None, "ok"})
+            yield Finding(cause, voter.name, explained_by=health.CLOCK_HALTS)
 
 
 @catalog.define(

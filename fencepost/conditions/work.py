@@ -1,5 +1,6 @@
 """Conditions of schedules, jobs, runs, endpoints and notification rules."""
 
+import re
 import shlex
 from collections.abc import Iterator
 from functools import cache, partial
@@ -10,10 +11,12 @@ from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.health import WorkerState
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, StrandedForm
-from fencepost.models.conditions import CALENDAR_WARNING, FailingTaskForm, is_calendar_ending
+from fencepost.models.conditions import CALENDAR_WARNING, ConditionKey, FailingTaskForm, is_calendar_ending
 from fencepost.models.wording import plural
 
 QUOTA_WARNING: Final = 0.8
+_PLAIN_EXAMPLE: Final = re.compile(r"[^:]*(:[\w:-]+)?", re.ASCII)
+"""A schedule, or a job whose ID no chat service turns into a link. Callers choose job IDs freely."""
 
 catalog: Final = Catalog()
 
@@ -22,7 +25,16 @@ def _describe_work(group: StrandedForm) -> tuple[str, int]:
     """Return a phrase that counts a group's work and gives an example, and the total."""
     counts = {"schedule": group.schedules, "scheduled job": group.jobs, "run": group.runs}
     work, total = ", ".join(plural(count, noun) for noun, count in counts.items() if count), sum(counts.values())
-    return f"{work} in {group.namespace} ({'such as ' if total > 1 else ''}{group.example})", total
+    example = f" ({'such as ' if total > 1 else ''}{group.example})" if _PLAIN_EXAMPLE.fullmatch(group.example) else ""
+    return f"{work} in {group.namespace}{example}", total
+
+
+def _causes_in_pool(cause: str, pool: str, status: StatusForm) -> list[ConditionKey]:
+    """Return the conditions that would explain why work of a pool is stranded for this cause."""
+    is_drained = cause in {"pool", "drained"} and health.drained_workers(pool, status)
+    is_unserved = cause == "pool" or not status.workers or health.pool_problem(pool, status)
+    faults = health.worker_faults(pool, status) if is_unserved else []
+    return [*faults, ConditionKey("pool_stalled", "", pool)] if is_drained else faults
 
 
 @catalog.define(
@@ -33,7 +45,7 @@ def _describe_work(group: StrandedForm) -> tuple[str, int]:
     next_step=f"See {cite('docs/incidents/troubleshooting.md')}.",
 )
 def _stranded(status: StatusForm) -> Iterator[Finding]:
-    has_faulty_workers = cache(partial(health.has_faulty_workers, status=status))
+    causes_in_pool = cache(partial(_causes_in_pool, status=status))
     for each in status.stranded or ():
         if each.cause != "slots":
             work, count = _describe_work(each)
@@ -43,7 +55,7 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
                 each.namespace,
                 next_step="",
                 count=count,
-                is_symptom=each.cause == "pool" and has_faulty_workers(each.subject),
+                explained_by=causes_in_pool(each.cause, each.pool or each.subject),
             )
     for call in (status.uncalled or ()) if status.stranded is None else ():  # all that an older owner reports
         namespace, _, name = call.name.partition("/")
@@ -59,14 +71,16 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=900.0,
 )
 def _long_wait(status: StatusForm) -> Iterator[Finding]:
-    blocked = {pool.name for pool in status.blocked_pools}
-    is_halted = bool(status.past_timeout) or health.disks_block_work(status)
     for each in status.stranded or ():
         if each.cause == "slots":
             work, count = _describe_work(each)
-            is_symptom = is_halted or each.subject in blocked or each.namespace in (status.overloaded or ())
+            causes = [
+                *health.halts(status),
+                ConditionKey("pool_blocked", "", each.subject),
+                ConditionKey("overloaded", each.namespace),
+            ]
             cause = f"Long wait since {each.since}: {work} {each.says}."
-            yield Finding(cause, each.subject, each.namespace, next_step="", count=count, is_symptom=is_symptom)
+            yield Finding(cause, each.subject, each.namespace, next_step="", count=count, explained_by=causes)
 
 
 @catalog.define(
@@ -94,7 +108,8 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
     for each in status.unresolved_hosts:
         runs, place = plural(each.attempts, "run"), each.host or each.workers[0]
         next_step = each.host and f"See `fencepost unknown --host {each.host}`."
-        yield Finding(f"{runs} with an unknown outcome on {place}.", place, next_step=next_step, count=each.attempts)
+        on_place = f" on {place}" if place else ""  # a restore's placeholders have neither host nor worker
+        yield Finding(f"{runs} with an unknown outcome{on_place}.", place, next_step=next_step, count=each.attempts)
     if status.unresolved and not status.unresolved_hosts and not status.past_timeout:  # from an older voter
         yield Finding(f"{plural(status.unresolved, 'run')} with an unknown outcome.", count=status.unresolved)
 
@@ -129,8 +144,6 @@ def _past_timeout(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=SOON_S,
 )
 def _task_failing(status: StatusForm) -> Iterator[Finding]:
-    explained = _work_of_failing_workers(status)
-    explained |= {each.name.replace("/", "/endpoint:", 1) for each in status.held_up}
     for each in status.failing_tasks:
         what = each.task.replace("endpoint:", "endpoint ", 1) if ":" in each.task else f"task {each.task}"
         # Backticks would present the job's text as a suggested command.
@@ -141,7 +154,10 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
             each.namespace,
             next_step=f"See `fencepost show {each.run_id}`. Once the cause is fixed, run `{_recovery_command(each)}`.",
             count=each.failed,
-            is_symptom=f"{each.namespace}/{each.task}" in explained,
+            explained_by=[
+                ConditionKey("endpoint", each.namespace, each.task.partition(":")[2]),
+                *_failing_workers(each.namespace, each.task, status),
+            ],
         )
 
 
@@ -152,9 +168,10 @@ def _recovery_command(failing: FailingTaskForm) -> str:
     return f"fencepost rerun {selection} --ended-since 24h"
 
 
-def _work_of_failing_workers(status: StatusForm) -> set[str]:
-    ready = {each.name for each in status.workers or () if health.worker_state(each, status) is WorkerState.READY}
-    return {f"{each.namespace}/{each.work}" for each in status.failing_workers if each.worker in ready}
+def _failing_workers(namespace: str, work: str, status: StatusForm) -> list[ConditionKey]:
+    ready = {each.name: each for each in status.workers or () if health.worker_state(each, status) is WorkerState.READY}
+    failing = (each.worker for each in status.failing_workers if (each.namespace, each.work) == (namespace, work))
+    return [ConditionKey("worker_failing", "", ready[name].host or name) for name in failing if name in ready]
 
 
 @catalog.define(
@@ -166,19 +183,17 @@ def _work_of_failing_workers(status: StatusForm) -> set[str]:
     notify_after_s=SOON_S,
 )
 def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
-    failing = _work_of_failing_workers(status) | {f"{each.namespace}/{each.task}" for each in status.failing_tasks}
-    stalled = {each.namespace for each in status.stranded or ()} | {*(status.overloaded or ())}
-    is_halted = status.frozen is not None or status.clock not in {None, "ok"}
     for each in status.troubled:
         namespace, _, name = each.name.partition("/")
         subject = each.task or name
-        is_explained = f"{namespace}/{subject}" in failing if each.by == "failed" else is_halted or namespace in stalled
+        failing = [*_failing_workers(namespace, subject, status), ConditionKey("task_failing", namespace, subject)]
+        causes = {"failed": failing, "unknown": [*map(health.unresolved_key, status.unresolved_hosts)]}
         yield Finding(
             "Unhealthy schedules: {}.",
             subject,
             namespace,
             label=f"{each.name} ({each.by})",
-            is_symptom=is_explained or each.by == "unknown",
+            explained_by=causes.get(each.by, health.halts(status)),
         )
 
 
@@ -209,7 +224,10 @@ def _notification(status: StatusForm) -> Iterator[Finding]:
     for text in status.untold:
         namespace, _, name = text.partition(":")[0].partition("/")
         cause = f"Notification delivery unconfirmed: {text}"
-        yield Finding(cause, name, namespace, next_step="", is_symptom=bool(status.held_up))
+        endpoint = status.rule_endpoints.get(f"{namespace}/{name}", "")
+        yield Finding(
+            cause, name, namespace, next_step="", explained_by=[ConditionKey("endpoint", namespace, endpoint)]
+        )
 
 
 @catalog.define(

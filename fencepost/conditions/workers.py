@@ -1,7 +1,6 @@
 """Conditions of workers and pools."""
 
 from collections.abc import Iterator
-from math import inf
 from typing import Final
 
 from msgspec.structs import replace
@@ -11,6 +10,7 @@ from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.health import WorkerState
 from fencepost.manual import cite
 from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, StatusForm, WorkerForm
+from fencepost.models.conditions import ConditionKey
 from fencepost.models.wording import MAX_NAMED, abbreviate, format_duration, plural
 
 LOW_DISK_BYTES: Final = 256 << 20
@@ -54,17 +54,25 @@ def _no_workers(status: StatusForm) -> Iterator[Finding]:
 )
 def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
     cut_off, next_step = health.cut_off_workers(status), None
-    holding = {name.partition("/")[0] for each in status.unresolved_hosts for name in each.workers}
+    holding = {
+        name.partition("/")[0]: [health.unresolved_key(each)]
+        for each in status.unresolved_hosts
+        for name in each.workers
+    }
     if status.unresolved:
         next_step = f"Restart the worker; its report may resolve Unknown runs. If its host is lost, see {cite('docs/recovery.md')}."
     for name, instances in health.workers_by_credential(status).items():
         is_lost = all(health.worker_state(worker, status) is WorkerState.OUT_OF_CONTACT for worker in instances)
         if is_lost and name not in cut_off:
             label = f"{name} ({format_duration(min(worker.last_contact_s for worker in instances))})"
-            yield Finding("Out of contact: {}.", name, next_step=next_step, label=label, is_symptom=name in holding)
+            yield Finding(
+                "Out of contact: {}.", name, next_step=next_step, label=label, explained_by=holding.get(name, ())
+            )
     for name in status.missing or ():
         if name not in cut_off:
-            yield Finding("Out of contact: {}.", name, next_step=next_step, label=name, is_symptom=name in holding)
+            yield Finding(
+                "Out of contact: {}.", name, next_step=next_step, label=name, explained_by=holding.get(name, ())
+            )
 
 
 @catalog.define(
@@ -91,7 +99,8 @@ def _worker_no_capacity(status: StatusForm) -> Iterator[Finding]:
     stopped = {report.worker for report in status.rollback_reports or ()}
     for worker in status.workers or ():
         if health.worker_state(worker, status) is WorkerState.NO_CAPACITY and worker.name not in stopped:
-            yield Finding(f"{worker.name} is idle but accepts no work.", worker.name, is_symptom=_is_disk_low(worker))
+            disk = [ConditionKey("worker_disk", "", worker.host or worker.name)] if _is_disk_low(worker) else []
+            yield Finding(f"{worker.name} is idle but accepts no work.", worker.name, explained_by=disk)
 
 
 def _is_disk_low(worker: WorkerForm) -> bool:
@@ -141,7 +150,7 @@ def _worker_certificate(status: StatusForm) -> Iterator[Finding]:
         days = min((each.certificate_days for each in instances if each.certificate_days is not None), default=None)
         if days is not None and days < health.CERTIFICATE_WARNING_DAYS:
             cause = f"Worker certificate {health.describe_expiry(days)}: {{}}."
-            yield Finding(cause, name, label=name, is_symptom=status.certificates.get("authority", inf) <= days)
+            yield Finding(cause, name, label=name, explained_by=health.expiring_authority(days, status))
 
 
 @catalog.define(
@@ -199,7 +208,13 @@ def _pool_blocked(status: StatusForm) -> Iterator[Finding]:
             "Resolve them with `fencepost unknown`. To raise the limit, apply a file with"
             f' [[pool]] name = "{full.name}" and a higher limit.'
         )
-        yield Finding(cause, full.name, next_step=next_step, count=full.unresolved, is_symptom=True)
+        holders = [health.unresolved_key(each) for each in status.unresolved_hosts if full.name in each.pools]
+        holders += [
+            ConditionKey("past_timeout", each.namespace, each.task)
+            for each in status.past_timeout
+            if full.name in each.pools
+        ]
+        yield Finding(cause, full.name, next_step=next_step, count=full.unresolved, explained_by=holders)
 
 
 @catalog.define(
@@ -213,18 +228,19 @@ def _pool_stalled(status: StatusForm) -> Iterator[Finding]:
     stranded = [each.subject if each.cause == "pool" else None for each in status.stranded or ()]
     for pool in health.stalled_pools(status) if status.workers else ():
         workers, fix = health.pool_workers(pool, status), ""
-        drained = [worker.name for worker in workers if worker.drained and not health.is_out_of_contact(worker, status)]
+        drained = health.drained_workers(pool, status)
         if not workers and not any(pool in worker.denied_pools for worker in status.workers or ()):
             if pool in stranded[:MAX_NAMED] and not health.unseen_workers(status):
                 continue  # `stranded` gives the same fix, with counts
             fix = f"To serve the pool, {SERVE_POOL_HINT}. {_unseen_hint(status)}".rstrip()
         elif drained:
             fix = f"Drained: {abbreviate(drained)}. Resume with `fencepost undrain {drained[0]}`."
-        is_symptom = health.has_faulty_workers(pool, status) or any(
-            each.cause in {"pool", "drained"} for each in status.stranded or ()
-        )
+        causes = health.worker_faults(pool, status)
+        if not drained:  # otherwise it is their cause, so that all namespaces share one alert
+            unserved = (each for each in status.stranded or () if (each.cause, each.subject) == ("pool", pool))
+            causes += [ConditionKey("stranded", each.namespace, f"pool/{pool}") for each in unserved]
         cause = f"Runs are waiting, but {health.pool_problem(pool, status)}."
-        yield Finding(cause, pool, next_step=fix, is_symptom=is_symptom)
+        yield Finding(cause, pool, next_step=fix, explained_by=causes)
 
 
 def _unseen_hint(status: StatusForm) -> str:

@@ -47,7 +47,7 @@ def findings(status: StatusForm, conditions: Sequence[Condition], unknown_runs: 
         yield Finding("cancelled", "The cluster is frozen", "No new runs start.", "cluster#freeze", "Unfreeze")
     unhealthy = [each for problem in _SCHEDULE_PROBLEMS for each in status.troubled if each.by == problem]
     unknown_runs = unknown_runs or sum(each.finding.count for each in conditions if each.name == "unresolved")
-    others = sorted(conditions, key=lambda each: (each.finding.is_symptom, each.type.severity != "critical"))
+    others = sorted(conditions, key=lambda each: (each.is_symptom, each.type.severity != "critical"))
     problems = [message for _, message in summarize(each for each in others if each.name not in OWN_HEADLINE)]
     if unknown_runs or problems:
         noun = "problem" if problems else "run"

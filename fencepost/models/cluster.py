@@ -183,6 +183,7 @@ class StrandedForm(Struct, frozen=True, kw_only=True):
         since: when the oldest of these runs was ready to start; null if none is.
         example: one schedule or job, as `NAMESPACE/NAME`.
         says: the reason for the example, and the fix.
+        pool: that of the example.
     """
 
     namespace: str
@@ -194,6 +195,7 @@ class StrandedForm(Struct, frozen=True, kw_only=True):
     since: str | None
     example: str
     says: str
+    pool: str | None = None
 
 
 class RollbackForm(Struct, frozen=True):
@@ -286,6 +288,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         held_up: failing endpoints, and disabled ones with waiting deliveries; long lists are truncated.
         uncovered_namespaces: namespaces with no notification rule for failures; long lists are truncated.
         untold: notification rules with unconfirmed deliveries, each with a suggested fix.
+        rule_endpoints: the endpoints of those rules, by `NAMESPACE/NAME` of the rule.
         trouble: why this voter is not ready; null if it is ready.
         certificates: days until this voter's certificate and the CA certificate (`authority`) expire.
         unresolved_hosts: the attempts of `unresolved` by host, except those in `past_timeout`.
@@ -333,6 +336,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     held_up: list[HeldUpForm]
     uncovered_namespaces: list[str] = []
     untold: list[str]
+    rule_endpoints: dict[str, str] = {}
     trouble: str | None
     certificates: dict[str, int]
     unresolved_hosts: list[UnresolvedHostForm] = []

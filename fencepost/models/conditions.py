@@ -1,7 +1,7 @@
 """Conditions that need an operator, and the measurements behind them."""
 
 from datetime import date, datetime, timedelta
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
@@ -14,6 +14,17 @@ def is_calendar_ending(last_date: str, now: str) -> bool:
     return date.fromisoformat(last_date) <= datetime.fromisoformat(now).date() + CALENDAR_WARNING
 
 
+class ConditionKey(NamedTuple):
+    """Identifies a condition while it lasts. `namespace` and `subject` may be empty."""
+
+    name: str
+    namespace: str = ""
+    subject: str = ""
+
+    def __str__(self) -> str:
+        return "/".join(self)
+
+
 class ConditionForm(Struct, frozen=True, kw_only=True):
     """A condition that is present now.
 
@@ -23,7 +34,9 @@ class ConditionForm(Struct, frozen=True, kw_only=True):
         namespace: null if it concerns the cluster.
         subject: the voter, worker, host, pool, task or other thing affected; null for the cluster or namespace itself.
         count: the runs, jobs or schedules that it stands for, or 1.
-        is_symptom: another condition is its cause.
+        is_symptom: `caused_by` is not null.
+        key: `NAME/NAMESPACE/SUBJECT`, with empty parts for null. Schedules that call one task share a key.
+        caused_by: the `key` of a present condition that explains this one.
     """
 
     name: str
@@ -34,6 +47,8 @@ class ConditionForm(Struct, frozen=True, kw_only=True):
     cause: str
     next_step: str
     is_symptom: bool
+    key: str = ""
+    caused_by: str | None = None
 
 
 class FailingTaskForm(Struct, frozen=True):
@@ -70,11 +85,20 @@ class FailingWorkerForm(Struct, frozen=True):
 
 
 class UnresolvedHostForm(Struct, frozen=True):
-    """The attempts on one host that await attestation; if `host` is null, those of one worker."""
+    """The attempts on one host that await attestation; if `host` is null, those of one worker.
+
+    Attributes:
+        pools: those in which they hold slots.
+        run_id: the run of the attempt that was claimed last.
+        claimed_at: when that was.
+    """
 
     host: str | None
     workers: list[str]
     attempts: int
+    pools: list[str] = []
+    run_id: str | None = None
+    claimed_at: str | None = None
 
 
 class PastTimeoutForm(Struct, frozen=True):
@@ -84,6 +108,7 @@ class PastTimeoutForm(Struct, frozen=True):
     task: str
     attempts: int
     run_id: str
+    pools: list[str] = []
 
 
 class QuotaForm(Struct, frozen=True):

@@ -191,13 +191,13 @@ class _Changes:
 def _sighting(found: Sequence[Condition]) -> Sighting:
     notify_after_s = found[0].type.notify_after_s
     assert notify_after_s is not None
-    return Sighting(notify_after_s, CLEAR_AFTER_S, any(not each.finding.is_symptom for each in found))
+    return Sighting(notify_after_s, CLEAR_AFTER_S, any(not each.is_symptom for each in found))
 
 
 def _single_events(status: StatusForm, conditions: Iterable[Condition]) -> Iterator[tuple[tuple[str, str], int]]:
     """Yield the kind, subject and count of the conditions that also have an event type of their own."""
     yield from ((("no_worker", pool), 1) for pool in health.stalled_pools(status))
-    for kind, finding in conditions:
+    for kind, finding, _ in conditions:
         if kind.name == "voter_unreachable":
             yield ("voter_away", finding.subject), 1
         elif kind.name == STRANDED:

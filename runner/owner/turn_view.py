@@ -328,13 +328,21 @@ def _merge_scans(notifications: Sequence[Claimable], work: Sequence[Claimable]) 
 def _sample_workers(
     db: sqlite3.Connection, query: TurnQuery, attempts: AttemptsByWorker, *, with_reserve: bool
 ) -> CapacitySample:
-    """Return the free capacity of `query.available_workers`, omitting full, stale, drained and retired ones."""
+    """Return the free capacity of `query.available_workers`, omitting full, stale and retired ones.
+
+    A drained worker offers only its reserve, so that a drained fleet can still report that.
+    """
 
     def capacity_of(contact: Contact) -> WorkerCapacity | None:
         capacity = worker_capacity(contact, attempts, served_s=query.served_s, poll_s=query.poll_s)
         if capacity is None or not (with_reserve or capacity.free > 0):
             return None
-        return None if queries.is_drained_or_retired(db, contact.worker, contact.incarnation) else capacity
+        if not queries.is_drained_or_retired(db, contact.worker, contact.incarnation):
+            return capacity
+        can_notify = (
+            with_reserve and capacity.reserve > 0 and not queries.is_retired(db, contact.worker, contact.incarnation)
+        )
+        return WorkerCapacity(contact, 0, reserve=capacity.reserve, is_drained=True) if can_notify else None
 
     groups = [group for group in query.available_workers if group and (with_reserve or next(iter(group)).slots > 0)]
     return CapacitySample(groups, capacity_of)

@@ -40,6 +40,7 @@ class WorkerCapacity:
         occupied: slot use by kind and pool; None if the worker has only an overall limit.
         reserve: further slots, for exempt notifications.
         count: how many interchangeable workers it stands for when free slots are added up (`capacity_sample`).
+        is_drained: it gets a notification only if no other worker can take it.
     """
 
     contact: Contact
@@ -47,6 +48,7 @@ class WorkerCapacity:
     occupied: Occupancy | None = None
     reserve: int = 0
     count: int = 1
+    is_drained: bool = False
 
     def free_for(self, kind: Kind, pool: str, *, exempt: bool = False) -> int:
         """Return the free slots for a kind and pool; zero or less means none."""
@@ -269,6 +271,8 @@ def _choose_worker(
         for each in remaining
         if (free := each.free_for(kind, pool, exempt=candidate.exempt)) > 0 and can_run(each.contact, candidate)
     ]
+    if candidate.exempt:
+        eligible = [one for one in eligible if not one[1].is_drained] or eligible
     for worker in candidate.failed_on:
         eligible = [one for one in eligible if one[1].contact.worker != worker] or eligible
     max_free, chosen = max(eligible, key=lambda one: one[0], default=(0, None))

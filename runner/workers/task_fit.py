@@ -1,6 +1,7 @@
 """Checks task calls against the signatures that connected workers report in their polls."""
 
-from collections.abc import Collection, Iterator
+import re
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
@@ -15,6 +16,8 @@ from fencepost.worker.protocol.argument_fit import Fit, fit_arguments, json_type
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 
 _MAX_LISTED: Final = 5
+_NAME: Final = re.compile(r"\w{1,64}", re.ASCII)
+_CHOICE: Final = re.compile(r"[\w-]{1,64}", re.ASCII)
 _decoder = msgspec.json.Decoder(TaskTarget)
 
 
@@ -91,23 +94,33 @@ def first_argument_error(call: TaskTarget, task: TaskForm) -> str | None:
 
 
 def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
-    """Yield a message for each unknown or invalid argument, then for each missing required one."""
+    """Yield a message for each unknown or invalid argument, then for each missing required one.
+
+    Callers choose the arguments and workers the parameters. The messages reach operators' alerts, so they quote only
+    words that cannot pose as a link or a command.
+    """
     known = {each.name: each for each in task.parameters}
     for name, value in call.args.items():
         if name not in known:
-            expected = ", ".join([*known][:_MAX_LISTED]) or "none"
-            yield f"it has no parameter {name[:64]!r}; it takes {expected}"
+            expected = _plain_words(known, _NAME) or "none"
+            given = repr(name) if _NAME.fullmatch(name) else "by the name of one argument"
+            yield f"it has no parameter {given}; it takes {expected}"
         elif (error := _value_error(value, known[name])) is not None:
-            yield f"args.{name}: {error}"
+            yield f"args.{_plain_words([name], _NAME)}: {error}"
     for name, parameter in known.items():
         if parameter.required and name not in call.args:
-            yield f"args.{name} is missing"
+            yield f"args.{_plain_words([name], _NAME)} is missing"
+
+
+def _plain_words(words: Iterable[object], pattern: re.Pattern[str]) -> str:
+    """Join the first few words, with an ellipsis in place of each that does not match."""
+    return ", ".join(each if pattern.fullmatch(each) else "…" for each in map(str, [*words][:_MAX_LISTED]))
 
 
 def _value_error(value: object, parameter: Parameter) -> str | None:
     """Return a message if the value is not among the parameter's choices or JSON types; otherwise None."""
     if parameter.choices is not None and value not in parameter.choices:
-        return f"must be one of {', '.join(map(str, parameter.choices[:_MAX_LISTED]))}"
+        return f"must be one of {_plain_words(parameter.choices, _CHOICE)}"
     if parameter.shapes is not None and (shape := json_type(value)) not in parameter.shapes:
         return f"expected {' or '.join(parameter.shapes)}, got {shape}"
     return None

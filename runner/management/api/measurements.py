@@ -33,11 +33,12 @@ MAX_ERROR_CHARS: Final = 200
 
 _IS_PAST_TIMEOUT: Final = f"(kind = 'task' AND attempts.reason IS 'cannot_tell' AND last_word IS '{ALIVE}')"
 _UNRESOLVED: Final = (
-    "SELECT namespace, host, worker, COUNT(*) FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- constants only
-    f" WHERE {ATTESTABLE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3"
+    "SELECT namespace, host, worker, authority, COUNT(*), MAX(claimed_ms), run_id FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- constants only
+    f" WHERE {ATTESTABLE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
 )
 _PAST_TIMEOUT: Final = (
-    "SELECT namespace, (SELECT needs FROM runs WHERE runs.run_id = attempts.run_id), COUNT(*), MIN(run_id)"  # noqa: S608 -- the same
+    "SELECT namespace, (SELECT needs FROM runs WHERE runs.run_id = attempts.run_id), COUNT(*), MIN(run_id),"  # noqa: S608 -- the same
+    " group_concat(DISTINCT authority)"
     f" FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND {_IS_PAST_TIMEOUT} GROUP BY 1, 2"
 )
 
@@ -78,20 +79,27 @@ def _last_error(db: sqlite3.Connection, run_id: str, principal: Principal) -> st
 
 def unresolved_forms(db: sqlite3.Connection, principal: Principal) -> list[UnresolvedHostForm]:
     """Group the attempts that await attestation by host or, if that is unknown, by worker."""
-    groups: dict[tuple[str, bool], tuple[set[str], list[int]]] = {}
-    for namespace, host, worker, count in db.execute(_UNRESOLVED):
+    groups: dict[tuple[str, bool], list[tuple[str, str, int, tuple[int, str]]]] = {}
+    for namespace, host, worker, pool, count, claimed_ms, run_id in db.execute(_UNRESOLVED):
         if may_access(principal, namespace):
-            workers, counts = groups.setdefault((host or worker, host is not None), (set(), []))
-            workers.add(worker)
-            counts.append(count)
-    return [
-        UnresolvedHostForm(name if is_host else None, sorted(workers), sum(counts))
-        for (name, is_host), (workers, counts) in sorted(groups.items())
-    ]
+            groups.setdefault((host or worker, host is not None), []).append(
+                (worker, pool, count, (claimed_ms, run_id))
+            )
+    forms = []
+    for (name, is_host), rows in sorted(groups.items()):
+        workers, pools, counts, claims = zip(*rows, strict=True)
+        claimed_ms, run_id = max(claims)
+        latest = run_id, format_timestamp(claimed_ms)
+        forms.append(
+            UnresolvedHostForm(name if is_host else None, sorted({*workers}), sum(counts), sorted({*pools}), *latest)
+        )
+    return forms
 
 
 def past_timeout_forms(db: sqlite3.Connection, principal: Principal) -> Iterator[PastTimeoutForm]:
-    return (PastTimeoutForm(*row) for row in db.execute(_PAST_TIMEOUT).fetchall() if may_access(principal, row[0]))
+    for namespace, task, attempts, run_id, pools in db.execute(_PAST_TIMEOUT).fetchall():
+        if may_access(principal, namespace):
+            yield PastTimeoutForm(namespace, task, attempts, run_id, sorted(pools.split(",")))
 
 
 def quota_forms(db: sqlite3.Connection, limited: Mapping[str, JobQuota], principal: Principal) -> Iterator[QuotaForm]:

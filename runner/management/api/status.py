@@ -111,6 +111,7 @@ def _stranded_form(key: GroupKey, group: StrandedGroup) -> StrandedForm:
         since=None if group.since_ms is None else format_timestamp(group.since_ms // 1000 * 1000),
         example=f"{key.namespace}/{group.example.name}",
         says=group.message,
+        pool=group.example.pool,
     )
 
 
@@ -229,7 +230,7 @@ def status_form(
     """
     head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
-    totals = run_totals(db, namespaces)
+    totals, untold = run_totals(db, namespaces), undelivered_notifications(db, principal)
     form = StatusForm(
         caller=CallerForm(principal.name, principal.role, namespaces),
         cluster_id=head.cluster_id,
@@ -262,7 +263,10 @@ def status_form(
         troubled=_troubled_forms(db, principal, limit),
         held_up=list(islice(_blocked_endpoints(db, principal), limit)),
         uncovered_namespaces=uncovered_namespaces(db, principal.namespaces, MAX_LISTED),
-        untold=undelivered_notifications(db, principal),
+        untold=[f"{each.namespace}/{each.name}: {each.says}" for each in untold],
+        rule_endpoints={
+            f"{each.namespace}/{each.name}": each.endpoint.rpartition("/")[2] for each in untold if each.endpoint
+        },
         trouble=status.trouble,
         certificates=dict(certificates),
     )

@@ -200,9 +200,9 @@ def test_status_reports_a_rule_with_an_undelivered_notification() -> None:
     driver.claim(notice.run_id)
     driver.admit(notice.run_id, reservation=notice.run_id)
     driver.report(Finish, notice.run_id, succeeded=False, reason="no_answer", exit_code=None, ended_ms=driver.now_ms)
-    assert webhooks.undelivered_notifications(driver.db, TENANT) == [
-        "demo/on-call: 1 notification undelivered; see `fencepost deliveries`"
-    ]
+    assert [
+        f"{each.namespace}/{each.name}: {each.says}" for each in webhooks.undelivered_notifications(driver.db, TENANT)
+    ] == ["demo/on-call: 1 notification undelivered; see `fencepost deliveries`"]
     elsewhere = Principal("theo", "operator", namespaces=frozenset({"other"}))
     assert webhooks.undelivered_notifications(driver.db, elsewhere) == []
 

@@ -97,11 +97,11 @@ def list_rules(db: sqlite3.Connection, principal: Principal, after: tuple[str, s
     return Page(rows, f"{rows[-1].namespace}/{rows[-1].name}" if len(rows) == limit else None)
 
 
-def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> list[str]:
-    """Describe each enabled rule whose notifications may be undelivered."""
+def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> list[NotifyForm]:
+    """Return each enabled rule whose notifications may be undelivered."""
     found = schedule_lists.page(db, rules=True, namespaces=principal.namespaces)
     rows = (_rule_form(db, row) for row in found if row.enabled)
-    return [f"{row.namespace}/{row.name}: {row.says}" for row in rows if row.says]
+    return [row for row in rows if row.says]
 
 
 def _rule_form(db: sqlite3.Connection, row: Schedule) -> NotifyForm:
