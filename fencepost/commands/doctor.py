@@ -35,6 +35,9 @@ def register(commands: Commands) -> None:
             ".fencepost, then /etc/fencepost and /etc/fencepost-worker)"
         ),
     )
+    doctor.add_argument(
+        "--strict", action="store_true", help="also fail on an application's failed work, which is otherwise a note"
+    )
     doctor.add_argument("--json", action="store_true", help="print JSON")
     doctor.set_defaults(main=run_doctor)
 
@@ -45,7 +48,8 @@ def run_doctor(arguments: Namespace) -> Exit:
     from fencepost.doctor.collect import Clocks, collect_facts
 
     paths = arguments.config or _default_doctor_folders()
-    findings = evaluate(collect_facts(paths, Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)))
+    facts = collect_facts(paths, Clocks(lambda: time.time_ns() / 1e9, time.perf_counter))
+    findings = evaluate(facts, strict=arguments.strict)
     write_stdout(
         as_json([asdict(each) for each in findings]) if arguments.json else render_page(as_page(findings), False)  # noqa: FBT003 -- signature of `Render`
     )

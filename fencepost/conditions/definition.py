@@ -47,6 +47,7 @@ class ConditionType:
         cause: for the reference.
         notify_after_s: how long it must last before rules are notified; None if the owner never sees it, or it needs
             no action.
+        is_failed_work: it reports an application's work, and the cluster itself may be healthy.
     """
 
     name: str
@@ -56,6 +57,7 @@ class ConditionType:
     next_step: str
     notify_after_s: float | None
     detect: Detector
+    is_failed_work: bool = False
 
 
 class Condition(NamedTuple):
@@ -117,11 +119,13 @@ class Catalog:
         cause: str,
         next_step: str,
         notify_after_s: float | None = LASTING_S,
+        is_failed_work: bool = False,
     ) -> Callable[[Detector], Detector]:
         """Return a decorator that registers a function as the detector of a new `ConditionType`."""
 
         def register(detect: Detector) -> Detector:
-            self.types.append(ConditionType(name, severity, subject, cause, next_step, notify_after_s, detect))
+            kind = ConditionType(name, severity, subject, cause, next_step, notify_after_s, detect, is_failed_work)
+            self.types.append(kind)
             return detect
 
         return register

@@ -121,6 +121,7 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
     cause="A task is still running after its timeout. It keeps its slot.",
     next_step="`fencepost show RUN` has the line at which it is stuck. Restart its worker if it does not return.",
     notify_after_s=SOON_S,
+    is_failed_work=True,
 )
 def _past_timeout(status: StatusForm) -> Iterator[Finding]:
     for each in status.past_timeout:
@@ -142,6 +143,7 @@ def _past_timeout(status: StatusForm) -> Iterator[Finding]:
     " made up a tenth of its jobs at the time.",
     next_step="Fix the cause, and run the `fencepost rerun` command that it prints, or `redeliver` for webhooks.",
     notify_after_s=SOON_S,
+    is_failed_work=True,
 )
 def _task_failing(status: StatusForm) -> Iterator[Finding]:
     for each in status.failing_tasks:
@@ -181,6 +183,7 @@ def _failing_workers(namespace: str, work: str, status: StatusForm) -> list[Cond
     cause="A schedule failed, missed an occurrence, is overdue or had an Unknown run, and has not succeeded since.",
     next_step="See `fencepost schedules`.",
     notify_after_s=SOON_S,
+    is_failed_work=True,
 )
 def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
     for each in status.troubled:

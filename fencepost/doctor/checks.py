@@ -68,13 +68,14 @@ class Finding:
     def is_warning(self) -> bool:
         """Whether it is a condition that needs action, but does not fail the command."""
         kind = TYPES.get(self.check)
-        return self.verdict == "note" and (self.check == "work" or (kind is not None and kind.severity == "warning"))
+        return self.verdict == "note" and (self.check == "work" or (kind is not None and kind.severity != "info"))
 
 
-def evaluate(facts: Sequence[Facts]) -> list[Finding]:
+def evaluate(facts: Sequence[Facts], *, strict: bool = False) -> list[Finding]:
     """Run every check on the facts collected for each configuration file, and return the findings. Does no I/O.
 
-    Cluster-wide checks appear once per cluster, under a running voter if there is one.
+    Cluster-wide checks appear once per cluster, under a running voter if there is one. With `strict`, an
+    application's failed work is a failure instead of a note.
     """
     nodes = [each for each in facts if isinstance(each, NodeFacts)]
     reporters = {each.config.cluster_id: each for each in sorted(nodes, key=_is_running)}.values()
@@ -94,7 +95,7 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
                 result = [
                     *_credential_mismatches(each.config.token, nodes, each.voters),
                     _check_management(each.voters, voter_runs=voter_runs),
-                    *(one for one in _check_conditions(each, seen) if one not in reported),
+                    *(one for one in _check_conditions(each, seen, strict=strict) if one not in reported),
                 ]
                 reported.update(result)
         findings += [Finding(each.file.name, *one) for one in result]
@@ -417,8 +418,8 @@ def _check_admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
         yield from _check_clocks(accepting, Timing().clock_step_s)
 
 
-def _check_conditions(facts: ClientFacts, seen: set[_ConditionKey]) -> Iterator[Check]:
-    """Yield the conditions and notification gaps that a credential can see. Only critical conditions fail.
+def _check_conditions(facts: ClientFacts, seen: set[_ConditionKey], *, strict: bool) -> Iterator[Check]:
+    """Yield the conditions and notification gaps that a credential can see.
 
     Conditions in `seen` are left out, even if their counts have changed since, and the others are added to it.
     """
@@ -433,7 +434,8 @@ def _check_conditions(facts: ClientFacts, seen: set[_ConditionKey]) -> Iterator[
         found = [each for key, each in keyed if key not in seen]
         seen.update(key for key, _ in keyed)
     for kind, message in summarize(found, limit=len(found)):
-        verdict: Verdict = "wrong" if kind.severity == "critical" else "note"
+        fails = strict if kind.is_failed_work else kind.severity == "critical"
+        verdict: Verdict = "wrong" if fails else "note"
         yield _RELEASED_CODES.get(kind.name, kind.name), verdict, message.removesuffix(".")
     yield from _notification_coverage(facts.voters)
 

@@ -112,6 +112,7 @@ def conditions() -> str:
     return "\n\n".join(
         f"## `{each.name}`\n\n{each.cause} {_with_links(each.next_step)}".rstrip()
         + f"\n\nSeverity: {each.severity}. Subject: {each.subject}. Notified after: {_delay(each)}."
+        + " It reports an application's failed work." * each.is_failed_work
         for each in TYPES.values()
     )
 

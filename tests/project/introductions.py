@@ -25,6 +25,9 @@ and `status` prints "No action needed" only if it has nothing but `info` entries
 | `warning` | Act before work is affected, or more of it. | Prints a note |
 | `info` | No action is needed. | Prints a note |
 
+A condition that reports an application's failed work is a note in `doctor`, whatever its severity. \
+`doctor --strict` fails on it.
+
 A condition that another one explains, such as a stalled pool whose only worker is out of contact, is marked as a \
 *symptom*. A credential that is limited to some namespaces sees only their conditions and those of the cluster.""",
     "reference/http-routes.md": """\

@@ -384,3 +384,18 @@ async def test_a_condition_is_reported_once_although_it_grows_between_two_creden
         "904 jobs of task charge",
         "10 jobs of task mail",
     ]
+
+
+@pytest.mark.parametrize(
+    ("strict", "verdict", "summary"), [(False, "note", "1 note needs action"), (True, "wrong", "1 problem")]
+)
+async def test_an_applications_failed_jobs_fail_only_a_strict_check(strict, verdict, summary):
+    status = decoded(await cluster()[0].ask("GET", "/v1/status"))
+    status["failing_tasks"] = [{"namespace": "shop", "task": "charge", "failed": 10, "run_id": "r"}]
+
+    def check(**changes):
+        return evaluate([client(Probe(outcome="answered", status=200, body=status | changes))], strict=strict)
+
+    failing = [each for each in check() if each.check == "task_failing"]
+    assert ([each.verdict for each in failing], summary in as_page(failing)[-1]) == ([verdict], True)
+    assert {each.check: each.verdict for each in check(clock="clock_stepped")}["clock_stepped"] == "wrong"
