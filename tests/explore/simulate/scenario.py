@@ -24,6 +24,8 @@ from tests.explore.simulate.loop import Stuck, Task
 from tests.explore.simulate.operations.plans import draw_operations
 from tests.explore.simulate.operations.scenario import Scenario
 from tests.explore.simulate.overload import OverloadScenario, draw_overload
+from tests.explore.simulate.pairs.plans import draw_pairs
+from tests.explore.simulate.pairs.scenario import PairScenario
 from tests.explore.simulate.plan import FAULTY_S, Plan, draw, with_cache_size
 from tests.explore.simulate.reverts.plans import draw_reverts
 from tests.explore.simulate.reverts.scenario import RevertScenario
@@ -38,6 +40,7 @@ DRAW = {
     "jobs": lambda seed: with_cache_size(draw_jobs(seed)),
     "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
     "reverts": draw_reverts,
+    "pairs": lambda seed: with_cache_size(draw_pairs(seed)),
     "adoption": draw_adoption,
     "overload": draw_overload,
 }
@@ -46,6 +49,7 @@ _SCENARIOS = {
     "jobs": JobScenario,
     "backlog": BacklogScenario,
     "reverts": RevertScenario,
+    "pairs": PairScenario,
     "overload": OverloadScenario,
 }
 

@@ -23,6 +23,7 @@ ROOT = Path(__file__).parents[3]
         ("jobs", 60),
         ("backlog", 20),
         ("reverts", 60),
+        ("pairs", 400),
         ("adoption", 20),
         ("overload", 2),
     ],

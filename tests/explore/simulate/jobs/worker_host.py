@@ -149,6 +149,7 @@ class WorkerHost:
             serves=("task", "webhook"),
             tasks=[each.form for each in advertised.values()],
             host=Host(self._name, "boot 1"),
+            host_id=self._name,
             code_version=self.release,
         )
         self._loop.spawn(life, self._run(life, self._worker))

@@ -1,0 +1,345 @@
+"""The table of operator actions. Each uses the CLI or the Python client as the manual does, and informs the oracle."""
+
+import asyncio
+import json
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime, timedelta
+from functools import partial
+
+from tests.explore.simulate.operations.scenario import STATEMENT
+from tests.explore.simulate.operations.timetable import timestamp
+from tests.explore.simulate.pairs import interfaces
+from tests.explore.simulate.pairs.oracle import (
+    DEPENDANT,
+    RESTORED,
+    SCHEDULE,
+    SUCCEEDED,
+    UNFINISHED,
+    UNKNOWN,
+    work_of,
+)
+from tests.explore.simulate.pairs.world import list_runs
+
+NAMESPACE = "shop"
+JOB = "order-1"
+PERIOD_S = 120
+POSTPONE_S = 100
+BACKOFF_S = 20
+ALERTS = {
+    "endpoint": [{"namespace": NAMESPACE, "name": "chat", "url": "https://chat.test/", "sign_with": []}],
+    "notify": [{"namespace": NAMESPACE, "name": "pager", "on": ["failed"], "schedules": "other", "endpoint": "chat"}],
+}
+_STATEMENT = [word for option, text in STATEMENT.items() for word in (f"--{option}", text)]
+_OVERRIDES = {"succeeded": {SUCCEEDED, RESTORED}, "force": {RESTORED}}
+
+
+@dataclass(frozen=True)
+class Release:
+    """What one deployment declares.
+
+    Attributes:
+        name: of the schedule; None if it declares none.
+    """
+
+    name: str | None = SCHEDULE
+    version: int = 1
+
+
+class Operator:
+    """The actions of one plan. They act on every run in the namespace, so on the schedule's and the job's alike.
+
+    Attributes:
+        uses_python: declare schedules in code, and use the client wherever it has a method.
+        listing: taken just before the current action.
+    """
+
+    def __init__(self, scenario, *, uses_python, timeout_s=None, has_dependant=False):
+        self._scenario, self._oracle, self._cluster = scenario, scenario.oracle, scenario.cluster
+        self._command, self._call = scenario.interfaces.command, scenario.interfaces.call
+        self.uses_python, self._timeout_s, self.has_dependant = uses_python, timeout_s, has_dependant
+        self._releases, self._jobs, self.listing = [Release()], 1, None
+
+    @property
+    def _schedule(self):
+        return f"{NAMESPACE}/{self._oracle.intent.name}"
+
+    async def _change(self, command, method, subject, **options):
+        """Run a command or the equivalent method. `options` are switches, which both spell alike."""
+        if self.uses_python:
+            return await self._call(method, subject, **options)
+        return await self._command(command, subject, *(f"--{each.replace('_', '-')}" for each in options))
+
+    # Deployments.
+
+    def _settings(self, name, version):
+        """Return the arguments that `submit`, `put_schedule` and `fencepost.schedule` share."""
+        retry = {"attempts": self._oracle.attempts, "backoff": f"{BACKOFF_S}s"}
+        timeout = {"run_timeout": self._timeout_s} if self._timeout_s else {}
+        return {"task": "async", "args": {"name": name, "version": version}, "retry": retry, **timeout}
+
+    def _declarations(self, release):
+        found = {"report": self._settings("report", 1) | {"manual": True}}
+        if release.name is not None:
+            found[release.name] = self._settings(SCHEDULE, release.version) | {"cron": f"*/{PERIOD_S // 60} * * * *"}
+            if self.has_dependant:
+                found[DEPENDANT] = self._settings(DEPENDANT, release.version) | {"after": release.name}
+        return found
+
+    def _write_file(self, tables):
+        path = self._scenario.home / "schedules.toml"
+        lines = [f"[[{kind}]]\n{_toml_pairs(each, chr(10))}\n" for kind, many in tables.items() for each in many]
+        path.write_text("".join(lines))
+        return path
+
+    async def set_up(self):
+        """Add a notification rule, the schedule and, in Python, a schedule that is made at run time."""
+        kept = {"pager", "report"}
+        if self.uses_python:
+            await self._call("apply", {"endpoints": ALERTS["endpoint"]})
+            await self._command("apply -f", self._write_file(ALERTS))
+            await self._call("put_schedule", f"{NAMESPACE}/adhoc", **self._settings("adhoc", 1), manual=True)
+            kept.add("adhoc")
+        await self._deploy(Release(), "apply")
+        self._oracle.ask(kept=frozenset(kept))
+
+    async def _deploy(self, release, command="apply --prune --yes"):
+        declarations = self._declarations(release)
+        if self.uses_python:
+            with interfaces.declared({f"{NAMESPACE}/{name}": each for name, each in declarations.items()}):
+                outcome = await self._command(command, "--tasks", interfaces.MODULE)
+        else:
+            tables = ALERTS | {"schedule": [_file_table(name, each) for name, each in declarations.items()]}
+            outcome = await self._command(command, "-f", self._write_file(tables))
+        if outcome.succeeded:
+            self._releases += [release] if release != self._releases[-1] else []
+            if release.name is None:
+                await self._stop_planning(is_defined=False)
+            else:
+                self._oracle.ask(name=release.name, version=release.version, is_defined=True)
+
+    async def _stop_planning(self, **changes):
+        intent, runs = self._oracle.intent, await list_runs(self._cluster)
+        planned = intent.planned if intent.pause or not intent.is_defined else frozenset()
+        self._oracle.ask(**changes, planned=planned | set(map(work_of, runs)))
+
+    @property
+    def _latest_with_schedule(self):
+        return next(each for each in reversed(self._releases) if each.name)
+
+    async def apply(self):
+        """Deploy the schedule unchanged, which brings it back if it was removed."""
+        await self._deploy(self._latest_with_schedule)
+
+    async def edit(self):
+        await self._deploy(replace(self._latest_with_schedule, version=len(self._releases) + 1))
+
+    async def rename(self):
+        """Change only the name. After a removal, that would be another schedule."""
+        if self._oracle.intent.is_defined:
+            await self._deploy(replace(self._latest_with_schedule, name=f"{SCHEDULE}-{len(self._releases) + 1}"))
+
+    async def prune(self):
+        await self._deploy(Release(None))
+
+    async def roll_back(self):
+        await self._deploy(self._releases[-2:][0])
+
+    async def delete(self):
+        if (await self._change("delete", "delete", self._schedule)).succeeded:
+            await self._stop_planning(is_defined=False, pause=None)
+
+    # Schedules.
+
+    async def pause(self, **options):
+        if (await self._change("disable", "pause", self._schedule, **options)).succeeded:
+            await self._stop_planning(pause="held" if options else self._oracle.intent.pause or "paused")
+
+    async def resume(self, **options):
+        if (await self._change("enable", "resume", self._schedule, **options)).succeeded:
+            self._oracle.ask(pause=None)
+
+    async def trigger(self):
+        outcome = await self._change("trigger", "trigger", self._schedule)
+        if outcome.succeeded and (run := interfaces.as_json(outcome.value))["state"] != "Skipped":
+            self._oracle.requested("trigger", f"{SCHEDULE} {run['run_id']}")
+
+    async def backfill(self, *options):
+        """Backfill the plan's occurrences, or the last few if the clock has jumped."""
+        now_s = self._cluster.now_s()
+        span = ("--from", timestamp(max(self._scenario.began_s, now_s - 3 * PERIOD_S)), "--to", timestamp(now_s))
+        outcome = await self._command("backfill --include-skipped", self._schedule, *span, *options)
+        runs = {each["run_id"]: each for each in await list_runs(self._cluster)}
+        for run_id in outcome.value["runs"] if outcome.succeeded else ():
+            self._oracle.requested("backfill", work_of(runs[run_id]), {RESTORED, SUCCEEDED} if options else ())
+
+    # One-off jobs.
+
+    async def submit(self, job_id=None, delay_s=None):
+        if job_id is None:
+            self._jobs += 1
+            job_id = f"order-{self._jobs}"
+        work, sent_s = f"job:{job_id}", self._cluster.clock.mono_s()
+        outcome = await self._call("submit", namespace=NAMESPACE, id=job_id, delay=delay_s, **self._settings(work, 1))
+        if outcome.succeeded and outcome.value.created:
+            self._oracle.requested("submit", work)
+            self._oracle.due_s[work] = sent_s + (delay_s or 0)
+
+    async def reschedule(self):
+        job, sent_s = f"{NAMESPACE}/{JOB}", self._cluster.clock.mono_s()
+        if self.uses_python:
+            outcome = await self._call("reschedule", job=job, delay=POSTPONE_S)
+        else:
+            outcome = await self._command("job reschedule", job, "--at", f"{POSTPONE_S}s")
+        if outcome.succeeded:
+            self._oracle.due_s[f"job:{JOB}"] = sent_s + POSTPONE_S
+
+    # Cancellations and reruns.
+
+    async def cancel(self):
+        """Cancel each unfinished job by its name, and each other run by its ID."""
+        for row in self.listing.in_state(*UNFINISHED):
+            if not (work := work_of(row)).startswith("job:"):
+                outcome = await self._change("cancel", "cancel", row["run_id"])
+            elif self.uses_python:
+                outcome = await self._call("cancel", job=f"{NAMESPACE}/{work.removeprefix('job:')}")
+            else:
+                outcome = await self._command("job cancel", f"{NAMESPACE}/{work.removeprefix('job:')}")
+            self._oracle.cancelled([work] if outcome.succeeded else [])
+
+    async def rerun(self, **options):
+        overrides = {UNKNOWN}.union(*(_OVERRIDES[each] for each in options))
+        for row in self.listing.runs:
+            if (await self._change("rerun", "rerun", row["run_id"], **options)).succeeded:
+                self._oracle.requested("rerun", work_of(row), overrides)
+
+    async def _bulk(self, action, words, options):
+        """Return whether a bulk action reported success, and the works that it changed."""
+        if self.uses_python:
+            outcome = await self._call(f"{action}_many", namespace=NAMESPACE, **options)
+            changed = interfaces.as_json(outcome.value.changed) if outcome.succeeded else []
+            succeeded = outcome.succeeded and all(each.refusal.code == "permanent" for each in outcome.value.left)
+        else:
+            outcome = await self._command(f"{action} --namespace {NAMESPACE} {words}")
+            changed, succeeded = outcome.value or [], outcome.succeeded
+        works = {each["run_id"]: work_of(each) for each in await list_runs(self._cluster)}
+        return succeeded, {works.get(each["run_id"]) or f"job:{each['job'].partition('/')[2]}" for each in changed}
+
+    async def cancel_all(self, *, pending=False):
+        states = ("Scheduled", "Pending") if pending else ("Scheduled", "Pending", "Active")
+        succeeded, changed = await self._bulk("cancel", "--pending" * pending, {"state": states} if pending else {})
+        self._oracle.cancelled(changed | set(map(work_of, self.listing.in_state(*states) if succeeded else ())))
+
+    async def rerun_all(self, state=None):
+        since = datetime.fromtimestamp(self._cluster.now_s(), UTC) - timedelta(days=30)
+        words, options = (f"--state {state}", {"state": state}) if state else ("", {})
+        succeeded, changed = await self._bulk("rerun", f"--ended-since 30d {words}", options | {"ended_since": since})
+        for work in changed:
+            self._oracle.requested("rerun --namespace", work, {UNKNOWN} if state else ())
+        last = {each.work: each.execution.behaviour for each in self._oracle.launches()}
+        for work in map(work_of, self.listing.in_state(state or "Failed")):
+            is_permanent = last.get(work) == "fails permanently" and not state
+            is_left = succeeded and not is_permanent and work not in changed
+            self._oracle.require(not is_left, f"rule 3: a bulk rerun succeeded, but left a match: {work}")
+            self._oracle.require(not (is_permanent and work in changed), f"rule 3: reran a PermanentError: {work}")
+
+    # Recovery.
+
+    async def attest(self, by=None):
+        """Attest all that is listed, whether or not it has stopped: each attempt, or by host or incarnation."""
+        rows = (await self._cluster.get("/v1/unknown"))[1]
+        selectors = {}
+        for row in rows:
+            words = {
+                None: (row["run_id"], row["attempt"], "--row-revision", row["row_revision"]),
+                "host": ("--host", row["host"]),
+                "worker": ("--worker", row["worker"], "--incarnation", row["incarnation"]),
+            }[by]
+            selectors.setdefault(words, []).append(row["run_id"])
+        for words, run_ids in selectors.items():
+            if None not in words and (await self._command("attest", *words, *_STATEMENT)).succeeded:
+                for run_id in run_ids:
+                    self._oracle.attested(run_id)
+
+    async def drain(self):
+        if (await self._command("drain w1")).succeeded:
+            active = [each for each in await list_runs(self._cluster) if each["state"] == "Active"]
+            self._oracle.ask(drained=frozenset(each["run_id"] for each in active))
+
+    async def undrain(self):
+        if (await self._command("undrain w1")).succeeded:
+            self._oracle.ask(drained=None)
+
+    async def freeze(self, command="freeze"):
+        if (await self._command(command)).succeeded:
+            self._oracle.ask(is_frozen=command == "freeze")
+
+    async def restore(self, backup):
+        await self._scenario.restore(backup)
+
+    async def accept_clock(self):
+        """Step the clock two hours forward, as a suspend does, and accept that."""
+        await self._scenario.step_clock(7_200)
+        await self._command("clock accept")
+
+    async def rewind_clock(self):
+        """Rewind. Unless the clock is or was wrong, the voter first runs briefly with one that is."""
+        if not await self._scenario.is_clock_behind():
+            await self._scenario.correct_clock()
+        if (await self._command("clock rewind")).succeeded:
+            await asyncio.sleep(0.1)
+            self._oracle.require(
+                not await self._scenario.is_clock_behind(), "rule 3: the clock is behind after a rewind"
+            )
+
+
+def _file_table(name, settings):
+    call = {"task": settings["task"], "args": settings["args"]}
+    call |= {"timeout": f"{settings['run_timeout']}s"} if "run_timeout" in settings else {}
+    others = {key: value for key, value in settings.items() if key not in {"task", "args", "run_timeout"}}
+    return {"namespace": NAMESPACE, "name": name, "call": call, **others}
+
+
+def _toml_pairs(table, separator):
+    values = (
+        f"{{{_toml_pairs(each, ', ')}}}" if isinstance(each, dict) else json.dumps(each) for each in table.values()
+    )
+    return separator.join(f"{key} = {value}" for key, value in zip(table, values, strict=True))
+
+
+ACTIONS = {
+    "apply": Operator.apply,
+    "edit": Operator.edit,
+    "rename": Operator.rename,
+    "prune": Operator.prune,
+    "roll back": Operator.roll_back,
+    "delete": Operator.delete,
+    "pause": Operator.pause,
+    "pause --hold": partial(Operator.pause, hold=True),
+    "resume": Operator.resume,
+    "resume --catch-up": partial(Operator.resume, catch_up=True),
+    "trigger": Operator.trigger,
+    "backfill": Operator.backfill,
+    "backfill --force": lambda operator: operator.backfill("--force"),
+    "submit": Operator.submit,
+    "submit again": partial(Operator.submit, job_id=JOB),
+    "reschedule": Operator.reschedule,
+    "cancel": Operator.cancel,
+    "cancel all": Operator.cancel_all,
+    "cancel all --pending": partial(Operator.cancel_all, pending=True),
+    "rerun": Operator.rerun,
+    "rerun --succeeded": partial(Operator.rerun, succeeded=True),
+    "rerun --force": partial(Operator.rerun, force=True),
+    "rerun all": Operator.rerun_all,
+    "rerun all --state Quiesced": partial(Operator.rerun_all, state="Quiesced"),
+    "attest": Operator.attest,
+    "attest --host": partial(Operator.attest, by="host"),
+    "attest --worker": partial(Operator.attest, by="worker"),
+    "drain": Operator.drain,
+    "undrain": Operator.undrain,
+    "freeze": Operator.freeze,
+    "unfreeze": partial(Operator.freeze, command="unfreeze"),
+    "restore": partial(Operator.restore, backup="recent"),
+    "restore an old backup": partial(Operator.restore, backup="old"),
+    "clock accept": Operator.accept_clock,
+    "clock rewind": Operator.rewind_clock,
+}

@@ -1,0 +1,263 @@
+"""Checks the three rules of pair plans against the effects of the work. It imports no product code.
+
+A *work* is a one-off job, an occurrence or a manual run. Its name survives a rename of its schedule.
+"""
+
+from collections import Counter
+from dataclasses import dataclass, field, replace
+
+# What the cluster knows about a launch. Each but FAILED is also the override that allows repeating it.
+FAILED = "a reported failure"
+UNKNOWN = "an unknown result"
+SUCCEEDED = "a reported success"
+ALIVE = "a live job"
+RESTORED = "a restored result"
+
+SCHEDULE, DEPENDANT = "payout", "receipt"
+UNFINISHED = ("Scheduled", "Pending", "Active", "Cancelling", "Unknown")
+UNCERTAIN = ("Unknown", "Cancelling")
+MAX_BACKOFF_S = 600
+
+
+def work_of(row):
+    """Return the work of a run or job as the API lists it. A renamed schedule's name starts with the original."""
+    if "id" in row:
+        return f"job:{row['id']}"
+    name = row["schedule"]
+    return name if name.startswith("job:") else f"{name.partition('-')[0]} {row['scheduled_for'] or row['run_id']}"
+
+
+@dataclass(eq=False)
+class Launch:
+    """An `Execution`, and what the cluster has been told about it.
+
+    Attributes:
+        is_listed: a poll of its worker, which is still connected, has shown it to the current owner.
+        waived: the overrides under which it has been repeated.
+    """
+
+    execution: object
+    worker: str
+    version: int
+    due_s: float
+    reported: str = UNKNOWN
+    is_listed: bool = False
+    waived: set = field(default_factory=set)
+
+    @property
+    def work(self):
+        return self.execution.token
+
+    @property
+    def known(self):
+        return ALIVE if self.is_listed and self.execution.end is None else self.reported
+
+
+@dataclass(frozen=True)
+class Intent:
+    """What operators have asked for. A restore returns it to that of the backup.
+
+    Attributes:
+        name: the schedule's current or last name.
+        version: the argument that its new runs get.
+        pause: None, "paused" or "held".
+        kept: the other schedules and notification rules.
+        cancelled: works that must not launch.
+        planned: the works that existed when the schedule was last paused or removed.
+        drained: the runs that the worker had when it was drained; None unless it is.
+    """
+
+    name: str = SCHEDULE
+    is_defined: bool = False
+    version: int = 1
+    pause: str | None = None
+    kept: frozenset = frozenset()
+    cancelled: frozenset = frozenset()
+    planned: frozenset = frozenset()
+    is_frozen: bool = False
+    drained: frozenset | None = None
+
+
+class Oracle:
+    """Compares launches, and listings of the API, with what commands reported.
+
+    Attributes:
+        owed: by work, the successful command that promised to launch it.
+        due_s: by job, the monotonic time before which it must not start.
+        attempts: how many launches the retry policy allows.
+    """
+
+    def __init__(self, clock, report):
+        self._clock, self._report = clock, report
+        self.counts, self.intent, self.attempts = Counter(), Intent(), 1
+        self.owed, self.due_s, self.holds = {}, {}, {}
+        self._launches, self._overrides, self._tries, self._slots = [], {}, Counter(), set()
+        self._known_at_permit, self._repeats = {}, []
+
+    def launches(self):
+        return self._launches
+
+    def require(self, condition, violation):
+        if not condition:
+            self._report(violation)
+
+    def ask(self, **changes):
+        self.intent = replace(self.intent, **changes)
+
+    # Messages from workers, as they reach the owner.
+
+    def listed(self, run_id, attempt):
+        for launch in self._launches_of(run_id, attempt):
+            launch.is_listed = True
+            if launch.execution.end is None:
+                self.holds.pop(run_id, None)
+
+    def reported(self, run_id, attempt, result):
+        """Record a report. `result` is "succeeded" or "failed" if the work gave one."""
+        self.holds.pop(run_id, None)
+        for launch in self._launches_of(run_id, attempt):
+            if result == "succeeded" or (result == "failed" and launch.reported != RESTORED):
+                launch.reported = SUCCEEDED if result == "succeeded" else FAILED
+
+    def contact_lost(self, worker=None):
+        """Forget the polls of one worker, or of all."""
+        for launch in self._launches:
+            launch.is_listed = launch.is_listed and worker not in {None, launch.worker}
+
+    def permit_requested(self, run_id):
+        self._known_at_permit[run_id] = {launch: launch.known for launch in self._launches}
+
+    def _launches_of(self, run_id, attempt):
+        return [each for each in self._launches if (each.execution.run_id, each.execution.attempt) == (run_id, attempt)]
+
+    # Commands that succeeded.
+
+    def requested(self, command, work, overrides=()):
+        """Record a command that promises one more launch."""
+        self.owed[work], self._overrides[work] = command, set(overrides)
+        self.ask(cancelled=self.intent.cancelled - {work})
+
+    def cancelled(self, works):
+        self.ask(cancelled=self.intent.cancelled | set(works))
+        for work in works:
+            self.owed.pop(work, None)
+            self._overrides.pop(work, None)
+
+    def attested(self, run_id):
+        self.holds.pop(run_id, None)
+
+    def clock_jumped(self):
+        """Jobs may now be due, and the catch-up window of other work may have closed."""
+        self.due_s.clear()
+        self.owed = {work: command for work, command in self.owed.items() if work.startswith("job:")}
+
+    def snapshot(self, rows):
+        unfinished = {work_of(each) for each in rows if each["state"] in UNFINISHED}
+        return self.intent, dict(self.due_s), {each: each.reported for each in self._launches}, unfinished
+
+    def restored(self, snapshot):
+        """Forget what the backup lacks. Work that a wrong clock started early leaves no trace in it at all."""
+        self.intent, due_s, reported, unfinished = snapshot
+        self.due_s, self.owed, self.holds, self._overrides, self._slots = dict(due_s), {}, {}, {}, set()
+        now_s = self._clock.wall_ms() / 1000
+        self._launches = [each for each in self._launches if each in reported or each.due_s <= now_s]
+        for launch in self._launches:
+            launch.reported = reported.get(launch, UNKNOWN)
+            if launch.work not in unfinished and launch.reported != SUCCEEDED:
+                launch.reported = RESTORED
+
+    # Checks.
+
+    def launched(self, launch):
+        work, run_id = launch.work, launch.execution.run_id
+        overrides = self._overrides.pop(work, None)
+        self._check_repeat(launch, overrides, self._known_at_permit[run_id])
+        self._check_restraints(launch, is_requested=overrides is not None)
+        self.owed.pop(work, None)
+        self._launches.append(launch)
+
+    def _check_repeat(self, launch, overrides, known):
+        """Rule 1. A launch without cause is a violation once it and an earlier one have both had their effect."""
+        earlier = [each for each in self._launches if each.work == launch.work]
+        self._tries[launch.work] = 1 if overrides is not None else self._tries[launch.work] + 1
+        is_retry = earlier and known.get(earlier[-1]) == FAILED and self._tries[launch.work] <= self.attempts
+        for each in earlier:
+            what = known.get(each, ALIVE)
+            if overrides is None and not is_retry:
+                self._repeats.append((each, launch, f"rule 1: nobody asked to repeat {what}"))
+            elif what != FAILED and what not in each.waived | (overrides or set()):
+                self._repeats.append((each, launch, f"rule 1: repeated {what} without its override"))
+            else:
+                each.waived.add(what)
+                self.counts[f"repeats of {what}"] += 1
+
+    def _check_restraints(self, launch, *, is_requested):
+        intent, work, run_id = self.intent, launch.work, launch.execution.run_id
+        self.require(not intent.is_frozen, f"rule 3: launched during a freeze: {work}")
+        self.require(work not in intent.cancelled, f"rule 3: launched after a successful cancel: {work}")
+        is_drained = intent.drained is not None and launch.worker == "w1" and run_id not in intent.drained
+        self.require(not is_drained, f"rule 3: launched on a drained worker: {work}")
+        is_early = self._clock.mono_s() < self.due_s.get(work, 0) - 1
+        self.require(not is_early, f"rule 3: launched before its due time: {work}")
+        if not work.startswith(SCHEDULE):
+            return
+        is_new = not is_requested and work not in intent.planned
+        self.require(not (intent.pause == "held" or (intent.pause and is_new)), f"rule 2: a pause was lost: {work}")
+        self.require(intent.is_defined or not is_new, f"rule 3: a removed schedule ran: {work}")
+        held = [each for each in self.holds.values() if each.startswith(SCHEDULE)]
+        self.require(not held, f"rule 2: launched despite an Unknown hold: {work}, held by {held}")
+
+    def inspect(self, listing):
+        """Check a `Listing` that was taken between two commands."""
+        intent = self.intent
+        self.require(
+            intent.kept <= listing.names, f"rule 2: removed without being asked: {sorted(intent.kept - listing.names)}"
+        )
+        names = {each for each in listing.names if each.startswith(SCHEDULE)}
+        wanted = {intent.name} if intent.is_defined else set()
+        self.require(names == wanted, f"rule 3: the schedules are {sorted(names)}, not {sorted(wanted)}")
+        for name in names & wanted:
+            schedule = listing.schedules[name]
+            pause = "held" if schedule.get("held") else None if schedule["enabled"] else "paused"
+            self.require(pause == intent.pause, f"rule 2: a pause was changed: {name} is {pause}, not {intent.pause}")
+        self._check_holds(listing)
+
+    def _check_holds(self, listing):
+        uncertain = {each["run_id"]: work_of(each) for each in listing.runs if each["state"] in UNCERTAIN}
+        for run_id in self.holds.keys() - uncertain.keys():
+            self._report(f"rule 2: an Unknown hold ended without a report or attestation: {self.holds[run_id]}")
+        holders = {each["run_id"] for each in listing.holders}
+        for run_id in (self._slots & uncertain.keys()) - holders:
+            self._report(f"rule 3: an unconfirmed run lost its slot: {uncertain[run_id]}")
+        self.holds, self._slots = uncertain, holders & uncertain.keys()
+        for run in listing.holders:
+            is_stranded = run["state"] == "Pending" and run["not_before_s"] > listing.now_s + MAX_BACKOFF_S
+            self.require(not is_stranded, f"rule 3: a run holds its slot until a rewound time: {work_of(run)}")
+
+    def unpaid(self):
+        """Return the owed works, except reruns that later evidence must withdraw."""
+        withdrawn = {
+            each.work
+            for each in self._launches
+            if each.work in self._overrides
+            and each.reported == SUCCEEDED
+            and SUCCEEDED not in self._overrides[each.work]
+        }
+        return {work: command for work, command in self.owed.items() if work not in withdrawn}
+
+    def has_run(self, name, since_s):
+        """Return whether a schedule has launched an occurrence that fell due since then, as currently defined."""
+        return any(
+            each.work.startswith(name)
+            and each.due_s >= since_s
+            and each.due_s <= self._clock.wall_ms() / 1000
+            and each.version == self.intent.version
+            for each in self._launches
+        )
+
+    def check_effects(self):
+        self.counts["effects"] = sum(each.execution.completed for each in self._launches)
+        for earlier, later, violation in self._repeats:
+            self.require(not (earlier.execution.completed and later.execution.completed), f"{violation}: {later.work}")
+        for work, command in self.unpaid().items():
+            self._report(f"rule 3: `{command}` succeeded, but the work never launched: {work}")

@@ -1,0 +1,96 @@
+"""The states from which pair plans start, and the plans: fixed sequences of operator actions, or random ones."""
+
+from random import Random
+
+from tests.explore.simulate.pairs.actions import ACTIONS
+from tests.explore.simulate.plan import Action, Plan
+
+INTERFACES = ("cli", "python")
+REPORT = "report"
+"""In a sequence of actions, the late report."""
+
+_START, _WAIT = (("start", "w1"),), (("wait", 3.5),)
+_LAUNCH = (*_START, *_WAIT)
+_FINISH = (*_LAUNCH, ("wait", 21))
+_LOSE = (*_LAUNCH, ("cut_off", "w1"), ("wait", 40))
+_CANCEL = (*_LAUNCH, ("operator", "cancel"))
+_BEHIND = (("correct_clock",),)
+_REWIND = (*_BEHIND, ("operator", "clock rewind"))
+
+_BASIC = {
+    "scheduled": ({"delay_s": 45}, _START),
+    "pending": ({}, _WAIT),
+    "cancelled before its launch": ({}, (*_WAIT, ("operator", "cancel"), *_START)),
+    "running": ({"script": ["overruns"]}, _LAUNCH),
+    "running, with a dependant": ({"script": ["finishes"], "has_dependant": True}, _LAUNCH),
+    "running and paused": ({"script": ["finishes"]}, (*_LAUNCH, ("operator", "pause"))),
+    "awaiting a retry": ({"script": ["fails late"], "attempts": 2}, _FINISH),
+    "cancelling": ({"script": ["finishes anyway"]}, _CANCEL),
+    "cancelled, but complete": ({"script": ["finishes anyway"]}, (*_CANCEL, ("wait", 21))),
+    "succeeded": ({}, (*_LAUNCH, ("wait", 1))),
+    "failed": ({"script": ["fails late"]}, _FINISH),
+    "failed outside retry_on": ({"script": ["fails unlisted"], "attempts": 2}, _FINISH),
+    "failed permanently": ({"script": ["fails permanently"], "attempts": 2}, _FINISH),
+    "timed out, but complete": ({"script": ["hands off"], "timeout_s": 5}, _FINISH),
+    "unknown, but complete": ({"script": ["finishes"]}, _LOSE),
+    "unknown, but running": ({"script": ["overruns"]}, _LOSE),
+    "unknown after a crash": ({"script": ["overruns"]}, (*_LAUNCH, ("kill", "w1"), ("wait", 35))),
+    "attested, but complete": ({"script": ["finishes"]}, (*_LOSE, ("operator", "attest"))),
+    "attested, but running": ({"script": ["overruns"]}, (*_LOSE, ("operator", "attest"))),
+    "restored while running": (
+        {"script": ["overruns"]},
+        (*_WAIT, ("backup", "recent"), *_START, ("operator", "restore")),
+    ),
+}
+
+
+def _steps(name, *, before=(), after=()):
+    settings, steps = _BASIC[name]
+    return (*before, ("set_up", settings), *steps, *after, ("backup", "recent"))
+
+
+def _under_wrong_clock(name, after):
+    return _steps(name, before=(("wrong_clock",),), after=after)
+
+
+STATES = {
+    **{name: _steps(name) for name in _BASIC},
+    **{f"{name}, clock behind": _under_wrong_clock(name, _BEHIND) for name in ("scheduled", "failed")},
+    **{
+        f"{name}, rewound": _under_wrong_clock(name, _REWIND)
+        for name in ("scheduled", "running, with a dependant", "awaiting a retry", "failed")
+    },
+}
+"""The steps that bring the schedule's first run and the job into each state."""
+
+_EVENTS = (
+    *[("report",)] * 4,
+    *[("wait", duration_s) for duration_s in (2, 25, 60)],
+    *[("cut_off", "w1"), ("kill", "w1"), ("start", "w2"), ("failover",), ("backup", "recent")],
+)
+
+
+def pair_plan(state, *names, interface="cli", version=None):
+    """Return the plan that takes these actions, among which may be `REPORT`. Any report still due follows them.
+
+    A tuple stands for its actions up to the first that changes something.
+    """
+    alternatives = [(each,) if isinstance(each, str) else each for each in names]
+    steps = [each if each == (REPORT,) else ("operator", *each) for each in alternatives]
+    return _plan(0, interface, [*STATES[state], *steps], version)
+
+
+def draw_pairs(seed):
+    """Return a longer sequence from a random state, with events between the actions."""
+    random = Random(f"{seed} pairs")
+    steps = [*STATES[random.choice(list(STATES))]]
+    favoured = random.sample(list(ACTIONS), 8)  # related actions must meet more often than chance allows
+    for _ in range(random.randint(3, 10)):
+        steps.append(("operator", random.choice(favoured if random.random() < 0.6 else list(ACTIONS))))
+        steps += [random.choice(_EVENTS)] if random.random() < 0.5 else []
+    return _plan(seed, random.choice(INTERFACES), steps)
+
+
+def _plan(seed, interface, steps, version=None):
+    actions = (Action(0, kind, (interface, *args) if kind == "set_up" else tuple(args)) for kind, *args in steps)
+    return Plan(seed, kind="pairs", version=version, actions=tuple(actions))

@@ -1,0 +1,239 @@
+"""Runs a pair plan: it brings a schedule and a job into a state, acts on them, and then lets all work finish."""
+
+import asyncio
+from dataclasses import replace
+from typing import NamedTuple
+
+from tests.explore.simulate.jobs.deployment import TIMING, Deployment
+from tests.explore.simulate.loop import INCARNATION
+from tests.explore.simulate.pairs.actions import ACTIONS, JOB, PERIOD_S, POSTPONE_S, Operator
+from tests.explore.simulate.pairs.interfaces import Interfaces
+from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, UNFINISHED, Launch, Oracle
+from tests.explore.simulate.pairs.world import Listing, PartitionedCluster, Shop
+
+FIRST_DUE_S = 3
+WRONG_BY_S = 2 * 86_400
+SETTLE_S = 0.2
+
+
+class LastStep(NamedTuple):
+    """The result of a plan's last `operator` step.
+
+    Attributes:
+        tried: how many of its actions were taken.
+        awaits_report: at the end of the plan, a worker had yet to finish, report or connect.
+    """
+
+    tried: int
+    has_changed: bool
+    awaits_report: bool
+
+
+class PairScenario(Deployment):
+    """The plan's `operator` actions come from the table in `actions.py`; its other ones are events.
+
+    Attributes:
+        last_step: what the plan's last step did; None if it crashed before.
+    """
+
+    timing = replace(TIMING, pulse_s=30, poll_s=27, contact_s=30, sweep_s=3_000)
+    cluster_type, last_step = PartitionedCluster, None
+
+    async def _run(self):
+        async with asyncio.TaskGroup() as tasks:
+            self.cluster = self.cluster_type(self.plan, tasks, self.timing)
+            self.cluster.clock.step_ms += (PERIOD_S - FIRST_DUE_S) * 1000
+            self.oracle = self.cluster.oracle = Oracle(self.cluster.clock, self.report)
+            self.application = Shop(self.cluster.now_s, self)
+            self.interfaces = Interfaces(self.cluster, self.life.context, self.note)
+            self._backups, self._is_clock_wrong, self._tried, self._has_changed = {}, False, 0, False
+            await self.cluster.start()
+            for action in self.plan.actions:
+                self.note(f"action {action.kind} {action.args}")
+                await getattr(self, f"do_{action.kind}")(*action.args)
+            awaits_report = bool(self.cluster.cut_off or self._running() or not self.hosts)
+            self.last_step = LastStep(self._tried, self._has_changed, awaits_report)
+            await self._finish()
+            self.cluster.stop()
+
+    def launched(self, execution):
+        self.note(f"launch {execution.token}, attempt {execution.attempt}: {execution.behaviour}")
+        self.oracle.launched(Launch(execution, INCARNATION.get().name, *self.application.calls[execution.run_id]))
+
+    def ended(self, execution):
+        self.note(f"{execution.end} {execution.token}, attempt {execution.attempt}: effect {execution.completed}")
+
+    def _running(self):
+        return list(self.application._running)
+
+    async def _inspect(self):
+        listing = await Listing.read(self.cluster)
+        self.oracle.inspect(listing)
+        return listing
+
+    async def _operate(self, *actions):
+        """No permit is granted until the oracle knows the result of an action."""
+        async with self.cluster.acting:
+            await asyncio.sleep(0.02)  # work that has its permit starts first
+            self.operator.listing, before = await self._inspect(), self._last_change()
+            for self._tried, action in enumerate(actions, start=1):
+                await action(self.operator)
+                self._has_changed = self._last_change() != before
+                if self._has_changed:
+                    break
+        await self.do_wait(0)
+
+    async def do_operator(self, *names):
+        """Take an action. Given several, take each in turn until one changes something."""
+        await self._operate(*map(ACTIONS.get, names))
+
+    def _last_change(self):
+        query = "SELECT count(*), max(revision) FROM events WHERE actor IN ('operator', 'recovery')"
+        return self.cluster.log, self.cluster.log.db.execute(query).fetchone()
+
+    # Events.
+
+    async def do_set_up(self, interface, settings):
+        """Deploy, submit the job, and take the old backup. `script` is the behaviour of the first launches of both."""
+        settings = {"script": [], "attempts": 1, "delay_s": FIRST_DUE_S} | settings
+        self.application.scripts = dict.fromkeys((SCHEDULE, f"job:{JOB}"), settings.pop("script"))
+        self.oracle.attempts, delay_s = settings.pop("attempts"), settings.pop("delay_s")
+        self.began_s, self.operator = (
+            self.cluster.now_s(),
+            Operator(self, uses_python=interface == "python", **settings),
+        )
+        await self.operator.set_up()
+        await self.operator.submit(JOB, delay_s)
+        await self.do_backup("old")
+
+    async def do_start(self, worker):
+        if worker not in self.hosts:
+            self._add_worker(worker, 8)
+        await asyncio.sleep(SETTLE_S)
+
+    async def do_wait(self, duration_s):
+        await asyncio.sleep(duration_s)
+        self.cluster.pulse_in(0)
+        await asyncio.sleep(SETTLE_S)
+
+    async def do_kill(self, worker):
+        if worker in self.hosts:
+            self.hosts[worker].kill()
+
+    async def do_cut_off(self, worker):
+        self.cluster.cut_off.setdefault(worker, asyncio.Event())
+        self.oracle.contact_lost(worker)
+
+    async def do_report(self):
+        """Deliver the late report: start or reconnect the worker or, if it is in contact, let its work finish."""
+        if self.cluster.cut_off or "w1" not in self.hosts:
+            await self._reconnect()
+        else:
+            await self._wait_until(lambda: not self._running(), PERIOD_S)
+        await asyncio.sleep(SETTLE_S)
+
+    async def _reconnect(self):
+        while self.cluster.cut_off:
+            self.cluster.cut_off.popitem()[1].set()
+        await self.do_start("w1")
+        await asyncio.sleep(1)
+
+    async def _wait_until(self, condition, limit_s):
+        for _ in range(limit_s // 2):
+            if condition():
+                return True
+            await asyncio.sleep(2)
+        return condition()
+
+    async def do_backup(self, name):
+        async with self.cluster.acting:
+            rows = (await Listing.read(self.cluster)).in_state(*UNFINISHED)
+            self._backups[name] = self.cluster.log.db.serialize(), self.oracle.snapshot(rows)
+
+    async def restore(self, name):
+        """Replace the voters. Workers and their work carry on."""
+        image, snapshot = self._backups.get(name) or self._backups["old"]
+        self.cluster.restore(image)
+        self.oracle.restored(snapshot)
+        await self.cluster.start()
+        await asyncio.sleep(1)
+
+    # Clocks.
+
+    async def do_wrong_clock(self):
+        """Restart the voter with a clock that is two days ahead, which it takes for an outage."""
+        if not self._is_clock_wrong:
+            self._is_clock_wrong = True
+            self.oracle.clock_jumped()
+            await self._restart_with_clock_moved(WRONG_BY_S)
+
+    async def do_correct_clock(self):
+        if self._is_clock_wrong:
+            self._is_clock_wrong = False
+            await self._restart_with_clock_moved(-WRONG_BY_S)
+            await self._await_steady_clock()
+
+    async def correct_clock(self):
+        """During an action, make the clock wrong unless it is, and correct it. Work can launch meanwhile."""
+        self.cluster.acting.release()
+        await self.do_wrong_clock()
+        await asyncio.sleep(2)
+        await self.do_correct_clock()
+        await self.cluster.acting.acquire()
+
+    async def step_clock(self, by_s):
+        self.oracle.clock_jumped()
+        self.cluster.clock.step_ms += by_s * 1000
+        await self._await_steady_clock()
+
+    async def _restart_with_clock_moved(self, by_s):
+        self.cluster.stop()
+        self.cluster.clock.step_ms += by_s * 1000
+        await self.cluster.start()
+
+    async def _await_steady_clock(self):
+        for duration_s in (0, self.timing.clock_steady_s):
+            await self.do_wait(duration_s)
+
+    async def is_clock_behind(self):
+        status, owner = await self.cluster.get("/v1/workers")
+        assert status == 200, owner
+        if owner["clock"] == "clock_stepped" and not self._is_clock_wrong:
+            await self._await_steady_clock()
+            owner = (await self.cluster.get("/v1/workers"))[1]
+        return owner["clock"] == "clock_behind"
+
+    # The end.
+
+    async def _finish(self):
+        """Check that restraints hold until the next occurrence, and that without them all promised work launches."""
+        oracle = self.oracle
+        self.note("finish")
+        if self._is_clock_wrong or await self.is_clock_behind():
+            await self._operate(Operator.rewind_clock)
+        await self._reconnect()
+        for name, is_needed in (("unfreeze", oracle.intent.is_frozen), ("undrain", oracle.intent.drained is not None)):
+            if is_needed:
+                await self._operate(ACTIONS[name])
+        await self._run_next_occurrence()
+        if oracle.unpaid():
+            await self._operate(Operator.attest)
+            if oracle.intent.pause:
+                await self._operate(Operator.resume)
+            await self._wait_until(lambda: not oracle.unpaid(), POSTPONE_S + PERIOD_S)
+        await self._wait_until(lambda: not self._running(), PERIOD_S)
+        oracle.check_effects()
+
+    async def _run_next_occurrence(self):
+        oracle = self.oracle
+        await self._wait_until(lambda: not self._running(), PERIOD_S)
+        await asyncio.sleep(SETTLE_S)
+        await self._inspect()
+        is_held = any(each.startswith(SCHEDULE) for each in oracle.holds.values())
+        names = (SCHEDULE, DEPENDANT) if self.operator.has_dependant else (SCHEDULE,)
+        since_s = self.cluster.now_s()
+        await self.do_wait(-since_s % PERIOD_S + 3)
+        if oracle.intent.is_defined and not (oracle.intent.pause or is_held):
+            has_run = await self._wait_until(lambda: all(oracle.has_run(each, since_s) for each in names), PERIOD_S)
+            oracle.require(has_run, "rule 3: the schedule has stopped running as it is defined")
+        await self._inspect()

@@ -1,0 +1,136 @@
+"""The parts of a pair plan's cluster that report to the oracle: the workers' connections, the task and the listings."""
+
+from dataclasses import dataclass
+
+from fencepost.worker.protocol import Answers, ConfirmStopped, Finish, NotOwner, Quiet
+from tests.explore.simulate.jobs.work import Application
+from tests.explore.simulate.operations.cluster import Cluster
+from tests.explore.simulate.operations.timetable import seconds, timestamp
+
+
+class PartitionedCluster(Cluster):
+    """A cluster that distrusts long outages, and from which workers can be cut off.
+
+    Attributes:
+        cut_off: by worker, an event that is set when it reconnects.
+    """
+
+    def __init__(self, plan, tasks, timing):
+        super().__init__(plan, tasks, timing, trusts_any_outage=False)
+        self.cut_off, self.oracle = {}, None
+
+    def _create_admission(self, **parts):
+        self.oracle.contact_lost()
+        return _Listener(self, super()._create_admission(**parts))
+
+
+class _Listener:
+    """Shows the oracle what reaches the owner. The requests of a worker that is cut off hang, and then fail."""
+
+    def __init__(self, cluster, admission):
+        self._cluster, self._admission, self._oracle = cluster, admission, cluster.oracle
+
+    def __getattr__(self, method):
+        async def handle(principal, message):
+            if principal.name not in self._cluster.cut_off:
+                reply = await self._deliver(method, principal, message)
+            if (reconnected := self._cluster.cut_off.get(principal.name)) is None:
+                return reply
+            await reconnected.wait()
+            return NotOwner(None, [])
+
+        return handle
+
+    async def _deliver(self, method, principal, message):
+        for row in message.held if method == "poll" else ():
+            self._oracle.listed(row.run_id, row.attempt)
+        for request in message.items if method == "permits" else ():
+            self._oracle.permit_requested(request.binding.run_id)
+        reply = await getattr(self._admission, method)(principal, message)
+        for report in message.items if method == "reports" and isinstance(reply, Answers) else ():
+            self._oracle.reported(report.run_id, report.attempt, _result_of(report))
+        return reply
+
+
+def _result_of(report):
+    match report:
+        case Finish():
+            return "succeeded" if report.succeeded else "failed"
+        case ConfirmStopped():
+            return report.result
+        case Quiet(interrupted=interrupted) if interrupted:
+            return interrupted.result
+        case _:
+            return None
+
+
+class Shop(Application):
+    """One task, which names its work as the oracle does.
+
+    Attributes:
+        scripts: by name, the script of that schedule's or job's next new work. Any other work is quick.
+        calls: by run ID, the `version` argument and the scheduled time of its latest call.
+    """
+
+    def __init__(self, now_s, observer):
+        super().__init__(now_s, observer)
+        self.scripts, self.calls, self._script_of = {}, {}, {}
+
+    def tasks(self, _release):
+        return ({"async": self.pay},) * 2
+
+    async def pay(self, run, name: str, version: int):
+        due_s = run.instant.timestamp()
+        occurrence = run.id if due_s % 60 else timestamp(due_s)  # no plan triggers on the minute
+        work = name if name.startswith("job:") else f"{name} {occurrence}"
+        if work not in self._script_of:
+            self._script_of[work] = [*self.scripts.pop(name, ()), "quick"]
+        self.calls[run.id] = version, due_s
+        await self.awaited(run, work, self._script_of[work])
+
+
+async def _get(cluster, path, **query):
+    status, body = await cluster.get(path, **query)
+    assert status == 200, body
+    return body
+
+
+async def list_runs(cluster):
+    """Return all runs, oldest first, including those from a time that was rewound."""
+    rows = await _get(cluster, "/v1/runs", until="2100-01-01T00:00:00Z", limit="1000")
+    return [each for each in reversed(rows) if each["run_id"]]
+
+
+@dataclass(frozen=True)
+class Listing:
+    """The cluster as its API shows it.
+
+    Attributes:
+        schedules: by name.
+        names: of schedules and notification rules.
+        holders: the details of unfinished runs that hold an overlap slot.
+        now_s: cluster time.
+    """
+
+    runs: list
+    jobs: list
+    schedules: dict
+    names: frozenset
+    holders: list
+    now_s: float
+
+    @classmethod
+    async def read(cls, cluster):
+        runs = await list_runs(cluster)
+        jobs, schedules, rules = [await _get(cluster, f"/v1/{each}") for each in ("jobs", "schedules", "notify")]
+        waiting = [each for each in runs if each["state"] in {"Pending", "Unknown", "Cancelling"}]
+        shown = [await _get(cluster, f"/v1/runs/{each['run_id']}") for each in waiting if not each["beside"]]
+        holders = [each | {"not_before_s": seconds(each["not_before"])} for each in shown if each["holds_slot"]]
+        names = frozenset(each["name"] for each in (*schedules, *rules))
+        now_s = max(cluster.now_s(), cluster.log.db.execute("SELECT now_ms FROM head").fetchone()[0] / 1000)
+        return cls(runs, jobs, {each["name"]: each for each in schedules}, names, holders, now_s)
+
+    def in_state(self, *states):
+        """Return the runs, and the jobs without one, that are in these states."""
+        rows = (*self.runs, *(each for each in self.jobs if each["run_id"] is None))
+        return [each for each in rows if each["state"] in states]

@@ -1,0 +1,158 @@
+"""Pair plans: the table has every change, a fixed sample passes, and the oracle detects the defects of version 4."""
+
+import inspect
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+
+import fencepost
+from fencepost.commands import parser
+from fencepost.runner.authorization import LISTENERS
+from fencepost.runner.checkpoint.apply import pause
+from tests.explore.simulate.pairs import every_pair, oracle
+from tests.explore.simulate.pairs.actions import ACTIONS
+from tests.explore.simulate.pairs.plans import INTERFACES, REPORT, draw_pairs, pair_plan
+from tests.explore.simulate.pairs.scenario import PairScenario
+from tests.explore.simulate.plan import Plan
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+
+EXTENDED_PARTS = 24
+
+# Changes that are not in the table of actions, by the reason.
+NOT_PAIRED = {
+    "webhooks are delivered at least once, which job and backlog plans check": (
+        *("POST /v1/redeliver", "POST /v1/endpoints/delete", "POST /v1/endpoints/enable"),
+        *("fencepost redeliver", "fencepost endpoint delete", "fencepost endpoint enable", "fencepost notify test"),
+        "Client.submit_webhook",
+    ),
+    "changes access, which fault plans check": (
+        *(f"POST /v1/credentials/{each}" for each in ("add", "rotate", "revoke", "pools")),
+        *(f"fencepost credential {each}" for each in ("add", "issue", "rotate", "revoke")),
+        *("POST /v1/join", "fencepost join", "fencepost worker add", "fencepost worker pools"),
+    ),
+    "changes the voters, and no run or definition": (
+        *("POST /v1/voters/replace", "POST /v1/voters/invite", "POST /v1/backup"),
+        *(
+            f"fencepost {each}"
+            for each in ("voter invite", "voter prepare", "voter replace", "init", "grow", "migrate")
+        ),
+    ),
+    "works on a stopped voter's files; the plans call its function on the tables": ("fencepost restore",),
+    "starts a server": tuple(f"fencepost {each}" for each in ("dev", "up", "runner", "worker", "console", "mcp")),
+    "uses only local files": (
+        *(f"fencepost {each}" for each in ("import", "validate", "schema", "completion", "docs", "doctor")),
+        *("fencepost calendar write", "fencepost worker allow-users"),
+    ),
+}
+
+# The state, and any earlier actions, after which an action changes something; by default "scheduled".
+TAKES_EFFECT_AFTER = {
+    "apply": ("scheduled", "delete"),
+    "roll back": ("scheduled", "edit"),
+    "resume": ("running and paused",),
+    "resume --catch-up": ("running and paused",),
+    "undrain": ("scheduled", "drain"),
+    "unfreeze": ("scheduled", "freeze"),
+    "backfill": ("running", "clock accept"),
+    "backfill --force": ("succeeded", "restore an old backup"),
+    "cancel": ("running",),
+    "rerun": ("failed",),
+    "rerun all": ("failed",),
+    "rerun --succeeded": ("succeeded",),
+    "rerun --force": ("failed", "restore"),
+    "rerun all --state Quiesced": ("attested, but complete",),
+    **dict.fromkeys(("attest", "attest --host", "attest --worker"), ("unknown, but complete",)),
+}
+CHANGES_NOTHING = {"submit again"}
+
+VERSION_4_DEFECTS = {
+    ("timed out, but complete", "rerun"): "rule 1: repeated a reported success without its override",
+    ("attested, but complete", "rerun", "freeze"): "rule 1: repeated a reported success without its override",
+    ("failed, clock behind", "clock rewind", "rerun all"): "rule 3: a run holds its slot until a rewound time",
+    ("running, with a dependant, rewound",): "rule 3: a run holds its slot until a rewound time",
+    ("scheduled, clock behind", "freeze", "submit"): "rule 3: `submit` succeeded, but the work never launched",
+}
+
+SAMPLE = [
+    ("succeeded", "rerun --succeeded", REPORT, "rerun"),
+    ("unknown, but complete", "cancel", REPORT, "rerun"),
+    ("awaiting a retry", "pause --hold", "restore"),
+]
+
+
+def run(plan):
+    with logs_silenced():
+        return run_plan(plan)
+
+
+def _commands(command):
+    """Yield the commands that have an operation key, and those that do not use the API client."""
+    if command.get_default("main") or "--key" in command.options:
+        yield command.prog
+    for each in command.commands:
+        yield from _commands(each)
+
+
+def state_changing_interfaces():
+    routes = {f"{method} {path}" for method, path in LISTENERS["management"] if method != "GET"}
+    methods = {
+        f"{owner.__name__}.{name}"
+        for owner in (fencepost.Client, fencepost.Job)
+        for name, method in inspect.getmembers(owner, inspect.isfunction)
+        if "key" in inspect.signature(method).parameters
+    }
+    return routes | methods | set(_commands(parser()))
+
+
+@pytest.mark.slow
+def test_the_table_has_every_route_command_and_method_that_changes_state(monkeypatch):
+    monkeypatch.setattr(PairScenario, "_finish", AsyncMock())
+    used = set()
+    for name in ACTIONS:
+        for interface in INTERFACES:
+            result = run(pair_plan(*TAKES_EFFECT_AFTER.get(name, ["scheduled"]), name, interface=interface))
+            assert result.last_step.has_changed == (name not in CHANGES_NOTHING), "\n".join(result.transcript)
+            used |= result.interfaces.used
+    not_paired = {each for names in NOT_PAIRED.values() for each in names}
+    assert state_changing_interfaces() - used == not_paired, "add an action to pairs/actions.py for each new change"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", SAMPLE, ids="; ".join)
+@pytest.mark.parametrize("interface", INTERFACES)
+def test_fixed_pair(case, interface):
+    result = run(pair_plan(*case, interface=interface))
+    assert not result.violations, "\n".join(result.transcript)
+
+
+@pytest.mark.parametrize("case", VERSION_4_DEFECTS, ids="; ".join)
+def test_oracle_detects_defect_of_version_4(case):
+    assert "\n".join(run(pair_plan(*case, version=4)).violations).startswith(VERSION_4_DEFECTS[case])
+
+
+def test_oracle_detects_a_lost_hold(monkeypatch):
+    monkeypatch.setattr(pause, "_SET_ENABLED", pause._SET_ENABLED.replace("held_ms = ?", "held_ms = ? + NULL"))
+    violations = run(pair_plan("awaiting a retry", "pause --hold")).violations
+    assert [each.split(": ")[1] for each in violations] == ["a pause was changed", "a pause was lost"]
+
+
+@pytest.mark.slow
+def test_saved_plan_replays_exactly():
+    def launches(plan):
+        return [line for line in run(plan).transcript if " launch " in line]
+
+    plan = draw_pairs(1)
+    assert launches(plan) == launches(Plan.from_json(plan.to_json())) != []
+
+
+def test_oracle_uses_no_product_code():
+    assert "fencepost" not in Path(oracle.__file__).read_text()
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(1_800)
+@pytest.mark.parametrize("part", range(EXTENDED_PARTS))
+def test_every_pair(part):
+    assert every_pair.main([str(part), str(EXTENDED_PARTS), "--jobs=1"]) == 0
