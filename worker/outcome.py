@@ -55,6 +55,7 @@ class Outcome(Struct, frozen=True):
     host: str = ""
     retry_in_ms: int | None = None
     in_flight: bool = False
+    retry_excluded: bool = False
 
     @property
     def is_interrupted(self) -> bool:

@@ -1051,6 +1051,10 @@ components:
           type: integer
           minimum: 0
           maximum: 604800000
+        retry_excluded:
+          description: it is `permanent` only because `retry_on` does not list it. Before cluster version 5 this
+            is ignored.
+          type: boolean
     Forfeit:
       description: The same incarnation durably fenced this attempt in its ledger before consuming it.
       type: object

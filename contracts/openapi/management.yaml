@@ -2414,7 +2414,7 @@ paths:
       - name: state
         in: query
         required: false
-        description: Comma-separated states. Defaults to Failed and Quiesced, or to Scheduled, Pending and Active.
+        description: Comma-separated states. Defaults to Failed, or to Scheduled, Pending and Active.
         schema:
           type: string
       - name: succeeded
@@ -4164,6 +4164,10 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Fact'
+        retry_excluded:
+          description: present if its reason is `permanent` because `retry_on` does not list the failure, and not
+            because of a `PermanentError`.
+          type: boolean
     AttestBody:
       description: 'Body of POST /v1/attest: a named person''s statement and evidence that an attempt has stopped.'
       type: object
@@ -5973,8 +5977,8 @@ components:
           - boolean
           - 'null'
         reported_result:
-          description: '`succeeded` or `failed`, if a Cancelled job''s work reported a result; otherwise null. Work
-            that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
+          description: '`succeeded` or `failed`, if a Cancelled or Quiesced job''s work reported a result; otherwise
+            null. Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
           type:
           - string
           - 'null'
@@ -6128,6 +6132,7 @@ components:
       - matches
       - as_of
       - next
+      - unselected
       properties:
         matches:
           type: array
@@ -6141,6 +6146,11 @@ components:
           type:
           - string
           - 'null'
+        unselected:
+          description: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters.
+          type: array
+          items:
+            $ref: '#/components/schemas/MatchForm'
     MissedForm:
       description: 'Missed occurrences that a redelivery sends: first, last and count.'
       type: object
@@ -6896,7 +6906,7 @@ components:
       - message
       properties:
         code:
-          description: the error code of the same change to one run or job, or `permanent`.
+          description: the error code of the same change to one run or job, `permanent` or `not_selected`.
           type: string
         message:
           type: string
@@ -6998,7 +7008,7 @@ components:
           maxLength: 64
           minLength: 1
         succeeded:
-          description: rerun it even if its work reported success, also after a cancellation.
+          description: rerun it even if its work reported success, also after a cancellation, timeout or attestation.
           type: boolean
           default: false
         despite_evidence:
@@ -7278,8 +7288,8 @@ components:
           - boolean
           - 'null'
         reported_result:
-          description: '`succeeded` or `failed`, if a Cancelled run''s work reported a result; otherwise null. Work
-            that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
+          description: '`succeeded` or `failed`, if a Cancelled or Quiesced run''s work reported a result; otherwise
+            null. Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
           type:
           - string
           - 'null'
@@ -7918,8 +7928,8 @@ components:
           - boolean
           - 'null'
         reported_result:
-          description: '`succeeded` or `failed`, if a Cancelled run''s work reported a result; otherwise null. Work
-            that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
+          description: '`succeeded` or `failed`, if a Cancelled or Quiesced run''s work reported a result; otherwise
+            null. Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.'
           type:
           - string
           - 'null'
@@ -7981,6 +7991,10 @@ components:
         log_url:
           description: link to the run in an external log system; present if the voter has a `log_url` template.
           type: string
+        may_be_complete:
+          description: present if the run is not Succeeded although its work reported success or was in flight,
+            so that a rerun needs `succeeded`.
+          type: boolean
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open; a backfill with `include_skipped` runs them.
       type: object

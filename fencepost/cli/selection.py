@@ -86,7 +86,7 @@ def run_bulk_action(
         as_of=arguments.as_of,
     ).with_query(**filters(arguments, shell), **options)
     key, found = shell.key(arguments), _list_matches(selection, shell)
-    result = BulkResult(key, len(found.matches))
+    result = bulk.start_result(key, found)
     if arguments.dry_run:
         result.add(map(bulk.preview, found.matches))
         _warn_of_refusals(result, shell)
@@ -160,6 +160,9 @@ def _print_changes(result: BulkResult, action: BulkAction, arguments: Namespace,
 
 def _summarize(result: BulkResult, action: BulkAction) -> str:
     """Return the totals. A rerun is only queued, and only a run that is Cancelled counts as cancelled."""
+    if result.matched and not result.changed:
+        matches = "the only match was" if result.matched == 1 else f"all {result.matched:,} matches were"
+        return f"nothing was {'rerun' if action == 'rerun' else 'cancelled'}: {matches} left"
     if action == "rerun":
         done, summary = result.changed, f"queued {plural(len(result.changed), 'rerun')}"
     else:

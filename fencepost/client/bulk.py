@@ -11,6 +11,7 @@ from fencepost.client.records import schedule_of
 from fencepost.models.bulk import (
     CANCEL_BATCH,
     MAX_BATCH,
+    NOT_SELECTED,
     RERUN_BATCH,
     BatchResult,
     CancelBatchBody,
@@ -19,12 +20,13 @@ from fencepost.models.bulk import (
     MatchForm,
     RefusalForm,
     RerunBatchBody,
+    without_unselected,
 )
 from fencepost.models.calls import Change, Read
 from fencepost.models.jobs import JobName
 
 EXPECTED_REFUSALS: Final = frozenset(
-    {"terminal", "not_pending", "not_ended", "no_such_run", "no_such_job", "permanent"}
+    {"terminal", "not_pending", "not_ended", "no_such_run", "no_such_job", "permanent", NOT_SELECTED.code}
 )
 """Codes of work that has moved on since it was listed, or that the caller did not ask for."""
 
@@ -37,7 +39,7 @@ class BulkResult:
         key: pass it to the same call to resume the action.
         matched: the number of runs and jobs that the selection found.
         changed: those for which the request was accepted under this key; in a dry run, those for which it would be.
-        left: those that were refused, each with its `refusal`.
+        left: those that were refused, and the Quiesced runs that a rerun without `state` leaves, each with its `refusal`.
     """
 
     key: str
@@ -64,6 +66,17 @@ class BulkResult:
         return Counter(each.refusal for each in self.left if each.refusal is not None).most_common()
 
 
+def start_result(key: str, found: MatchesForm) -> BulkResult:
+    """Return the result of an action that has only listed its selection."""
+    return BulkResult(key, len(found.matches) + len(found.unselected), left=list(map(preview, found.unselected)))
+
+
+def selected(selection: Read[MatchesForm], page: MatchesForm) -> MatchesForm:
+    """Return a page as this release selects it. Voters before 0.5.0 list Quiesced runs for a rerun by default."""
+    is_default_rerun = selection.query["action"] == "rerun" and not selection.query.get("state")
+    return without_unselected(page, "rerun") if is_default_rerun else page
+
+
 def describe_not_cancelled(states: Mapping[str, int]) -> list[str]:
     """Describe the accepted cancellations that left a run other than Cancelled, given the number in each state."""
     stopping = states.get("Cancelling", 0)
@@ -82,6 +95,7 @@ class Listing:
         self._selection = selection
         self._last: MatchesForm | None = None
         self._found: dict[str, MatchForm] = {}
+        self._unselected: list[MatchForm] = []
 
     def next_call(self) -> Read[MatchesForm] | None:
         """Return the request for the next page, or None after the last."""
@@ -90,14 +104,15 @@ class Listing:
         return None if last.next is None else self._selection.with_query(as_of=last.as_of, after=last.next)
 
     def add(self, page: MatchesForm) -> None:
-        self._last = page
+        self._last = page = selected(self._selection, page)
+        self._unselected += page.unselected
         for match in page.matches:
             self._found.setdefault(_identity(match), match)
 
     def result(self) -> MatchesForm:
         """Return the pages so far as one."""
         assert self._last is not None, "a selection has at least one page"
-        return MatchesForm(list(self._found.values()), self._last.as_of, self._last.next)
+        return MatchesForm(list(self._found.values()), self._last.as_of, self._last.next, self._unselected)
 
 
 def _identity(match: MatchForm) -> str:

@@ -93,9 +93,9 @@ def describe_cancel_reply(state: str) -> str:
 
 
 def may_be_complete(run: ShowForm) -> bool:
-    """Return whether a Cancelled run's work reported success or was in flight, so that a rerun needs an override."""
+    """Return `run.may_be_complete`, or what stands for it in the response of a voter before 0.5.0."""
     was_in_flight = run.state == "Cancelled" and any(each.reason == "possibly_complete" for each in run.attempts)
-    return was_in_flight or run.reported_result == "succeeded"
+    return run.may_be_complete is True or was_in_flight or run.reported_result == "succeeded"
 
 
 def describe_cancelled_work(run: AnyRun) -> str | None:

@@ -33,7 +33,7 @@ async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, obje
             return {"count": 0, "error": fetched.error or "No owner is reachable."}
         listing.add(fetched.value)
     found = listing.result()
-    result, more = bulk.BulkResult("", len(found.matches)), found.next is not None
+    result, more = bulk.start_result("", found), found.next is not None
     result.add(map(bulk.preview, found.matches))
     filters = selection_filter(ctx.params) | ({"one_off": "true"} if ctx.param("one_off") == "true" else {})
     return {
@@ -77,8 +77,10 @@ class BulkRun:
             fetched = await account.fetch(selection.with_query(after=self._after))
             if fetched.value is None or fetched.stale:
                 raise Failure(fetched.error or "No owner is reachable.")
-            self._after = fetched.value.next
-            self._batch = next((call.body for call in bulk.batches(selection, fetched.value.matches)), b"")
+            page = bulk.selected(selection, fetched.value)
+            self._after = page.next
+            self._batch = next((call.body for call in bulk.batches(selection, page.matches)), b"")
+            self.left.update(each.refusal.message for each in page.unselected if each.refusal is not None)
         if self._batch:
             path = (RERUN_BATCH if self._action == "rerun" else CANCEL_BATCH).path
             because = self._form.get("because", "").strip()

@@ -17,14 +17,16 @@ STATES: Final = {
     "cancel": (SCHEDULED, "Pending", "Active"),
 }
 """The states that each action can select."""
-DEFAULT_STATES: Final = {"rerun": ("Failed", "Quiesced"), "cancel": STATES["cancel"]}
+DEFAULT_STATES: Final = {"rerun": ("Failed",), "cancel": STATES["cancel"]}
+COUNTED_STATES: Final = {"rerun": ("Quiesced",), "cancel": ()}
+"""The states that a selection without `state` reports as left."""
 
 
 class RefusalForm(Struct, frozen=True):
     """Why a run or job is left unchanged.
 
     Attributes:
-        code: the error code of the same change to one run or job, or `permanent`.
+        code: the error code of the same change to one run or job, `permanent` or `not_selected`.
     """
 
     code: str
@@ -51,11 +53,31 @@ class MatchesForm(Struct, frozen=True):
     Attributes:
         as_of: identifies the moment of the selection; pass it with every later page.
         next: the next page's `after`; null on the last page.
+        unselected: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters.
     """
 
     matches: list[MatchForm]
     as_of: str
     next: str | None
+    unselected: list[MatchForm] = []
+
+
+NOT_SELECTED: Final = RefusalForm(
+    "not_selected",
+    "Quiesced work may be complete, and only Failed runs are rerun by default; "
+    "check its effects, then select it with --state Quiesced",
+)
+
+
+def without_unselected(page: MatchesForm, action: BulkAction) -> MatchesForm:
+    """Return a page of a selection without `state`, with its runs in `COUNTED_STATES` moved to `unselected`."""
+    matches, unselected = list[MatchForm](), list(page.unselected)
+    for each in page.matches:
+        if each.run is not None and each.run.state in COUNTED_STATES[action]:
+            unselected.append(MatchForm(run=each.run, refusal=NOT_SELECTED))
+        else:
+            matches.append(each)
+    return MatchesForm(matches, page.as_of, page.next, unselected)
 
 
 class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -90,8 +90,8 @@ class JobForm(Struct, frozen=True, kw_only=True):
         task: null for a webhook.
         endpoint: null for a task.
         started: whether a Cancelled job's work had started; null if that is unknown, and in other states.
-        reported_result: `succeeded` or `failed`, if a Cancelled job's work reported a result; otherwise null. Work that
-            reported success in any attempt may be complete, so a rerun needs `succeeded`.
+        reported_result: `succeeded` or `failed`, if a Cancelled or Quiesced job's work reported a result; otherwise null.
+            Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.
         on_unknown: null for a webhook.
         call: the task with its arguments. Null in lists, for a webhook, and for a credential that may not read evidence.
         cannot_start: why no connected worker could start a Scheduled or Pending job. Null if one could, in other states,

@@ -139,7 +139,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
         schedule: NAMESPACE/NAME: only runs of this schedule. Notifications match only if this names their rule.
         worker: Only runs with an attempt on this worker.
         one_off: Only one-off jobs.
-        state: Comma-separated states. Defaults to Failed and Quiesced, or to Scheduled, Pending and Active.
+        state: Comma-separated states. Defaults to Failed, or to Scheduled, Pending and Active.
         succeeded: As in the batch of a rerun.
         force: As in the batch of a rerun.
         permanent: As in the batch of a rerun.

@@ -51,6 +51,8 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
         evidence: reports that were recorded without changing its state.
         reports: `evidence` as codes and fields, oldest first.
         row_revision: revision that an attestation must match, which rejects attestations of stale data.
+        retry_excluded: present if its reason is `permanent` because `retry_on` does not list the failure, and not
+            because of a `PermanentError`.
     """
 
     reason: str | None
@@ -63,6 +65,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
     evidence: str
     row_revision: int
     reports: list[Fact] = []
+    retry_excluded: bool | UnsetType = UNSET
 
 
 class RunFields(Struct, frozen=True, kw_only=True):
@@ -77,8 +80,8 @@ class RunFields(Struct, frozen=True, kw_only=True):
         pool: worker pool.
         endpoint: destination of a delivery; null for other runs.
         started: whether a Cancelled run's work had started; null if that is unknown, and in other states.
-        reported_result: `succeeded` or `failed`, if a Cancelled run's work reported a result; otherwise null. Work that
-            reported success in any attempt may be complete, so a rerun needs `succeeded`.
+        reported_result: `succeeded` or `failed`, if a Cancelled or Quiesced run's work reported a result; otherwise null.
+            Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.
     """
 
     namespace: str
@@ -237,6 +240,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         maybe_delivered: a webhook run is not Succeeded, but its receiver may have accepted it, because an attempt got no
             response or the run was unfinished during a restore.
         log_url: link to the run in an external log system; present if the voter has a `log_url` template.
+        may_be_complete: present if the run is not Succeeded although its work reported success or was in flight, so that
+            a rerun needs `succeeded`.
     """
 
     not_before: str
@@ -254,6 +259,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     restored: bool | UnsetType = UNSET
     maybe_delivered: bool = False
     log_url: str | UnsetType = UNSET
+    may_be_complete: bool | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):
@@ -293,7 +299,7 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     """Body of POST /v1/rerun.
 
     Attributes:
-        succeeded: rerun it even if its work reported success, also after a cancellation.
+        succeeded: rerun it even if its work reported success, also after a cancellation, timeout or attestation.
         despite_evidence: why the job has stopped although the last report shows it alive.
         force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
     """

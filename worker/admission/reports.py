@@ -175,6 +175,7 @@ def _finish_report(row: LedgerRow) -> Finish:
         http_status=outcome.http_status,
         retry_after_ms=outcome.retry_after_ms,
         permanent=outcome.permanent or UNSET,
+        retry_excluded=outcome.retry_excluded or UNSET,
         retry_in_ms=UNSET if outcome.retry_in_ms is None else outcome.retry_in_ms,
         host=outcome.host or UNSET,
     )

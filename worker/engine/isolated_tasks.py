@@ -22,7 +22,7 @@ from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import Record
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_attempt import accept_arguments, log_if_failed, task_outcome
-from fencepost.worker.engine.task_exit import EXIT_PERMANENT, EXIT_SAW_STOP, RESULT, RETURNED
+from fencepost.worker.engine.task_exit import EXIT_EXCLUDED, EXIT_PERMANENT, EXIT_SAW_STOP, RESULT, RETURNED
 from fencepost.worker.engine.task_process import REQUEST, UNCALLED, Request, import_object
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.task_server import server_command, task_argv
@@ -40,7 +40,7 @@ class _StoredResult(msgspec.Struct):
     """The result file. Releases before 0.3 wrote only the first three fields.
 
     Attributes:
-        logged: as in `Result`, like `permanent`, `possibly_completed` and `postponed`.
+        logged: as in `Result`, like `permanent`, `possibly_completed`, `postponed` and `retry_excluded`.
         signalled: the process received SIGTERM before the task finished.
         saw_stop: that request reached the task.
         finished_mono_s: when the task finished, on `CLOCK_MONOTONIC`.
@@ -57,6 +57,7 @@ class _StoredResult(msgspec.Struct):
     possibly_completed: str = ""
     retry_in_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_RETRY_IN_MS)] | None = None
     postponed: bool = False
+    retry_excluded: bool = False
 
 
 class _StoredRequest(msgspec.Struct):
@@ -240,13 +241,18 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
             notes.insert(0, "the function returned, but its tracked work had not finished")
         observed = replace(process, reason="exit", evidence="; ".join(filter(None, notes)))
         ending, cause = _classify_exit(record.exit_code, cause, has_returned=has_returned)
-        if ending is Ending.FAILED and cause is None and _read_request(folder).has_retry_on:
-            ending = Ending.PERMANENT
+        is_unlisted = ending is Ending.FAILED and (cause is None or record.exit_code == EXIT_EXCLUDED)
+        if is_unlisted and _read_request(folder).has_retry_on:
+            ending, observed = Ending.PERMANENT, replace(observed, retry_excluded=True)
         return apply_verdict(observed, "task", ending, cause)
     if record.stopped_mono_s is not None and stored.finished_mono_s < record.stopped_mono_s:
         cause = None
     result = Result(stored.succeeded, "; ".join(filter(None, (stored.evidence, *notes))), stored.tail)
-    result = result._replace(possibly_completed=stored.possibly_completed, retry_in_ms=stored.retry_in_ms)
+    result = result._replace(
+        possibly_completed=stored.possibly_completed,
+        retry_in_ms=stored.retry_in_ms,
+        retry_excluded=stored.retry_excluded,
+    )
     outcome = task_outcome(result, *_classify_result(stored, cause), process.ended_ms)
     return replace(outcome, output_sizes=process.output_sizes, output_loss=process.output_loss)
 

@@ -131,5 +131,6 @@ def apply_verdict(observed: Outcome, kind: Kind, ending: Ending, cause: StopCaus
         before_stop=verdict not in {Verdict.CANCELLED, Verdict.POSSIBLY_COMPLETE},
         result=RESULTS[ending],
         permanent=verdict is Verdict.PERMANENT,
+        retry_excluded=observed.retry_excluded and verdict is Verdict.PERMANENT,
         in_flight=ending is Ending.WORK_IN_FLIGHT,
     )

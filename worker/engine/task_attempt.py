@@ -85,6 +85,8 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
     observed = Outcome(
         succeeded=False, reason=reason, exit_code=None, ended_ms=ended_ms, tail=result.tail, evidence=result.evidence
     )
+    if result.retry_excluded:
+        observed = replace(observed, retry_excluded=True)
     if ending is Ending.FAILED and result.retry_in_ms is not None:
         at_least_ms = min(result.retry_in_ms, MAX_RETRY_AFTER_MS)  # all that older voters understand
         observed = replace(observed, retry_in_ms=result.retry_in_ms, retry_after_ms=at_least_ms)

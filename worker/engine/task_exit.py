@@ -28,6 +28,8 @@ EXIT_SAW_STOP: Final = 117
 """The exit status of a task that was asked to stop and may be complete. It counts only if `RESULT` cannot be written."""
 EXIT_PERMANENT: Final = 118
 """Likewise, for a task that raised `PermanentError`."""
+EXIT_EXCLUDED: Final = 119
+"""Likewise, for an exception that `retry_on` does not list."""
 _LEFTOVER_GRACE_S: Final = 5.0
 """Less than the keeper's grace period, so that a process that was asked to stop can still exit normally."""
 _POLL_S: Final = 0.01
@@ -91,6 +93,8 @@ class TaskExit:
     def _exit_status(self) -> int:
         if self._result.possibly_completed:
             return EXIT_SAW_STOP
+        if self._result.retry_excluded:
+            return EXIT_EXCLUDED
         if not self._result.succeeded:
             return EXIT_PERMANENT if self._result.permanent else 1
         return EXIT_SAW_STOP if stop_request(self._run).was_seen else 0

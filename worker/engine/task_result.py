@@ -62,6 +62,7 @@ class Result(NamedTuple):
         possibly_completed: names tracked work that was then in flight and did not fail (`tracking.Tracker`).
         retry_in_ms: the delay of the `RetryLater` that it raised.
         postponed: it raised only `RetryLater`, and has an attempt left.
+        retry_excluded: it is `permanent` only because of `retry_on`.
     """
 
     succeeded: bool
@@ -74,6 +75,7 @@ class Result(NamedTuple):
     possibly_completed: str = ""
     retry_in_ms: int | None = None
     postponed: bool = False
+    retry_excluded: bool = False
 
     def with_work_of(self, tracker: "Tracker") -> "Result":
         """Return the result with what is now known of the work that was in flight when the function gave up."""
@@ -130,7 +132,7 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     is_failure = not request.is_set or bool(request.fails_for)
     members = _members(fault)
     permanent = any(issubclass(type(each), PermanentError) for each in members)
-    if called and not permanent and not _is_listed(fault, run):
+    if excluded := called and not permanent and not _is_listed(fault, run):
         permanent, evidence = True, f"{evidence}; not listed in retry_on"
     asks_for_retry = called and not permanent and all(issubclass(type(each), _REQUESTS) for each in members)
     if asks_for_retry and is_last_attempt(run):
@@ -139,7 +141,9 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     reason = "permanent" if permanent else request.fails_for or "raised"
     logged = is_failure and not postponed and task_log.log_failure(run, reason, evidence, fault=fault)
     tail = escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
-    result = Result(succeeded=False, evidence=evidence, tail=tail, logged=logged, permanent=permanent)
+    result = Result(
+        succeeded=False, evidence=evidence, tail=tail, logged=logged, permanent=permanent, retry_excluded=excluded
+    )
     return result._replace(retry_in_ms=_requested_delay_ms(members), postponed=postponed) if called else result
 
 

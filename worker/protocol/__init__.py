@@ -287,6 +287,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
         retry_after_ms: delay requested by the response, at most `MAX_RETRY_AFTER_MS`.
         permanent: the failure must not be retried. Before cluster version 3 this is ignored.
         retry_in_ms: the delay that a task chose instead of the backoff. Before cluster version 4 this is ignored.
+        retry_excluded: it is `permanent` only because `retry_on` does not list it. Before cluster version 5 this is ignored.
     """
 
     succeeded: bool
@@ -299,6 +300,7 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
     retry_after_ms: Annotated[int, Meta(ge=0, le=MAX_RETRY_AFTER_MS)] | None = None
     permanent: bool | UnsetType = UNSET
     retry_in_ms: Annotated[int, Meta(ge=0, le=MAX_RETRY_IN_MS)] | UnsetType = UNSET
+    retry_excluded: bool | UnsetType = UNSET
 
 
 WorkResult = Literal["succeeded", "failed", "not_started", "unknown"]

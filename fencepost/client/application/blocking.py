@@ -273,7 +273,7 @@ class Client(BaseClient[ConnectionPool]):
 
         Args:
             one_off: match only one-off jobs.
-            state: one or several; by default Failed and Quiesced.
+            state: one or several; by default Failed. Quiesced runs, whose work may be complete, are then in `left`.
             permanent: also rerun tasks that raised `PermanentError`.
             dry_run: change nothing.
             progress: called with the result so far, after each batch.

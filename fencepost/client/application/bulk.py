@@ -54,8 +54,8 @@ def bulk_steps(retrier: Retrier, action: BulkAction, options: BulkOptions, **ove
     if all(value is None for value in query.values()):
         raise TypeError("pass at least one filter, such as namespace or task")
     selection = api.matches(action=action).with_query(**query, **overrides)
-    matches = (yield from _list_matches(retrier, selection)).matches
-    result = BulkResult(str(options.key or new_key()), len(matches))
+    found = yield from _list_matches(retrier, selection)
+    matches, result = found.matches, bulk.start_result(str(options.key or new_key()), found)
     if options.dry_run:
         result.add(map(bulk.preview, matches))
         return result

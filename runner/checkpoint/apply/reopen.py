@@ -1,5 +1,7 @@
 """Reopens a finished run for another attempt under the same idempotency key."""
 
+import dataclasses
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -7,11 +9,13 @@ from msgspec.structs import replace
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import AttemptState, Run, RunState
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
+from fencepost.runner.checkpoint.states.completion import may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail, reason_if_cancelled
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -57,9 +61,7 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
     assert schedule is not None, "a schedule's row outlives its runs"
     attempts = history.attempts
     alive = [attempt for attempt in attempts if attempt.last_word == ALIVE]
-    succeeded = any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts)
-    if commit.has(Feature.STOP_RESULTS):
-        succeeded = succeeded or POSSIBLY_COMPLETE in map(reason_if_cancelled, attempts)
+    succeeded = may_be_complete(attempts) if commit.has(Feature.REPORTED_RESULTS) else _had_succeeded(commit, attempts)
     is_stale = _is_from_backup(commit, run)
     violations = {
         "is_delivery": run.is_delivery,
@@ -76,6 +78,18 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
         liveness = liveness_detail(commit.version, op.heard, alive) if reason == "still_alive" else {}
         return OpResult("refused", reason, detail=detail | liveness)
     return None
+
+
+def foresee_refusal(commit: Commit, op: Rerun) -> OpResult | None:
+    """Like `check_rerun`, by this release's rules. The API refuses with it, so they apply before the cluster upgrades."""
+    return check_rerun(dataclasses.replace(commit, version=VERSION), op)
+
+
+def _had_succeeded(commit: Commit, attempts: Sequence[Attempt]) -> bool:
+    """Return what cluster versions before 5 decided in place of `may_be_complete`."""
+    if any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts):
+        return True
+    return commit.has(Feature.STOP_RESULTS) and POSSIBLY_COMPLETE in map(reason_if_cancelled, attempts)
 
 
 def reopen_run(

@@ -139,3 +139,9 @@ class Feature(Enum):
     """No run that was claimed in time gets a permit once its deadline or catch-up window has passed."""
     WORK_IN_FLIGHT = 4
     """A cancelled task that gave up while its work was in flight has no reported result."""
+    REPORTED_RESULTS = 5
+    """An attempt keeps what its work reported, whatever stopped it, and rerunning a reported success needs `succeeded`."""
+    RETRY_EXCLUSIONS = 5
+    """A failure that `retry_on` excluded is recorded differently from a `PermanentError`."""
+    CREATION_REVISIONS = 5
+    """A run records the revision that created it."""

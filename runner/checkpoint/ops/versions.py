@@ -91,6 +91,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Quiet, "interrupted"): Feature.STOP_RESULTS,
     Interruption: Feature.STOP_RESULTS,
     (Finish, "permanent"): Feature.PERMANENT_FAILURES,
+    (Finish, "retry_excluded"): Feature.RETRY_EXCLUSIONS,
     (SetEnabled, "hold"): Feature.HELD_RUNS,
     (CancelOp, "only_pending"): Feature.CANCEL_IF_PENDING,
     (CancelJob, "only_pending"): Feature.CANCEL_JOB_IF_PENDING,
@@ -116,7 +117,7 @@ _DISPENSABLE: Final[Mapping[type[Struct], str]] = {
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),
     Quiet: ("interrupted", "in_flight"),  # leaves a plain proof: never a success, and never retried
-    Finish: ("permanent", "retry_in_ms"),
+    Finish: ("permanent", "retry_in_ms", "retry_excluded"),
 }
 
 

@@ -41,7 +41,8 @@ from fencepost.runner.checkpoint.states.attempt_guards import (
     is_from_its_ledger,
     resolves_unknown,
 )
-from fencepost.runner.checkpoint.states.evidence import GONE, with_evidence, with_reported_liveness
+from fencepost.runner.checkpoint.states.completion import with_result
+from fencepost.runner.checkpoint.states.evidence import GONE, is_trusted, with_evidence, with_reported_liveness
 from fencepost.runner.checkpoint.states.former_holders import with_adopter
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED, claimed_attempt, restore_placeholder
 from fencepost.runner.checkpoint.states.stop_result import cancelled_reason
@@ -308,7 +309,7 @@ def _apply_transition(
     """
     denial = first_denial(rule.unless, attempt, command, facts, now_ms)
     if denial is not None and isinstance(command, REPORTS):
-        return with_evidence(attempt, command, facts, now_ms), Kept(denial)
+        return _keep_report(attempt, command, facts, now_ms), Kept(denial)
     if denial is not None:
         return attempt, Denied(denial, attempt.state)
     moved = _with_effects(attempt, _next_state(rule, attempt, command, facts), command, now_ms)
@@ -316,7 +317,14 @@ def _apply_transition(
         return moved, Granted(command.token)
     if isinstance(command, Attest) or (isinstance(command, REPORTS) and command.evidence):
         moved = with_evidence(moved, command, facts, now_ms)
-    return moved, Moved()
+    return with_result(moved, command, facts.version), Moved()
+
+
+def _keep_report(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
+    """Return the attempt in the same state, with the report as evidence and, if it is trusted, its result."""
+    if is_trusted(attempt, report, facts):
+        attempt = with_result(attempt, report, facts.version)
+    return with_evidence(attempt, report, facts, now_ms)
 
 
 def _next_state(rule: Transition, attempt: Attempt, command: Command, facts: Facts) -> AttemptState:
@@ -340,7 +348,7 @@ def _decide_without_transition(
     """Return the attempt in the same state, with evidence added, a fixed answer, or a regrant unless denied."""
     match rule:
         case KeepAsEvidence():
-            return with_evidence(attempt, command, facts, now_ms), Kept()
+            return _keep_report(attempt, command, facts, now_ms), Kept()
         case FixedDecision(decision):
             return attempt, decision
         case Regrant(unless):
@@ -419,6 +427,7 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
                 http_status=command.http_status,
                 ended_ms=command.ended_ms,
                 won=attempt.state is _CANCELLING,
+                retry_excluded=(command.permanent is True and command.retry_excluded is True) or None,
                 unresolved=False,
                 tail="" if command.succeeded else command.tail.encode()[-MAX_TAIL_BYTES:].decode(errors="ignore"),
             )

@@ -44,14 +44,12 @@ _decoder = msgspec.json.Decoder(tuple[int, str, str | None, dict[str, Any]])
 def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
     """Return the attempt with a report added to its evidence, unless a duplicate; the oldest are dropped to fit.
 
-    A report from the attempt's own ledger also updates `last_word`. A former holder's does too, unless it only says
-    that it lost sight of the work.
+    A report that `is_trusted` also updates `last_word`.
     """
     fact = attestation_fact(report) if isinstance(report, Attest) else report_fact(report)
     if isinstance(report, Report):
         same_ledger = (facts.worker, report.ledger) == (attempt.worker, attempt.ledger)
-        is_notable = not isinstance(report, CannotTell) or report.alive
-        if same_ledger or (is_notable and (facts.worker, report.ledger) in former_holders(attempt)):
+        if is_trusted(attempt, report, facts):
             attempt = with_reported_liveness(attempt, report)
         if not same_ledger or report.incarnation != attempt.incarnation:
             # The ledger's id is never shown, because it authenticates reports.
@@ -63,6 +61,19 @@ def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) 
         return replace(attempt, evidence=_append_line(attempt.evidence, line, ","))
     line = f"{format_timestamp(now_ms)} {legacy_text.report_line(fact, is_delivery=attempt.is_delivery)}"
     return replace(attempt, evidence=_append_line(attempt.evidence, line, " ")[:MAX_EVIDENCE_CHARS])
+
+
+def is_trusted(attempt: Attempt, report: Command, facts: Facts) -> bool:
+    """Return whether a report counts as the status of the attempt's work, also where it changes no state.
+
+    One from the attempt's own ledger does. A former holder's does too, unless it only says that it lost sight of the work.
+    """
+    if not isinstance(report, Report):
+        return False
+    if (facts.worker, report.ledger) == (attempt.worker, attempt.ledger):
+        return True
+    is_notable = not isinstance(report, CannotTell) or report.alive
+    return is_notable and (facts.worker, report.ledger) in former_holders(attempt)
 
 
 def _append_line(evidence: str, line: str, time_separator: str) -> str:

@@ -107,7 +107,7 @@ CREATE TABLE runs (
     cancelled INTEGER NOT NULL, closed INTEGER NOT NULL,
     beside INTEGER NOT NULL, apart INTEGER NOT NULL DEFAULT 0, caught_up TEXT,
     created_ms INTEGER NOT NULL, ended_ms INTEGER, revision INTEGER NOT NULL,
-    backlog TEXT, retry_jitter_ms INTEGER,
+    backlog TEXT, retry_jitter_ms INTEGER, created_revision INTEGER,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -133,7 +133,7 @@ CREATE TABLE attempts (
     claimed_ms INTEGER NOT NULL, admitted_ms INTEGER, started_ms INTEGER, ended_ms INTEGER, cancelling_ms INTEGER,
     handed_by TEXT, handed_ms INTEGER, last_word TEXT, timeout_ms INTEGER, http_status INTEGER,
     kind TEXT NOT NULL, tail TEXT NOT NULL, evidence TEXT NOT NULL, revision INTEGER NOT NULL,
-    exempt INTEGER, rejected_by TEXT, host TEXT, adopted_from TEXT,
+    exempt INTEGER, rejected_by TEXT, host TEXT, adopted_from TEXT, result TEXT, retry_excluded INTEGER,
     PRIMARY KEY (run_id, n),
     CHECK (token IS NULL OR fenced = 0)
 ) STRICT, WITHOUT ROWID"""

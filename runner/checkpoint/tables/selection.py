@@ -37,8 +37,9 @@ _FILTERS: Final[Mapping[str, str]] = {
     "host": "(SELECT host FROM attempts WHERE attempts.run_id = runs.run_id ORDER BY n DESC LIMIT 1) = :host",
     "worker": "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id"
     " AND :worker IN (worker, substr(worker, 1, instr(worker, '/') - 1)))",
-    "created_by_ms": f"IIF({IS_JOB}, schedules.created_ms, runs.created_ms) <= :created_by_ms",
-    "ended_by": "(runs.revision <= :ended_by_revision OR runs.ended_ms < :ended_by_ms)",
+    "created_by": f"IFNULL(IIF({IS_JOB}, definition_revision, runs.created_revision) <= :created_by_revision,"
+    " runs.revision <= :created_by_revision OR runs.created_ms <= :created_by_ms)",
+    "ended_by": "runs.revision <= :ended_by",
     "changed_after": "(runs.state != 'Pending' OR runs.revision > :changed_after)",
     "without_notifications": f"NOT {IS_RULE}",
 }
@@ -55,8 +56,9 @@ class Selection:
         since_ms: with `until_ms`, bounds the due time.
         host: of the latest attempt. An earlier attempt's host says nothing about a run's result.
         worker: of any attempt; a credential's name stands for all its instances.
-        created_by_ms: the job was submitted, or the schedule's run created, by then.
-        ended_by: the run had its current result at this revision and time.
+        created_by: the job was submitted, or the schedule's run created, by this revision. The time counts only for a
+            run from before cluster version 5 that has changed since.
+        ended_by: the run had its current result at this revision.
         changed_after: a Pending run matches only if it changed after this revision.
     """
 
@@ -70,8 +72,8 @@ class Selection:
     ended_since_ms: int | None = None
     host: str | None = None
     worker: str | None = None
-    created_by_ms: int | None = None
-    ended_by: tuple[int, int] | None = None
+    created_by: tuple[int, int] | None = None
+    ended_by: int | None = None
     changed_after: int | None = None
     without_notifications: bool | None = None
 
@@ -79,7 +81,7 @@ class Selection:
         """Return the condition and its values. It ignores `namespaces`, which choose the index entries to read."""
         values = {each.name: getattr(self, each.name) for each in fields(self)}
         condition = " AND ".join(sql for name, sql in _FILTERS.items() if values[name] is not None)
-        values["ended_by_revision"], values["ended_by_ms"] = self.ended_by or (None, None)
+        values["created_by_revision"], values["created_by_ms"] = self.created_by or (None, None)
         values |= {"prefix": job_name(self.prefix or ""), "states": json.dumps(self.states)}
         return condition or "TRUE", values
 

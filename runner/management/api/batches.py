@@ -24,6 +24,7 @@ from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_id
@@ -68,8 +69,8 @@ def predict_refusal(commit: Commit, op: Item, principal: Principal, *, permanent
         return None
     if not isinstance(op, Rerun):
         return cancel.check_cancel(run, only_pending=op.only_pending is True)
-    is_left = run.reason == PERMANENT and not permanent
-    return reopen.check_rerun(commit, op) or (OpResult("refused", PERMANENT) if is_left else None)
+    is_left = not permanent and is_declared_permanent(run, commit.cache.attempts(run.run_id))
+    return reopen.foresee_refusal(commit, op) or (OpResult("refused", PERMANENT) if is_left else None)
 
 
 def refusal_form(result: OpResult | None) -> RefusalForm | None:

@@ -1,23 +1,21 @@
-"""What became of a Cancelled run's work: whether it had started, and the result that it reported."""
+"""What became of the work of a Cancelled or Quiesced run: whether it had started, and the result that it reported."""
 
 import sqlite3
 from collections.abc import Sequence
-from typing import Final, Literal, TypeVar
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
 from fencepost.models.jobs import JobForm
 from fencepost.models.runs import RunForm, ShowForm
-from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
+from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED
-from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER
+from fencepost.runner.checkpoint.states.completion import FAILED, reported_result
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, reason_if_cancelled, reports_of
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
-from fencepost.runner.checkpoint.states.stop_result import STOPPED_EARLY
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
-from fencepost.worker.protocol import POSSIBLY_COMPLETE
 
 Form = TypeVar("Form", RunForm, ShowForm, JobForm)
 
@@ -25,17 +23,19 @@ _NEVER_STARTED: Final = frozenset({NOT_STARTED, "refused"})
 
 
 def with_cancelled_work(form: Form, db: sqlite3.Connection, run: Run) -> Form:
-    """Return the form with `started` and `reported_result`, if its run is Cancelled."""
-    if run.state is not RunState.CANCELLED:
+    """Return the form with `reported_result` if its run is Cancelled or Quiesced, and `started` if it is Cancelled."""
+    if run.state not in {RunState.CANCELLED, RunState.QUIESCED}:
         return form
     launched = [each for each in queries.attempts(db, run.run_id) if _may_have_started(each)]
+    if run.state is RunState.QUIESCED:
+        return replace(form, reported_result=_result_of_run(launched))
     started: bool | None = any(map(_has_started, launched))
     if not started and (launched or may_have_been_delivered(db, run) or predates_restore(queries.head(db), run)):
         started = None
     return replace(form, started=started, reported_result=_result_of_run(launched))
 
 
-def _result_of_run(launched: Sequence[Attempt]) -> Literal["succeeded", "failed"] | None:
+def _result_of_run(launched: Sequence[Attempt]) -> str | None:
     """Return a success of any attempt, or else the last result, unless work in flight may have completed."""
     results = [_reported_result(each) for each in launched if not _left_work_in_flight(each)]
     if "succeeded" in results:
@@ -56,9 +56,6 @@ def _has_started(attempt: Attempt) -> bool:
     return attempt.execution_id is not None and (attempt.kind != "pod" or _reported_result(attempt) is not None)
 
 
-def _reported_result(attempt: Attempt) -> Literal["succeeded", "failed"] | None:
-    reason = reason_if_cancelled(attempt)
-    if attempt.state is AttemptState.SUCCEEDED or attempt.last_word == SUCCEEDED or reason == POSSIBLY_COMPLETE:
-        return "succeeded"
-    has_failed = attempt.state is AttemptState.FAILED and attempt.reason != NO_ANSWER
-    return "failed" if has_failed or reason == STOPPED_EARLY else None
+def _reported_result(attempt: Attempt) -> str | None:
+    result = reported_result(attempt)
+    return result if result in {SUCCEEDED, FAILED} else None

@@ -8,6 +8,7 @@ from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED, is_attestable
+from fencepost.runner.checkpoint.states.completion import may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.ids import format_timestamp
@@ -155,7 +156,9 @@ def _describe_quiesced(attempt: Attempt) -> list[str]:
     return [
         f"Attempt {attempt.n} has stopped: {proof}.",
         _describe_permit(attempt),
-        "Its result and effects remain unknown.",
+        "A worker reported that it succeeded."
+        if may_be_complete([attempt])
+        else "Its result and effects remain unknown.",
     ]
 
 

@@ -22,7 +22,8 @@ from fencepost.models.runs import (
     WaitingForm,
 )
 from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
-from fencepost.runner.checkpoint.records import Attempt, Event, Run, SkipRange
+from fencepost.runner.checkpoint.records import Attempt, Event, Run, RunState, SkipRange
+from fencepost.runner.checkpoint.states.completion import may_be_complete
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import format_timestamp, idempotency_key
 from fencepost.runner.management.forms.explain import explain_uncertainty, unknown_because, waiting_text, why_uncertain
@@ -90,6 +91,7 @@ def show_form(
     run: Run, attempts: Sequence[Attempt], events: list[EventForm], waiting: WaitingForm | None, timezone: str
 ) -> ShowForm:
     """Return a run's details, with its attempts and events."""
+    is_unsuccessful = run.state not in {RunState.PENDING, RunState.ACTIVE, RunState.SUCCEEDED}
     return ShowForm(
         **_run_fields(run, timezone),
         not_before=format_timestamp(run.not_before_ms),
@@ -104,6 +106,7 @@ def show_form(
         uncertainty=explain_uncertainty(run, attempts),
         waits_for=None if waiting is None else waiting_text(waiting),
         waiting=waiting,
+        may_be_complete=(is_unsuccessful and not run.is_delivery and may_be_complete(attempts)) or UNSET,
     )
 
 
@@ -219,6 +222,7 @@ def _attempt_details(attempt: Attempt) -> AttemptInFull:
         evidence=evidence_lines(attempt),
         reports=describe_reports(attempt),
         row_revision=attempt.revision,
+        retry_excluded=bool(attempt.retry_excluded) or UNSET,
     )
 
 

@@ -227,7 +227,7 @@ def test_a_scheduled_job_that_starts_before_its_turn_is_not_stopped(shop):
         return await submit(op)
 
     shop.live.submit = start_it_first
-    assert shop.cli("cancel --namespace shop --pending").endswith("cancelled 0 runs")
+    assert shop.cli("cancel --namespace shop --pending").endswith("nothing was cancelled: the only match was left")
     assert shop.ids("Active") == ["a"]
 
 

@@ -95,6 +95,15 @@ def test_only_listed_exceptions_are_retried(client, error, count):
     assert (len(calls), job.state, job.reason) == (count, "Failed", "permanent" if count == 1 else "raised")
 
 
+@pytest.mark.parametrize(("error", "count"), [(KeyError("bug"), 2), (fencepost.PermanentError("closed"), 1)])
+def test_a_bulk_rerun_includes_an_unlisted_exception_but_no_permanent_error(client, error, count):
+    calls = failing(client, error, retry={"attempts": 3}, retry_on=(ConnectionError,))
+    job = client.submit("work", **JOB)
+    job.wait()
+    result = client.rerun_many(namespace="shop")
+    assert (job.wait().reason, len(calls), len(result.changed), result.matched) == ("permanent", count, count - 1, 1)
+
+
 def test_a_task_that_gives_up_at_a_stop_request_is_retried_although_unlisted(client):
     calls = []
 

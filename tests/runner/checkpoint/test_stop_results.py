@@ -143,7 +143,7 @@ def test_an_older_cluster_stores_a_permanent_failure_as_an_ordinary_one():
     assert scenario.report()[0] == "Pending", "a report repeated after the upgrade changes nothing"
 
 
-def test_an_interruption_notifies_as_a_failure_frees_the_schedule_and_allows_a_plain_rerun():
+def test_an_interruption_notifies_as_a_failure_frees_the_schedule_and_keeps_the_result():
     scenario = Scenario().end(SAW_STOP, SHUTDOWN)
     assert poll_entry(scenario.row, "a").observable
     scenario.report()
@@ -151,7 +151,7 @@ def test_an_interruption_notifies_as_a_failure_frees_the_schedule_and_allows_a_p
     schedule = queries.schedule_named(scenario.driver.db, "demo", "tick")
     assert (schedule.troubled_by, schedule.slot_run_id, scenario.driver.claimable()) == ("failed", None, [])
     assert scenario.driver.attempt(scenario.run_id).ended_ms == 1_500
-    assert scenario.rerun().kind == "done"
+    assert scenario.rerun().reason == "has_succeeded"
 
 
 def test_an_interruption_resolves_an_attempt_whose_worker_was_out_of_contact():
@@ -171,7 +171,7 @@ def test_an_interruption_that_crosses_a_cancel_is_possibly_complete():
 def test_cancelling_the_rerun_of_an_interrupted_run(launches, status):
     scenario = Scenario().end(SAW_STOP, TIMEOUT)
     scenario.report()
-    scenario.rerun()
+    scenario.driver.do(Rerun(scenario.driver.operation(), scenario.run_id, succeeded=True))
     if launches:
         scenario.driver.claim(scenario.run_id, 2)
         scenario.driver.admit(scenario.run_id, 2)

@@ -318,3 +318,4 @@ async def test_a_marker_that_reappears_after_a_reboot_is_no_proof(folder):
 async def test_retry_on_and_retry_later_cross_the_process_boundary(folder, how, permanent, retry_in_ms):
     outcome = await run(folder, "selective", how=how)
     assert (outcome.succeeded, outcome.permanent, outcome.retry_in_ms) == (False, permanent, retry_in_ms)
+    assert outcome.retry_excluded is permanent

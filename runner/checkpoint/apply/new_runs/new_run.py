@@ -2,6 +2,7 @@
 
 from msgspec import Struct
 
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Backlog, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, manual_occurrence, notification_occurrence, run_id
@@ -115,4 +116,5 @@ def _build_run(
         created_ms=commit.now_ms,
         ended_ms=commit.now_ms if skipped else None,
         revision=commit.revision,
+        created_revision=commit.revision if commit.has(Feature.CREATION_REVISIONS) else None,
     )

@@ -7,9 +7,11 @@ from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.admission import decide_permit
 from fencepost.runner.checkpoint.apply.write_run import pass_slot_to_next_run
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
+from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
 from fencepost.runner.checkpoint.tables import routine_events
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
@@ -137,6 +139,7 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
             exit_code=finish.exit_code,
             http_status=finish.http_status,
             ended_ms=finish.ended_ms,
+            result=SUCCEEDED if commit.has(Feature.REPORTED_RESULTS) else None,
             revision=commit.revision,
         )
     )

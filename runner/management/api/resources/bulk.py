@@ -13,6 +13,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.bulk import (
     CANCEL_BATCH,
+    COUNTED_STATES,
     DEFAULT_STATES,
     MAX_BATCH,
     RERUN_BATCH,
@@ -21,6 +22,7 @@ from fencepost.models.bulk import (
     MatchesForm,
     MatchForm,
     RerunBatchBody,
+    without_unselected,
 )
 from fencepost.models.jobs import SCHEDULED
 from fencepost.models.queries import LIST_MATCHES, MatchesQuery
@@ -52,7 +54,8 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
     """Parse a request for a page of a bulk action's matches. An empty filter is refused, because it is often a slip."""
     if empty := [name for name, value in request.query.items() if not value]:
         raise bad_request(f"{empty[0]} is empty; give it a value, or leave it out.")
-    states = DEFAULT_STATES[query.action] if query.state is None else tuple(dict.fromkeys(query.state.split(",")))
+    default = DEFAULT_STATES[query.action] + COUNTED_STATES[query.action]
+    states = default if query.state is None else tuple(dict.fromkeys(query.state.split(",")))
     if other := [state for state in states if state not in STATES[query.action]]:
         raise bad_request(f"state is {other[0]!r}; to {query.action}, write any of: {', '.join(STATES[query.action])}.")
     if query.as_of is not None and _AS_OF.fullmatch(query.as_of) is None:
@@ -105,7 +108,8 @@ def list_matches(
         found, following = find(commit, query, passes[index], principal, position, MAX_BATCH - len(matches))
         matches += found
         if following is not None or index + 1 == len(passes):
-            return MatchesForm(matches, as_of, None if following is None else f"{index}:{following}")
+            page = MatchesForm(matches, as_of, None if following is None else f"{index}:{following}")
+            return page if query.state else without_unselected(page, query.action)
         index, position = index + 1, ""
 
 
@@ -116,8 +120,8 @@ def _passes(query: MatchesQuery, selection: Selection, revision: int, at_ms: int
     finds runs that were Active during the scan before, and now await a retry.
     """
     if query.action == "rerun":
-        return [replace(selection, ended_by=(revision, at_ms))]
-    states, selection = selection.states or (), replace(selection, created_by_ms=at_ms)
+        return [replace(selection, ended_by=revision)]
+    states, selection = selection.states or (), replace(selection, created_by=(revision, at_ms))
     has_jobs = SCHEDULED in states and (query.schedule is None or f"/{job_name('')}" in query.schedule)
     pending = ("Pending",) if "Pending" in states else ()
     return [

@@ -31,10 +31,13 @@ from fencepost.models.runs import (
     WaitingForm,
 )
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
+from fencepost.runner.checkpoint.apply.idempotency import key_time_ms, lost_result_reason
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
+from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -46,6 +49,7 @@ from fencepost.runner.checkpoint.tables.planned import scopes_with_work
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.selection import Selection, matching_run_ids
 from fencepost.runner.checkpoint.tables.time_jumps import present_ms
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.filters import selection_of
@@ -80,6 +84,8 @@ from fencepost.runner.management.forms.runs import event_form, range_form, run_f
 from fencepost.runner.workers.attempt_history import retried_failures
 
 router: Final = Router()
+
+_OLDER_RERUN_RULES: Final = Feature.REPORTED_RESULTS.since - 1
 
 
 @router.get(LIST_RUNS)
@@ -121,7 +127,16 @@ def get_history(request: Request, query: HistoryQuery) -> ParsedRequest:
     return Read(partial(count_history, principal=request.principal, until_ms=until_ms, span_s=span_s, spans=spans))
 
 
-@router.post(RERUN, precondition=require_visible_runs)
+def _known_rerun_refusal(db: sqlite3.Connection, op: Rerun) -> OpResult | None:
+    """Return a new request's refusal for want of an override, which a cluster version before 5 may not give."""
+    commit = Commit.read_only(db, 0, VERSION)
+    is_lost = lost_result_reason(commit.head, key_time_ms(op.operation.key, default_ms=commit.now_ms)) is not None
+    refusal = None if is_lost or queries.stored_result(db, op.operation.key) else check_rerun(commit, op)
+    is_new_rule = refusal is not None and check_rerun(Commit.read_only(db, 0, _OLDER_RERUN_RULES), op) is None
+    return refusal if is_new_rule else None
+
+
+@router.post(RERUN, precondition=require_visible_runs, known_refusal=_known_rerun_refusal)
 def post_rerun(request: Request) -> ParsedRequest:
     """Parse a request to run a finished run again; `despite_evidence` must be one plain line."""
     body = body_without_query(request, RerunBody)

@@ -163,6 +163,12 @@ class Oracle:
         """Record a rerun of the run that was `shown` just before."""
         job = self.jobs[job_id]
         self.counts["reruns with --succeeded" if overrides else f"reruns of {shown['state']}"] += 1
+        interrupted = {each["n"] for each in shown["attempts"] if each["reason"] == "interrupted"}
+        has_reported_success = any(
+            each.end in COMPLETED_WITHOUT_ERROR and each.run_id == shown["run_id"] and each.attempt in interrupted
+            for each in self._executions[job.token]
+        )
+        self.require(overrides or not has_reported_success, f"{job_id} reported success, but was rerun")
         self._reopened.add(job.token)
         job.overridden = overrides or shows_possible_completion(shown) or (job.overridden and not job.launches)
         job.cancelled, job.in_doubt, job.launches, job.reruns = False, False, 0, job.reruns + 1

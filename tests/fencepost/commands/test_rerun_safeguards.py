@@ -1,0 +1,114 @@
+"""No rerun repeats work that reported success, or that was not asked for, whichever release stored or selects it."""
+
+import asyncio
+
+import msgspec
+import pytest
+
+from fencepost.client import api, bulk
+from fencepost.models.bulk import MatchesForm
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.worker.protocol import Interruption, Quiet
+from tests.fencepost.commands.test_bulk import Shop
+from tests.support.console import console
+from tests.support.management import decoded
+
+UPGRADES = [(VERSION, VERSION), (4, 4), (4, VERSION)]
+"""The cluster version under which a result is stored, and that under which it is rerun."""
+
+
+@pytest.fixture
+def shop():
+    return Shop()
+
+
+def interrupt(shop, name, result):
+    run_id = shop.submit(name)
+    who = {"run_id": run_id, "attempt": shop.start(run_id), "incarnation": "a4", "ledger": "l1"}
+    shop.live.commit(ReportOp("w1", Quiet(**who, interrupted=Interruption(result, shop.owner.clock.now_ms))))
+    return run_id
+
+
+def get(shop, path, **query):
+    return decoded(asyncio.run(shop.owner.ask("GET", path, **query)))
+
+
+@pytest.mark.parametrize(("stored_under", "rerun_under"), UPGRADES)
+def test_work_that_succeeded_after_its_timeout_needs_succeeded(shop, stored_under, rerun_under):
+    shop.live.version = stored_under
+    paid = interrupt(shop, "shop/paid", "succeeded")
+    shop.run(shop.submit("shop/failed"))
+    shop.live.version = rerun_under
+    output = shop.cli("rerun --namespace shop --ended-since 24h")
+    assert f"left run {paid}: Quiesced work may be complete" in output
+    assert shop.ids("Pending") == ["failed"]
+    for command in ("rerun --namespace shop --state Quiesced", f"rerun {paid}", f"show {paid}"):
+        assert "--succeeded" in shop.cli(command)
+    assert shop.ids("Quiesced") == ["paid"]
+    assert shop.cli("rerun --namespace shop --state Quiesced --succeeded").endswith("queued 1 rerun")
+
+
+def test_selecting_quiesced_runs_overrides_only_an_unknown_result(shop):
+    interrupt(shop, "shop/paid", "succeeded")
+    interrupt(shop, "shop/stuck", "unknown")
+    assert {job["id"]: job["reported_result"] for job in get(shop, "/v1/jobs")} == {"paid": "succeeded", "stuck": None}
+    assert shop.cli("rerun --namespace shop").endswith("nothing was rerun: all 2 matches were left")
+    shop.cli("rerun --namespace shop --state Quiesced")
+    assert (shop.ids("Pending"), shop.ids("Quiesced")) == (["stuck"], ["paid"])
+
+
+def test_an_older_client_that_posts_every_match_gets_no_quiesced_run(shop):
+    stuck, failed = interrupt(shop, "shop/stuck", "unknown"), shop.run(shop.submit("shop/failed"))
+    page = get(shop, "/v1/matches", action="rerun", namespace="shop")
+    assert [each["run"]["run_id"] for each in page["matches"]] == [failed]
+    assert [(each["run"]["run_id"], each["refusal"]["code"]) for each in page["unselected"]] == [
+        (stuck, "not_selected")
+    ]
+
+
+def test_the_client_leaves_the_quiesced_runs_that_an_older_voter_lists(shop):
+    stuck, failed = interrupt(shop, "shop/stuck", "unknown"), shop.run(shop.submit("shop/failed"))
+    older_default = get(shop, "/v1/matches", action="rerun", state="Failed,Quiesced")
+    listing = bulk.Listing(api.matches(action="rerun", namespace="shop"))
+    listing.add(msgspec.convert(older_default, MatchesForm))
+    assert [each.run.run_id for each in listing.result().matches] == [failed]
+    assert [each.run_id for each in bulk.start_result("", listing.result()).left] == [stuck]
+
+
+def test_the_console_counts_quiesced_runs_and_asks_before_it_repeats_a_success(shop):
+    paid = interrupt(shop, "shop/paid", "succeeded")
+    shop.run(shop.submit("shop/failed"))
+
+    async def dialogs():
+        async with console((shop.owner, shop.follower)) as site:
+            await site.sign_in()
+            return await site.get("act/rerun-all?namespace=shop"), await site.get(f"act/rerun?run_id={paid}")
+
+    many, one = asyncio.run(dialogs())
+    assert "Rerun 1 matching run" in many
+    assert "Leaves 1 run: Quiesced work may be complete" in many
+    assert 'name="succeeded"' in one
+
+
+@pytest.mark.parametrize(("version", "rerun"), [(VERSION, ["bug"]), (4, [])])
+def test_a_failure_that_retry_on_excluded_is_rerun_and_a_permanent_error_is_not(shop, version, rerun):
+    shop.live.version = version
+    shop.run(shop.submit("shop/closed"), reason="raised", permanent=True)
+    bug = shop.submit("shop/bug")
+    shop.run(bug, reason="raised", permanent=True, **({"retry_excluded": True} if version == VERSION else {}))
+    shop.live.version = VERSION
+    assert queries.run(shop.owner.db, bug).reason == "permanent"
+    assert get(shop, f"/v1/runs/{bug}")["attempts"][0].get("retry_excluded", False) is bool(rerun)
+    output = shop.cli("rerun --namespace shop")
+    assert shop.ids("Pending") == rerun
+    assert output.endswith("queued 1 rerun" if rerun else "nothing was rerun: all 2 matches were left")
+
+
+def test_only_the_latest_failure_decides_whether_it_is_permanent(shop):
+    run_id = shop.run(shop.submit("shop/a"), reason="raised", permanent=True, retry_excluded=True)
+    shop.cli("rerun --namespace shop")
+    shop.run(run_id, reason="raised", permanent=True)
+    assert "--permanent" in shop.cli("rerun --namespace shop")
+    assert shop.ids("Failed") == ["a"]
