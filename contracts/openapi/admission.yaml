@@ -1226,6 +1226,13 @@ components:
         required:
           type: boolean
           default: false
+        default:
+          description: a digest of its constant default, by which the owner recognizes a repeated submission.
+          anyOf:
+          - type: string
+            maxLength: 64
+          - type: 'null'
+          default: null
     NotOwner:
       description: 'Body of a 421 response: the owner, if known, and all known admission URLs.'
       type: object
@@ -2181,6 +2188,10 @@ components:
             maxLength: 256
             pattern: ^[^\s.]+(\.[^\s.]+)*$
           maxItems: 64
+        unset:
+          description: 'written by the Python client: the fields of pydantic models in `args` that the task receives
+            as unset.'
+          type: object
     ValueType:
       description: One alternative of a type. Each index refers to `Parameter.types`, and None accepts anything.
       type: object

@@ -8404,6 +8404,10 @@ components:
             maxLength: 256
             pattern: ^[^\s.]+(\.[^\s.]+)*$
           maxItems: 64
+        unset:
+          description: 'written by the Python client: the fields of pydantic models in `args` that the task receives
+            as unset.'
+          type: object
     TriggerBody:
       description: A trigger; set exactly one field.
       type: object

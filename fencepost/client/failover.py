@@ -18,6 +18,7 @@ from typing import Final, TypeAlias, TypeVar
 
 import msgspec
 
+from fencepost.client.older_voters import exchange
 from fencepost.client.results import Result
 from fencepost.errors import Failure, Forbidden, NoResponse, StaleRead, Unauthenticated, Uncertain, Unprocessable
 from fencepost.models.calls import Call, Change, Read
@@ -178,7 +179,9 @@ def _read_each_voter(voters: Sequence[str], call: Read[T], key: str | None) -> S
     failed = _FailedRound()
     for voter in voters:
         try:
-            response = yield Request(voter, "POST" if call.body else "GET", call.target, headers, call.body)
+            response = yield from exchange(
+                Request(voter, "POST" if call.body else "GET", call.target, headers, call.body)
+            )
         except ResponseLost as lost:
             failed.error = NoResponse(f"{voter}: {lost}")
             continue
@@ -242,7 +245,7 @@ def _try_each_voter(voters: Sequence[str], call: Change[T], key: str) -> Steps[R
     last = unauthorized = None
     for voter in voters:
         try:
-            response = yield Request(voter, "POST", call.target, {"Idempotency-Key": key}, call.body)
+            response = yield from exchange(Request(voter, "POST", call.target, {"Idempotency-Key": key}, call.body))
         except (ResponseLost, KeyboardInterrupt) as lost:
             raise Uncertain(key, f"{voter}: {str(lost) or 'interrupted'}") from lost
         if response is None:

@@ -14,7 +14,7 @@ from fencepost.runner import ids
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.freeze import current_rollback
 from fencepost.runner.checkpoint.apply.write_run import history_of
-from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run
 from fencepost.runner.checkpoint.states.run import has_attempts_left
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ports import CheckpointCache
@@ -31,7 +31,9 @@ from fencepost.worker.protocol import (
     Target,
     TaskTarget,
 )
+from fencepost.worker.protocol.frozen_target import target_digest
 from fencepost.worker.protocol.kinds import endpoint_of
+from fencepost.worker.protocol.unset_fields import for_older_release
 
 # Most attempts that a poll lists but that are not open have just succeeded; filtering in SQL avoids decoding them.
 _UNKNOWN_OR_QUIESCED: Final = (
@@ -183,7 +185,7 @@ def build_claim(
     assert run is not None, "an attempt without its run"
     at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else run.triggered_ms
     assert at_ms is not None, f"run {run.run_id} is neither planned nor triggered"
-    if target is None:
+    if (target := target or _target_for_older_worker(db, run, attempt)) is None:
         return None
     name = endpoint_of(target)
     endpoint = None if name is None else queries.endpoint(db, run.namespace, name)
@@ -203,3 +205,10 @@ def build_claim(
         endpoint=None if endpoint is None else endpoint.spec,
         is_last_attempt=is_last,
     )
+
+
+def _target_for_older_worker(db: sqlite3.Connection, run: Run, attempt: Attempt) -> Target | None:
+    """Return the target of a claim with `without_unset`, which is not stored; None for any other claim."""
+    stored = queries.verified_target(db, run.digest)
+    target = for_older_release(stored) if isinstance(stored, TaskTarget) else None
+    return target if target is not None and target_digest(target) == attempt.digest else None

@@ -14,6 +14,7 @@ from fencepost.runner.workers.worker_groups import distinct_among
 from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, required_capability, user_of
 from fencepost.worker.protocol.targets import extensions_of
+from fencepost.worker.protocol.task_form import TaskForm
 
 _MAX_LISTED: Final = 5
 
@@ -48,11 +49,15 @@ class Fleet:
         problem = None if names_task else self._diagnose_pool(pool, namespace, serving)
         return self._diagnose_target(target, serving) if problem is None and target is not None else problem
 
-    def text_bytes_parameters(self, task: str, pool: str, namespace: str) -> set[str] | None:
-        """Return the parameters whose bytes some worker reads from UTF-8 instead of Base64; None if none has the task."""
-        forms = {
+    def task_forms(self, task: str, pool: str, namespace: str) -> set[TaskForm]:
+        """Return the versions of a task that the workers of a pool and namespace have."""
+        return {
             each.tasks[task] for each in self._distinct if task in each.tasks and each.serves_scope(pool, namespace)
         }
+
+    def text_bytes_parameters(self, task: str, pool: str, namespace: str) -> set[str] | None:
+        """Return the parameters whose bytes some worker reads from UTF-8 instead of Base64; None if none has the task."""
+        forms = self.task_forms(task, pool, namespace)
         return {each.name for form in forms for each in form.parameters if each.text_bytes is True} if forms else None
 
     def describe_missed_defaults(self, call: TaskTarget, retry: RetryBody, pool: str, namespace: str) -> str | None:

@@ -153,6 +153,7 @@ class IsolatedTaskEngine:
         request = Request(
             task=target.task,
             args=target.args,
+            unset=target.unset or None,
             module=module,
             setups=setups,
             hooks=hooks,

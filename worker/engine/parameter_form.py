@@ -7,7 +7,7 @@ from typing import Any, Final, Literal, get_args
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.worker.protocol.task_form import MAX_PARAMETERS, NestedField, Parameter, Shape, ValueType
+from fencepost.worker.protocol.task_form import MAX_PARAMETERS, NestedField, Parameter, Shape, ValueType, default_digest
 
 Schema = Mapping[str, Any]
 
@@ -69,7 +69,8 @@ class _TypeTable:
 
     def _describe(self, schema: Schema) -> ValueType:
         required = schema.get("required", ())
-        fields = (NestedField(k, self.index(v), k in required) for k, v in schema.get("properties", {}).items())
+        properties = schema.get("properties", {}).items()
+        fields = (NestedField(k, self.index(v), k in required, _default_of(v)) for k, v in properties)
         others = schema.get("items", schema.get("additionalProperties"))
         if others is None and len(patterns := schema.get("patternProperties", {})) == 1:
             (others,) = patterns.values()
@@ -82,6 +83,10 @@ class _TypeTable:
         return ValueType(
             _shapes([schema]), _choices([schema]), tuple(fields), positions, self.index(others), undeclared
         )
+
+
+def _default_of(schema: object) -> str | None:
+    return default_digest(schema["default"]) if isinstance(schema, Mapping) and "default" in schema else None
 
 
 def _shapes(parts: list[Schema]) -> tuple[Shape, ...] | None:

@@ -17,6 +17,11 @@ class _Schemas(GenerateJsonSchema):
     def handle_invalid_for_json_schema(self, *_: object, **__: object) -> dict[str, Any]:
         return {}
 
+    def default_schema(self, schema: Any) -> dict[str, Any]:  # noqa: ANN401 - a core schema
+        described, factory = super().default_schema(schema), schema.get("default_factory")
+        is_empty = factory in (list, dict, set, frozenset, tuple)  # pydantic describes no factory's result
+        return {**described, "default": {} if factory is dict else []} if is_empty else described
+
     def model_schema(self, schema: Any) -> dict[str, Any]:  # noqa: ANN401 - a core schema
         described, model = super().model_schema(schema), schema["cls"]
         by_name = model.model_config.get("populate_by_name") or model.model_config.get("validate_by_name")

@@ -16,9 +16,11 @@ import msgspec
 
 from fencepost.worker.engine.parameter_form import describe_parameter
 from fencepost.worker.engine.task_result import describe_exception
+from fencepost.worker.engine.unset_models import convert_with_unset
 from fencepost.worker.errors import Unfit
 from fencepost.worker.protocol.argument_fit import fit_arguments
 from fencepost.worker.protocol.task_form import TaskForm
+from fencepost.worker.protocol.unset_fields import Tree, with_all_fields
 from fencepost.worker.run_parameter import task_parameters, unwrap_function
 from fencepost.worker.task import Function, Run, behind_async_to_sync
 from fencepost.worker.task_policy import policy_of
@@ -98,8 +100,8 @@ class Signature:
         paths = ", ".join(each[:100] for each in fit.dropped_paths) + (f" and {more} more" if more else "")
         return f"dropped undeclared fields: {paths}" if fit.dropped else ""
 
-    def convert_arguments(self, args: Mapping[str, object]) -> dict[str, object]:
-        """Convert JSON arguments to the annotated types.
+    def convert_arguments(self, args: Mapping[str, object], unset: Tree | None = None) -> dict[str, object]:
+        """Convert JSON arguments to the annotated types. `unset` is that of the `TaskTarget`.
 
         Raises:
             BadArguments: an argument is missing, unknown or invalid.
@@ -112,10 +114,18 @@ class Signature:
             if name not in self.decoders:
                 raise BadArguments(f"unknown argument `{name}`")
             try:
-                converted[name] = self.decoders[name].convert(args[name]) if name in args else self._defaults[name]()
+                marks = (unset or {}).get(name)
+                converted[name] = self._convert(name, args[name], marks) if name in args else self._defaults[name]()
             except BaseException as fault:  # validators are user code, and may raise anything
                 raise BadArguments(f"argument `{name}`: {describe_exception(fault)}") from fault
         return converted
+
+    def _convert(self, name: str, value: object, unset: object) -> object:
+        decoder, value = self.decoders[name], with_all_fields(value, unset)
+        if not (decoder.is_pydantic and isinstance(unset, Mapping)):
+            return decoder.convert(value)
+        parameter = next(each for each in self._full_form.parameters if each.name == name)
+        return convert_with_unset(decoder.convert, value, unset, parameter)
 
 
 def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:

@@ -39,7 +39,7 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
 def accept_arguments(task: Signature, target: TaskTarget, run: task_log.Attempt) -> tuple[dict[str, object], str]:
     """Return the converted arguments and a note on any dropped fields, or raise Refused. Both problems are logged."""
     try:
-        arguments = task.convert_arguments(target.args)
+        arguments = task.convert_arguments(target.args, target.unset or None)
     except BadArguments as fault:
         task_log.log_failure(run, "refused", str(fault), fault=fault.__cause__ or fault)
         raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault

@@ -57,6 +57,7 @@ class Request(TypedDict):
         has_retry_on: the task or call lists the exceptions to retry, so a failure without one is permanent.
         retry_on: the call's own list.
         is_last_attempt: as in the claim.
+        unset: as in the target.
     """
 
     task: str
@@ -71,6 +72,7 @@ class Request(TypedDict):
     has_retry_on: NotRequired[bool]
     retry_on: NotRequired[list[str] | None]
     is_last_attempt: NotRequired[bool | None]
+    unset: NotRequired[dict[str, object] | None]
 
 
 class _Call(NamedTuple):
@@ -138,7 +140,7 @@ def _load(request: Request, run: Run, marker: Path) -> _Call:
     hooks = list(dict.fromkeys([*map(import_object, request["hooks"]), *registered_hooks()]))
     hooks.append(partial(_delete_marker, marker))
     task = signatures({run.task: registered()[run.task]})[run.task]
-    function = task.bind(run, task.convert_arguments(request["args"]))
+    function = task.bind(run, task.convert_arguments(request["args"], request.get("unset")))
     return _Call(function, task.is_async, hooks, task.package)
 
 

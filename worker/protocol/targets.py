@@ -88,12 +88,14 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
         args: its arguments by name, as JSON.
         timeout_ms: how long it may run, milliseconds, or None for no limit.
         retry_on: replaces the task's list of exceptions to retry, such as `OSError` or `requests.Timeout`.
+        unset: written by the Python client: the fields of pydantic models in `args` that the task receives as unset.
     """
 
     task: Name
     args: dict[str, Any] = {}
     timeout_ms: Ordinal | None = None
     retry_on: Annotated[tuple[ClassName, ...], Meta(max_length=64)] | UnsetType = UNSET
+    unset: dict[str, Any] | UnsetType = UNSET
 
 
 class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="remote"):
@@ -164,12 +166,17 @@ _EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
 }
 
 
+UNSET_FIELDS: Final = "task.unset"
+"""The one extension that no run waits for: an older worker gets the call without it."""
+
+
 def supported_extensions() -> frozenset[str]:
     """Return the optional target fields added after 0.1.0 that this build supports, each as `KIND.FIELD`."""
     return frozenset(f"{kind}.{name}" for kind, names in _EXTENSION_FIELDS.items() for name in names)
 
 
 def extensions_of(target: Target) -> frozenset[str]:
-    """Return the optional fields added after 0.1.0 that a target sets, each as `KIND.FIELD`."""
+    """Return the optional fields added after 0.1.0 that a target sets and its worker must support."""
     kind = cast("str", target.__struct_config__.tag)
-    return frozenset(f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)
+    used = (f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)
+    return frozenset(each for each in used if each != UNSET_FIELDS)

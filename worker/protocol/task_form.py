@@ -1,8 +1,9 @@
 """Task signatures as a worker advertises them, so that the owner can validate arguments and choose a version."""
 
+import hashlib
 from typing import Annotated, Final, Literal
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType, json
 
 MAX_PARAMETERS: Final = 100
 MAX_TYPES: Final = 1_000
@@ -21,11 +22,18 @@ class NestedField(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         type: an index into `Parameter.types`; None for any value.
+        default: a digest of its constant default, by which the owner recognizes a repeated submission.
     """
 
     name: Annotated[str, Meta(max_length=1024)]
     type: TypeIndex | None = None
     required: bool = False
+    default: Name | None = None
+
+
+def default_digest(value: object) -> str:
+    """Return `NestedField.default` for a JSON value. The default itself may be long, or a secret."""
+    return hashlib.sha256(json.encode(value, order="deterministic", enc_hook=str)).hexdigest()[:12]
 
 
 class ValueType(Struct, frozen=True, omit_defaults=True):

@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 
 from fencepost.client.application.task_arguments import encode_arguments
 from fencepost.client.application.task_call import TaskCall
+from fencepost.client.application.unset_fields import with_unset_fields
 from fencepost.client.application.values import to_json
 from fencepost.worker.task_policy import exception_names
 
@@ -45,20 +46,21 @@ def to_whole_units(name: str, duration: Duration | None, *, per_second: int = 1)
     return None if duration is None else math.ceil(round(to_seconds(name, duration) * per_second, 6))
 
 
-def with_durations(definition: Mapping[str, object]) -> dict[str, object]:
+def with_durations(definition: Mapping[str, object], *, allow_null: bool = False) -> dict[str, object]:
     """Return a definition in which each duration given as a timedelta or in seconds is a string, such as `60s`.
 
-    Also encodes the arguments of its calls.
+    Also encodes the arguments of its calls. `allow_null` is for a job.
     """
-    return {key: _convert_member(key, value) for key, value in definition.items()}
+    return {key: _convert_member(key, value, allow_null=allow_null) for key, value in definition.items()}
 
 
-def _convert_member(key: str, value: object) -> object:
+def _convert_member(key: str, value: object, *, allow_null: bool = False) -> object:
     if key in _UNITS_PER_SECOND and isinstance(value, timedelta | int | float):
         per_second = _UNITS_PER_SECOND[key]
         return f"{to_whole_units(key, value, per_second=per_second)}{'s' if per_second == 1 else 'ms'}"
     if key == "call" and isinstance(value, Mapping) and isinstance(value.get("args"), Mapping):
-        value = {**value, "args": encode_arguments(str(value.get("task")), value["args"])}
+        call = {**value, "args": encode_arguments(str(value.get("task")), value["args"])}
+        value = with_unset_fields(call, allow_null=allow_null)
     if key in _TABLES and isinstance(value, list | tuple):
         return [_convert_member(key, each) for each in value]
     return with_durations(value) if key in _TABLES and isinstance(value, Mapping) else value

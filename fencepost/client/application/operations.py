@@ -71,6 +71,10 @@ FINISHED: Final = frozenset({"Succeeded", "Failed", "Cancelled", "Quiesced", "Sk
 FIRST_POLL_S: Final = 0.05
 MAX_POLL_S: Final = 2.0
 PAGE_ROWS: Final = 200
+_CONFLICT: Final = (
+    "job {name!r} exists and has a different task, arguments or timeout; it may be the same work, so compare it with"
+    " `job_status` before you submit anything again"
+)
 
 
 class JobOptions(NamedTuple):
@@ -120,13 +124,17 @@ class Operations:
         except Conflict as conflict:
             if conflict.code != "job_conflict":
                 raise
+            # Voters up to 0.4 advise another ID, which would repeat the work if this is the same job.
+            conflict.args = (_CONFLICT.format(name=f"{options.namespace}/{options.id}"),)
             try:
                 job = yield from self.job_status(options.namespace, options.id)
             except Refused:
                 raise conflict from None
             if job.call is not None and call["timeout_ms"] is None and policy_of(call["task"]).timeout:
                 call = {**call, "timeout_ms": job.call.timeout_ms}  # the task's default may have changed since
-            if job.call is None or not equals_json(call, _set_fields(job.call)):
+            if job.call is None or not equals_json(
+                call, _set_fields(msgspec.structs.replace(job.call, unset=msgspec.UNSET))
+            ):
                 raise
         found = {name: getattr(job, name) for name in ("namespace", "id", "state", "run_id", "at")}
         return JobChanged(**found, created=False, again=False)
@@ -148,7 +156,7 @@ class Operations:
             "deadline_s": to_whole_units("deadline", options.deadline),
             "retention_s": to_whole_units("retention", options.retention),
         }
-        encoded = to_json(with_durations(with_task_defaults(without_none(body))))
+        encoded = to_json(with_durations(with_task_defaults(without_none(body)), allow_null=True))
         call = Change(SUBMIT_JOB.path, JobChanged, body=encoded.encode())
         return _logging_warnings(self._change_checking_bytes(call, base64_args, options.key))
 

@@ -26,6 +26,7 @@ from fencepost.client.application.errors import (
     Unavailable,
 )
 from fencepost.client.failover import RELAYED_HEADER, STALE_HEADER, Request, Response, ResponseLost, Steps
+from fencepost.client.older_voters import exchange
 from fencepost.client.results import Result, UnexpectedResponse
 from fencepost.models.calls import Call, Change
 from fencepost.models.common import LOST_RESULT_CODES
@@ -208,8 +209,9 @@ class Retrier:
         """Yield one request for the caller to send; return its response, or None with the reason in `tries`."""
         timeout_s = min(MAX_TRY_S, self._timeout_s / 2, max(tries.deadline_s - self.mono_s(), MIN_LAST_TRY_S))
         call, headers = tries.call, {} if tries.key is None else {"Idempotency-Key": tries.key}
+        request = Request(url, "POST" if call.body else "GET", call.target, headers, call.body, timeout_s)
         try:
-            response = yield Request(url, "POST" if call.body else "GET", call.target, headers, call.body, timeout_s)
+            response = yield from exchange(request)
         except ResponseLost as lost:
             tries.record_loss(f"{url}: {lost}")
             return None

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass, replace
 from enum import Enum, auto
 from functools import lru_cache, partial
 from itertools import product
@@ -27,9 +27,15 @@ if TYPE_CHECKING:
 _BYTES: Final = (bytes, bytearray, memoryview)
 _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
 
+_Fields = Collection[tuple[type, str]]
+"""Fields by model class and name."""
+_NO_FIELDS: Final[_Fields] = ()
+_Encoding = Callable[[_Fields], object]
+"""Flattens one value, with these unset fields too."""
+
 
 class _Defaults(Enum):
-    """Which unset fields of a model are sent although they hold its default. The task then sees them as set."""
+    """Which unset fields of a model the task sees as set, because it could not rebuild the value otherwise."""
 
     NONE = auto()
     TAGS = auto()
@@ -62,38 +68,76 @@ def _encode_argument(task: str, name: str, value: object) -> object:
     decoder = _parameter_decoder(registered().get(task), name)
     if decoder is None:
         has_bytes = any(isinstance(each, _BYTES) and each for each in _parts(value, stop_at=_instance_decoder))
-        return Encoded(value, _flatten_by_class(value, _Defaults.TAGS, text_bytes=False), assumes_base64=has_bytes)
+        by_class = partial(_flatten_by_class, value, _Defaults.TAGS, text_bytes=False)
+        return _with_defaults(Encoded(value, by_class(_NO_FIELDS), assumes_base64=has_bytes), by_class, None)
     refusal: TypeError | None = None
-    invalid: list[object] = []
+    invalid: list[Encoded] = []
     for encoding in _encodings(value, decoder):
         try:
-            flat = encoding()
+            flat = encoding(_NO_FIELDS)
         except TypeError as fault:
             refusal = refusal or fault
             continue
         match _arrives_equal(value, flat, decoder):
             case True:
-                return Encoded(value, flat)
+                return _with_defaults(Encoded(value, flat), encoding, decoder)
             case False:
                 refusal = refusal or would_change(f"argument {name!r} of task {task}")
+            case None if not invalid:
+                invalid.append(_with_defaults(Encoded(value, flat), encoding, None))
             case None:
-                invalid.append(flat)
+                pass
     if refusal is not None:
         raise refusal
-    return Encoded(value, invalid[0])  # the worker refuses it, unless it runs another version of the task
+    return invalid[0]  # the task may need the defaults; if not, the worker refuses it unless it has another version
 
 
-def _encodings(value: object, decoder: "Decoder") -> Iterator[Callable[[], object]]:
+def _with_defaults(encoded: Encoded, encoding: _Encoding, decoder: "Decoder | None") -> Encoded:
+    """Add the unset fields of its models to an encoded argument.
+
+    A default that would not survive validation, such as a `SecretStr` or None for an `int`, stays out.
+    """
+
+    def attempt(also: _Fields) -> object:
+        with suppress(TypeError):
+            flat = encoding(also)
+            return flat if decoder is None or _arrives_equal(encoded.value, flat, decoder) else None
+        return None
+
+    models = filter(is_model, _parts(encoded.value))
+    unset = {(type(each), name): None for each in models for name in _unset_fields(each)}
+    if not unset:
+        return encoded
+    if (flat := attempt(unset.keys())) is None:
+        flat, included = encoded.flat, _NO_FIELDS
+        for each in unset:
+            if (larger := attempt({*included, each})) is not None:
+                flat, included = larger, {*included, each}
+    if encode(flat) == encode(encoded.flat):
+        return encoded
+    is_same = decoder is not None and _read_as_equal(flat, encoded.flat, decoder)
+    return replace(encoded, flat=flat, partial=encoded.flat, has_same_defaults=is_same)
+
+
+def _read_as_equal(one: object, other: object, decoder: "Decoder") -> bool:
+    with suppress(Exception):  # validators are user code
+        first, second = (comparable(decoder.convert(msgspec.json.decode(encode(each)))) for each in (one, other))
+        return first == second
+    return False
+
+
+def _encodings(value: object, decoder: "Decoder") -> Iterator[_Encoding]:
     """Yield the ways to encode a value, the most faithful first."""
     if not decoder.is_pydantic:
-        yield partial(flatten, value)
+        yield lambda _: flatten(value)
         return
     for defaults, text_bytes in product(_Defaults, (True, False)):
         yield partial(_flatten_by_class, value, defaults, text_bytes=text_bytes)
-    yield partial(_flatten_dump, decoder, value, "json", by_alias=True)  # for serializers in the annotation
+    # For serializers in the annotation.
+    yield lambda also: _flatten_dump(decoder, _with_fields_to_send(value, _Defaults.NONE, also), "json", by_alias=True)
 
 
-def _flatten_by_class(value: object, defaults: _Defaults, *, text_bytes: bool) -> object:
+def _flatten_by_class(value: object, defaults: _Defaults, also: _Fields, *, text_bytes: bool) -> object:
     """Flatten a value, using pydantic for instances of classes that need it. Other bytes are UTF-8 or Base64."""
 
     def override(part: object) -> object:
@@ -106,18 +150,18 @@ def _flatten_by_class(value: object, defaults: _Defaults, *, text_bytes: bool) -
                     " without pydantic types, or send Base64 in a str"
                 ) from None
         decoder = _instance_decoder(part)
-        return NotImplemented if decoder is None else _flatten_instance(part, decoder, defaults)
+        return NotImplemented if decoder is None else _flatten_instance(part, decoder, defaults, also)
 
     return flatten(value, override)
 
 
-def _flatten_instance(value: object, decoder: "Decoder", defaults: _Defaults) -> object:
+def _flatten_instance(value: object, decoder: "Decoder", defaults: _Defaults, also: _Fields) -> object:
     """Return the first dump from which pydantic rebuilds an instance; raise TypeError if there is none."""
     levels = [each for each in _Defaults if each.value >= defaults.value]
     # Python mode keeps sets and decimals, which can then be sorted and compared.
     for level, by_alias, mode in product(levels, (True, False), ("python", "json")):
         with suppress(TypeError, ValueError):
-            flat = _flatten_dump(decoder, _with_fields_to_send(value, level), mode, by_alias=by_alias)
+            flat = _flatten_dump(decoder, _with_fields_to_send(value, level, also), mode, by_alias=by_alias)
             if _arrives_equal(value, flat, decoder):
                 return flat
     raise would_change(type(value).__name__)
@@ -131,29 +175,41 @@ def _flatten_dump(decoder: "Decoder", value: Any, mode: str, *, by_alias: bool) 
     raise would_change(type(value).__name__)
 
 
-def _with_fields_to_send(value: object, defaults: _Defaults) -> object:
+def _with_fields_to_send(value: object, defaults: _Defaults, also: _Fields) -> object:
     """Return a value, or a copy in whose models the unset fields that must be sent are marked as set."""
-    if not any(_unset_fields_to_send(each, defaults) for each in _parts(value) if is_model(each)):
+    if not any(_unset_fields_to_send(each, defaults, also) for each in _parts(value) if is_model(each)):
         return value
-    copied = deepcopy(value)
+    # Private attributes are not sent, and may hold what cannot be copied, such as a lock.
+    private = (
+        each for model in filter(is_model, _parts(value)) for each in (model.__pydantic_private__ or {}).values()
+    )
+    copied = deepcopy(value, {id(each): each for each in private if not any(map(is_model, _parts(each)))})
     for each in filter(is_model, _parts(copied)):
-        each.model_fields_set.update(_unset_fields_to_send(each, defaults))
+        each.model_fields_set.update(_unset_fields_to_send(each, defaults, also))
     return copied
 
 
-def _unset_fields_to_send(model: Any, defaults: _Defaults) -> list[str]:
-    """Return the unset fields that `defaults` selects, and those that the worker's default may not equal."""
+def _unset_fields(model: Any) -> dict[str, Any]:
+    return {name: field for name, field in type(model).model_fields.items() if name not in model.model_fields_set}
+
+
+def _unset_fields_to_send(model: Any, defaults: _Defaults, also: _Fields) -> list[str]:
+    """Return the unset fields that `defaults` or `also` selects, and those that are computed or were changed."""
 
     def is_sent(name: str, field: Any) -> bool:
-        is_tag = get_origin(field.annotation) is Literal and len(get_args(field.annotation)) == 1
-        if defaults is _Defaults.ALL or (defaults is _Defaults.TAGS and is_tag):
+        if defaults is _Defaults.ALL or (type(model), name) in also:
+            return True
+        if (
+            defaults is _Defaults.TAGS
+            and get_origin(field.annotation) is Literal
+            and not get_args(field.annotation)[1:]
+        ):
             return True
         if field.default_factory is None:
             return bool(getattr(model, name, field.default) != field.default)
         return field.default_factory not in _EMPTY_FACTORIES or bool(getattr(model, name, None))
 
-    unset = (each for each in type(model).model_fields.items() if each[0] not in model.model_fields_set)
-    return [name for name, field in unset if is_sent(name, field)]
+    return [name for name, field in _unset_fields(model).items() if is_sent(name, field)]
 
 
 def _arrives_equal(value: object, flat: object, decoder: "Decoder") -> bool | None:

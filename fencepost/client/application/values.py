@@ -45,11 +45,15 @@ class Encoded:
 
     Attributes:
         assumes_base64: it has bytes as Base64, although it is not known how the task reads them.
+        partial: `flat` without the unset fields of its models, as release 0.4 sent it; None if that is no different.
+        has_same_defaults: the task, which this process has imported, reads `partial` and `flat` as equal values.
     """
 
     value: object
     flat: object
     assumes_base64: bool = False
+    partial: object = None
+    has_same_defaults: bool = False
 
 
 def to_json(value: object) -> str:
@@ -68,13 +72,19 @@ def to_json(value: object) -> str:
 def equals_json(value: object, stored: object) -> bool:
     """Return whether decoded JSON stands for a value equal to `value`. Strings must match exactly.
 
-    An `Encoded` argument also equals the JSON that releases up to 0.3 sent for it.
+    An `Encoded` argument also equals the JSON that releases up to 0.3, and that release 0.4, sent for it.
     """
-    if _equals(flatten(value), stored):
+
+    def as_in_0_3(part: object) -> object:
+        return flatten(part.value) if isinstance(part, Encoded) else NotImplemented
+
+    def as_in_0_4(part: object) -> object:
+        return part.partial if isinstance(part, Encoded) and part.partial is not None else NotImplemented
+
+    if _equals(flatten(value), stored) or _equals(flatten(value, as_in_0_4), stored):
         return True
     with suppress(TypeError):
-        earlier = flatten(value, lambda part: flatten(part.value) if isinstance(part, Encoded) else NotImplemented)
-        return _equals(earlier, stored)
+        return _equals(flatten(value, as_in_0_3), stored)
     return False
 
 

@@ -16,10 +16,12 @@ from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt_commands import Denied, Granted, Moved, PermitExists
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, next_attempt_number
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import fencing_token
-from fencepost.worker.protocol import Binding
+from fencepost.worker.protocol import Binding, TaskTarget
 from fencepost.worker.protocol.frozen_target import target_digest
+from fencepost.worker.protocol.unset_fields import for_older_release
 
 NO_SUCH_RUN = "no_such_run"
 
@@ -73,7 +75,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         epoch=commit.head.epoch,
         generation=commit.head.generation,
         pool=run.pool,
-        digest=run.digest if notification is None else target_digest(notification),
+        digest=_digest_for(commit, run, op) if notification is None else target_digest(notification),
         authorities=frozenset(op.authorities),
         namespace=run.namespace,
         namespaces=_optional_set(op.namespaces),
@@ -103,6 +105,12 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     fact = None if commit.has(Feature.STORED_FACTS) else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
     write_transition(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))
     return OpResult("claimed")
+
+
+def _digest_for(commit: Commit, run: Run, op: ClaimOp) -> str:
+    """Return the digest of the target that the claim's worker will get."""
+    target = queries.verified_target(commit.tables, run.digest) if op.without_unset else None
+    return target_digest(for_older_release(target)) if isinstance(target, TaskTarget) else run.digest
 
 
 def admit(commit: Commit, op: AdmitOp) -> OpResult:

@@ -25,6 +25,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
         namespaces: the credential's namespaces; None for all.
         notification: required for the first claim of a notification, from cluster version 2.
         host: the worker's host, if the work will run there.
+        without_unset: the worker is too old for the call's `unset`, so the attempt is bound to the call without it.
     """
 
     run_id: str
@@ -36,6 +37,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
     namespaces: tuple[str, ...] | None = None
     notification: RenderedNotification | UnsetType = UNSET
     host: str | UnsetType = UNSET
+    without_unset: bool | UnsetType = UNSET
 
 
 class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):

@@ -145,3 +145,5 @@ class Feature(Enum):
     """A failure that `retry_on` excluded is recorded differently from a `PermanentError`."""
     CREATION_REVISIONS = 5
     """A run records the revision that created it."""
+    UNSET_FIELDS = 5
+    """A call marks the fields of its pydantic models that are unset."""

@@ -99,6 +99,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     **{(report, "host"): Feature.HOSTS for report in get_args(AnyReport)},
     (Finish, "retry_in_ms"): Feature.TASK_RETRIES,
     (TaskTarget, "retry_on"): Feature.TASK_RETRIES,
+    (TaskTarget, "unset"): Feature.UNSET_FIELDS,
+    (ClaimOp, "without_unset"): Feature.UNSET_FIELDS,
     (Retry, "jitter_ms"): Feature.TASK_RETRIES,
     (ConfirmStopped, "in_flight"): Feature.WORK_IN_FLIGHT,
     (Quiet, "in_flight"): Feature.WORK_IN_FLIGHT,

@@ -71,6 +71,7 @@ class Change:
         join_fields: derives further fields of the response from the owner's configuration, before the commit.
         result_fields: derives further fields of the answer from the committed result.
         warnings: derives warnings about the workers from the committed result.
+        review_refusal: returns the result to answer with if the state machine refuses the change.
     """
 
     build: Callable[[Operation, NewId], Op]
@@ -78,6 +79,7 @@ class Change:
     join_fields: Callable[[JoinConfig], Mapping[str, object]] = lambda _: {}
     result_fields: Callable[[Mapping[str, Any]], Mapping[str, object]] = lambda _: {}
     warnings: Callable[[Mapping[str, Any], Fleet], list[str]] | None = None
+    review_refusal: Callable[[sqlite3.Connection, OpResult, Fleet], OpResult] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -255,6 +255,8 @@ class Management:
             log.warning("change outcome unknown")
             raise outcome_unknown("Leadership was lost while the change was pending") from error
         log.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
+        if result.kind == "refused" and (review := change.review_refusal) is not None:
+            result = await self.node.read(lambda db: review(db, result, self.owner.fleet()))
         fields = {**change.extra_fields, **change.result_fields(result.detail), **join_fields}
         if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
             fields["warnings"] = warnings

@@ -38,6 +38,7 @@ from fencepost.worker.protocol.kinds import TARGET_KEYS, TARGET_KINDS, kind_of
 from fencepost.worker.protocol.login_sessions import login_session_warning
 from fencepost.worker.protocol.pod_rules import first_violation, probe_warning
 from fencepost.worker.protocol.targets import PodTarget
+from fencepost.worker.protocol.unset_fields import is_valid_leaf, leaves
 
 MAX_ARGUMENT_DEPTH: Final = 32
 RESERVED_ENV_PREFIX: Final = "FENCEPOST_"
@@ -161,6 +162,10 @@ def check_call(call: TaskTarget, *, allow_null: bool = False) -> None:
     """Raise InvalidDefinition for an excessive timeout or unstorable arguments. The task's signature is not checked."""
     _check_timeout("call", call.timeout_ms)
     _check_argument(call.args, MAX_ARGUMENT_DEPTH, allow_null=allow_null)
+    if call.unset is not msgspec.UNSET:
+        _check_argument(call.unset, MAX_ARGUMENT_DEPTH, ("call", "unset"))
+        if not all(is_valid_leaf(leaf) for _, leaf in leaves(call.unset)):
+            raise InvalidDefinition(("call", "unset"), "is not as the Python client writes it; remove it")
     if len(msgspec.msgpack.encode(call)) > MAX_TARGET_BYTES:
         raise InvalidDefinition(("call", "args"), f"they are longer than {MAX_TARGET_BYTES} bytes; put them in a file")
 

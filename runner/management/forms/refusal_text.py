@@ -75,7 +75,9 @@ _ADVICE: Final = {
     "job_already_due": Advice("the job is already due, so it may have started", "see {}", "fencepost job show NS/ID"),
     "job_cancelled": Advice("the job was cancelled", "submit it again with another id"),
     "job_conflict": Advice(
-        "a job with this id exists and has a different task, arguments, timeout or webhook", "use another id"
+        "a job with this id exists and has a different task, arguments, timeout or webhook",
+        "it may be the same work, so compare it with {} before you submit anything again",
+        "fencepost job show NS/ID",
     ),
     "job_due_later": Advice(
         "a job can only be postponed, and this time is before its due time",

@@ -27,7 +27,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult | None:
     """Create the first attempt of a run that holds its overlap slot or needs none."""
     cache, head = commit.cache, commit.head
     run = cache.run(op.run_id)
-    if run is None or not _is_ready(commit, run) or not _may_claim(commit, run, op):
+    if run is None or op.without_unset or not _is_ready(commit, run) or not _may_claim(commit, run, op):
         return None
     assert head.owner is not None, "see `applies_to`"
     attempt = Attempt(

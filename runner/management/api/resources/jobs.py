@@ -21,6 +21,7 @@ from fencepost.models.jobs import (
 )
 from fencepost.models.queries import GET_JOB, LIST_JOBS, JobQuery, JobsQuery, SubmitQuery
 from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
 from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs
@@ -41,6 +42,7 @@ from fencepost.runner.management.api.request_kinds import (
     Read,
 )
 from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.api.same_job import find_same_job
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, check_reschedule, job_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
@@ -66,11 +68,21 @@ def post_job(request: Request) -> ParsedRequest:
     change = Change(
         lambda operation, new_id: SubmitJob(operation, replace(spec, schedule_id=new_id()), delay_ms, bounded),
         warnings=partial(_submission_warnings, spec, body),
+        review_refusal=partial(review_conflict, spec),
     )
     if options.base64_args is None:
         return change
     check = partial(_unless_misread, change=change, spec=spec, base64_args=options.base64_args.split(","))
     return DeferredChange(lambda _: Read(check, needs_fleet=True), retry=lambda _: change)
+
+
+def review_conflict(spec: ScheduleSpec, db: sqlite3.Connection, refusal: OpResult, fleet: Fleet) -> OpResult:
+    """Answer a submission with the existing job if the two differ only in omitted defaults."""
+    if refusal.reason != "job_conflict" or (job := find_same_job(db, spec, fleet)) is None:
+        return refusal
+    form = job_form(db, queries.head(db).cluster_id, job)
+    found = {name: getattr(form, name) for name in ("namespace", "id", "at", "state", "run_id")}
+    return OpResult("done", detail={**found, "created": False}, again=refusal.again)
 
 
 def _unless_misread(

@@ -145,7 +145,7 @@ def assert_round_trip(kind, value, *, has_task=True):
     task, call = signatures({"work": work})["work"], submitted(value, work if has_task else None)
     assert first_argument_error(call, task.form) is None
     assert fit_arguments(call.args, task.form) == (Fit(doubtful=1) if kind is Any else EXACT)
-    received = task.convert_arguments(call.args)["value"]
+    received = task.convert_arguments(call.args, call.unset or None)["value"]
     assert (type(received), received) == (type(value), value)
     with patch.dict(registry._tasks, {"work": work} if has_task else {}, clear=True):
         assert equals_json(encode_arguments("work", {"value": value}), call.args)
@@ -265,7 +265,7 @@ def test_examples_round_trip(kind, value, has_task):
 
 
 @pytest.mark.parametrize("has_task", [True, False])
-def test_unset_fields_stay_unset_unless_their_default_may_differ(has_task):
+def test_unset_fields_stay_unset_unless_they_are_computed_or_changed(has_task):
     value = [Patch(a=2)]
     value[0].tags.append("x")
     (received,) = assert_round_trip(list[Patch], value, has_task=has_task)
