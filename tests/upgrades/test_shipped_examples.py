@@ -1,0 +1,383 @@
+"""The tutorials and Python examples of release 0.4.0 keep their effects and exit codes.
+
+The gate runs them on the current build. The host tier runs the same assertions on the release's own build, which shows
+that the expected values are the release's. Only what a page leaves to its reader is added here.
+"""
+
+import base64
+import json
+import re
+import shutil
+import signal
+import sqlite3
+from contextlib import closing
+from functools import partial
+
+import pytest
+
+from tests.support.processes import ROOT, Cluster, free_base_port, wait_for
+from tests.support.receiver import write_secret
+from tests.support.releases import release_build
+from tests.upgrades.shipped import Shipped, Terminal, pages_with_python, write
+
+pytestmark = [pytest.mark.host, pytest.mark.processes]
+
+RELEASE = "0.4.0"
+shipped = partial(Shipped, RELEASE)
+
+EFFECT = """
+def effect(text):
+    with open("effects", "a") as file:
+        print(text, file=file)
+"""
+MANAGE = """
+import os, sys
+from django.core.management import execute_from_command_line
+
+os.environ["DJANGO_SETTINGS_MODULE"] = "settings"
+execute_from_command_line(sys.argv)
+"""
+SETTINGS = """
+SECRET_KEY = "test"
+INSTALLED_APPS = ["django.contrib.sessions", "shop"]
+DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
+"""
+
+
+@pytest.fixture(params=[pytest.param("current", marks=pytest.mark.gate), RELEASE])
+def build(request):
+    return ROOT if request.param == "current" else release_build(RELEASE)
+
+
+@pytest.fixture
+def cluster(tmp_path, build):
+    """A running voter. Its directory is the reader's: it has `worker.toml`, and the operator's `app.toml`."""
+    cluster = Cluster(tmp_path, voters=1, init_with=build)
+    shutil.copy(cluster.dir / "operator.toml", cluster.dir / "app.toml")
+    config = cluster.dir / "worker.toml"
+    config.write_text(f'networks = ["127.0.0.0/8"]\n{config.read_text()}')
+    try:
+        cluster.start("node1", program=build)
+        cluster.wait_for_owner()
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@pytest.fixture
+def terminal(cluster, build):
+    return Terminal(cluster.dir, build, FENCEPOST_CONFIG=str(cluster.dir / "operator.toml"))
+
+
+def effects(terminal, name="effects"):
+    path = terminal.folder / name
+    return path.read_text().splitlines() if path.exists() else []
+
+
+def run_job(terminal, task, **options):
+    """Submit a job and return its final state."""
+    submit = f"fencepost.Client.from_config('app.toml').submit({task!r}, namespace='shop', id={task!r}, **{options!r})"
+    return terminal.run(f'python -c "import fencepost; print({submit}.wait(60).state)"').strip()
+
+
+def sql(terminal, statement):
+    with closing(sqlite3.connect(terminal.folder / "db")) as db, db:
+        return db.execute(statement).fetchall()
+
+
+@pytest.mark.gate
+def test_every_guide_with_a_python_example_is_run_here():
+    named = set(re.findall(r'shipped\("(.*?)"\)', (ROOT / "tests/upgrades/test_shipped_examples.py").read_text()))
+    assert set() < pages_with_python(RELEASE, "README.md", "docs/start", "docs/jobs", "docs/operate") <= named
+
+
+def test_the_readme(tmp_path, build):
+    shipped("README.md").write_files(tmp_path)
+    terminal = Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    assert "1 passed" in terminal.run("pytest -W error")
+    assert "billing/payout" in terminal.run("fencepost validate --tasks jobs")
+
+
+def test_the_quickstart(tmp_path, build):
+    page, terminal = shipped("docs/start/quickstart.md"), Terminal(tmp_path, build)
+    page.write_files(tmp_path)
+    start, trigger, runs, logs, *others = page.commands
+    with terminal.background(start, until="demo/hello created") as output:
+        assert re.search(r"(?m)^hello at 20\d\d-", terminal.run(trigger))
+        assert "Succeeded" in terminal.run(runs)
+        terminal.run(logs)
+        assert len([terminal.run(line) for line in others]) == 3
+        schedules = tmp_path / "schedules.toml"
+        schedules.write_text(schedules.read_text().replace('every = "15s"', 'cron = "* * * * *"'))
+        wait_for("the reload", lambda: "demo/hello changed" in output.read_text())
+        (schedule,) = json.loads(terminal.run("fencepost show demo/hello --json"))["schedules"]
+        assert schedule["cron"] == "* * * * *"
+
+
+def test_the_python_tutorial(tmp_path, build):
+    page, terminal = shipped("docs/start/python.md"), Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    page.write_files(tmp_path)
+    start, trigger, order, show = page.commands
+    with terminal.background(start, until="shop/report created") as output:
+        terminal.run(trigger)
+        assert [terminal.run(order) for _ in range(2)] == ["Succeeded\n"] * 2
+        attempts = json.loads(terminal.run(f"{show} --json"))["attempts"]
+        assert [attempt["state"] for attempt in attempts] == ["Failed", "Succeeded"]
+    assert "sales of the last 7 days" in output.read_text()
+    assert output.read_text().count("charged order 42") == 1
+    assert "2 passed" in terminal.run("pytest -W error")
+
+
+def test_the_shop(terminal):
+    write(terminal.folder / "shop.py", shipped("examples/shop.py").text)
+    with terminal.background("python shop.py work worker.toml"):
+        assert terminal.run("python shop.py order app.toml 41") == "Order-41: Scheduled\n"
+        assert terminal.run("python shop.py cancel app.toml 41") == "Order-41: Cancelled\n"
+        for options in ("--delay 0.1 --wait", ""):
+            assert terminal.run(f"python shop.py order app.toml 42 {options}") == "Order-42: Succeeded\n"
+        terminal.run("python shop.py cancel app.toml 42", exit_code=1)
+    assert [line.split()[:2] for line in effects(terminal, "charges.log")] == [["order", "42"]]
+
+
+BILLING = f"""
+import fencepost
+{EFFECT}
+@fencepost.task("billing.report")
+def report():
+    effect("report")
+
+@fencepost.task("billing.charge")
+def charge(run, order: int):
+    effect(f"charge {{order}}")
+    if run.attempt == 1:
+        raise ConnectionError
+
+fencepost.schedule("billing/yearly", fencepost.call(report), every="365d")
+"""
+
+
+def test_scheduling_from_python(cluster, terminal):
+    page = shipped("docs/jobs/schedule-from-python.md")
+    write(terminal.folder / "billing.py", BILLING)
+    fails = 'client.submit("billing.charge", namespace="shop", id="Order-1", args={"order": 1}).wait(60)\n'
+    waits = "print([client.job(each.id, namespace='shop').wait(60).state for each in failed])\n"
+    submit, postpone, manage = page.python
+    program = ("import fencepost\nfrom datetime import timedelta\n", submit, fails, postpone, waits, manage)
+    write(terminal.folder / "program.py", "".join(program))
+    cluster.apply('[[schedule]]\nnamespace = "billing"\nname = "retired"\nevery = "365d"\ncall.task = "billing.report"')
+    with terminal.background("fencepost worker --config worker.toml --tasks billing", stop=signal.SIGTERM):
+        assert terminal.run("python program.py") == "['Succeeded']\nSucceeded\n"
+        validate, preview, deploy = page.commands
+        terminal.run(validate)
+        assert "billing/retired" in terminal.run(preview, exit_code=10)
+        terminal.run(deploy)
+    assert effects(terminal)[:3] == ["charge 1", "charge 1", "report"]
+    assert cluster.json("job", "show", "shop/Order-42")["state"] == "Scheduled"
+    assert {(each["namespace"], each["name"], each["enabled"]) for each in cluster.json("schedules")} == {
+        ("billing", "yearly", True),
+        ("reports", "daily", False),
+    }
+
+
+PAYOUTS = """
+client = fencepost.testing.Client()
+for closed, busy in ((True, False), (False, True), (False, False)):
+    account_is_closed, bank_is_busy = (lambda: closed), (lambda: busy)
+    start = client.now
+    done = client.submit(fencepost.call(payout), namespace="shop", id=f"{closed}-{busy}").wait()
+    print(done.state, done.reason, len(client.get_run(done.run_id).attempts), (client.now - start).seconds // 60)
+"""
+
+
+def test_retries(tmp_path, build):
+    task, _ = shipped("docs/jobs/retries-and-timeouts.md").python  # the other is one line of prose
+    write(tmp_path / "payouts.py", f"import fencepost\n{task}{PAYOUTS}")
+    outcomes = Terminal(tmp_path, build).run("python payouts.py").splitlines()
+    assert outcomes == ["Failed permanent 1 0", "Failed raised 5 8", "Succeeded None 1 0"]
+
+
+OBSERVED = f"""
+import fencepost
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import ConsoleSpanExporter, SimpleSpanProcessor
+{EFFECT}
+trace.set_tracer_provider(provider := TracerProvider())
+exporter = ConsoleSpanExporter(out=open("spans", "a"), formatter=lambda span: span.name + "\\n")
+provider.add_span_processor(SimpleSpanProcessor(exporter))
+
+@fencepost.task("shop.ping")
+def ping():
+    effect(sentry_sdk.get_isolation_scope()._tags["task"])
+"""
+
+
+@pytest.mark.parametrize(
+    ("server", "exit_code"),
+    [("uvicorn with_fastapi:app --port 0", -signal.SIGTERM), ("gunicorn --bind 127.0.0.1:0 wsgi:app", 0)],
+    ids=["uvicorn", "gunicorn"],
+)
+def test_an_embedded_worker(terminal, server, exit_code):
+    page = shipped("docs/jobs/embed-a-worker.md")
+    page.write_files(terminal.folder)
+    (terminal.folder / ".fencepost").symlink_to(".")
+    write(terminal.folder / "jobs.py", "".join((OBSERVED, *page.python[2:])))
+    write(terminal.folder / "wsgi.py", "import jobs\ndef app(environ, start_response): pass\n")
+    terminal.env |= {"SENTRY_DSN": "", "HOME": str(terminal.folder)}
+    with terminal.background(server, stop=signal.SIGTERM, exit_code=exit_code):
+        assert run_job(terminal, "shop.ping") == "Succeeded"
+    assert effects(terminal) == effects(terminal, "spans") == ["shop.ping"]
+
+
+def test_a_deployed_application(terminal):
+    shipped("docs/jobs/deploy-an-application.md").write_files(terminal.folder)
+    write(terminal.folder / "tasks.py", f"{EFFECT}\nsend, unsent_invoices = effect, lambda: ['A-1', 'A-2']\n")
+    app = terminal.folder / "app.py"  # it names a directory and a port of its container
+    app.write_text(
+        app.read_text().replace("/etc/fencepost-worker/", "").replace("run_app(app", "run_app(app, path='s'")
+    )
+    with terminal.background("python app.py", stop=signal.SIGTERM):
+        assert run_job(terminal, "shop.send-invoices") == "Succeeded"
+    assert effects(terminal) == ["A-1", "A-2"]
+
+
+def write_django_project(folder):
+    write(folder / "manage.py", MANAGE)
+    write(folder / "settings.py", SETTINGS)
+    write(folder / "shop" / "__init__.py", "")
+    shipped("docs/jobs/django.md").write_files(folder)
+
+
+def test_django(terminal):
+    write_django_project(terminal.folder)
+    page = shipped("docs/jobs/django.md")
+    deploy, validate, worker = (f"python {line}" for line in re.findall(r"`(manage\.py .*?)`", page.text))
+    for line in ("python manage.py migrate", validate, deploy):
+        terminal.run(line)
+    sql(terminal, "INSERT INTO django_session VALUES ('expired', '', '2020-01-01'), ('valid', '', '2999-01-01')")
+    with terminal.background(worker, stop=signal.SIGTERM):
+        terminal.run(page.commands[-1])
+    assert sql(terminal, "SELECT session_key FROM django_session") == [("valid",)]
+
+
+ORDERS = """
+from datetime import timedelta
+from shop import orders, outbox
+
+charged, cancelled = orders.place_order(timedelta(0)), orders.place_order(timedelta(0))
+print(outbox.cancel_charge(cancelled.pk))
+"""
+
+
+def test_the_transactional_outbox(cluster, terminal):
+    write_django_project(terminal.folder)
+    page = shipped("docs/jobs/transactional-outbox.md")
+    page.write_files(terminal.folder)
+    write(terminal.folder / "shop" / "models.py", "class Order(models.Model):\n    pass\n")
+    write(terminal.folder / "shop" / "payments.py", f"{EFFECT}\ncharge = effect\n")
+    write(terminal.folder / "orders.py", ORDERS)
+    issue, *others = page.commands
+    for line in (f"{issue} --url http://127.0.0.1:{cluster.base + 201}", *others):
+        terminal.run(line)
+    assert terminal.run("python manage.py shell -v 0 -c 'import orders'") == "True\n"
+    with terminal.background("python manage.py fencepost_worker --config worker.toml", stop=signal.SIGTERM):
+        terminal.run("fencepost trigger shop/sweep --wait --overlap allow")
+        wait_for("both jobs", lambda: [job["state"] for job in cluster.json("jobs")] == ["Succeeded"] * 2)
+    assert (effects(terminal), sql(terminal, "SELECT state FROM shop_charge ORDER BY order_id")) == (
+        ["1"],
+        [("charged",), ("cancelled",)],
+    )
+
+
+CELERY = """
+from celery import Celery
+
+app = Celery(broker="filesystem://")
+app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out": "queue"}
+"""
+
+
+def test_celery(cluster, terminal):
+    page = shipped("docs/jobs/celery.md")
+    page.write_files(terminal.folder)
+    write(terminal.folder / "shop" / "celery.py", CELERY)
+    write(terminal.folder / "shop" / "tasks.py", "from shop.celery import app\n@app.task\ndef expire_carts(days): pass")
+    (terminal.folder / "queue").mkdir()
+    worker, deploy = page.commands
+    with terminal.background(worker, stop=signal.SIGTERM):
+        terminal.run(deploy)
+        terminal.run("fencepost trigger shop/expire-carts --wait --overlap allow")
+    succeeded = {run["run_id"] for run in cluster.runs("--state", "Succeeded")}
+    messages = [json.loads(path.read_text()) for path in (terminal.folder / "queue").iterdir()]
+    assert sorted(each["headers"]["id"] for each in messages) == sorted(succeeded)
+    assert {(each["headers"]["task"], each["headers"]["kwargsrepr"]) for each in messages} == {
+        ("shop.tasks.expire_carts", "{'days': 30}")
+    }
+
+
+SECRET = "whsec_" + base64.b64encode(bytes(range(32))).decode()
+RECEIVER = """
+import sqlite3, sys
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.send_response(receive(self.rfile.read(int(self.headers["Content-Length"])), self.headers, db))
+        self.end_headers()
+
+SECRETS, db = [sys.argv[2]], sqlite3.connect("db")
+server = HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler)
+print("listening")
+server.serve_forever()
+"""
+CALLS_A_SERVICE = """
+[[endpoint]]
+namespace = "demo"
+name = "service"
+url = "http://127.0.0.1:{port}/jobs"
+{settings}
+
+[[schedule]]
+namespace = "demo"
+name = "call"
+manual = true
+{kind} = {{ endpoint = "service" }}
+"""
+
+
+def test_a_webhook_receiver(cluster, terminal, build):
+    page, port = shipped("docs/jobs/receive-webhooks.md"), free_base_port(1) + 1
+    write(terminal.folder / "receiver.py", page.python[0] + RECEIVER)
+    for statement in (re.search("CREATE TABLE .*", page.text)[0], "CREATE TABLE booking (n)"):
+        sql(terminal, statement)
+    write_secret(cluster.dir, "key", SECRET)
+    cluster.apply(CALLS_A_SERVICE.format(port=port, settings='sign_with = ["key"]', kind="webhook"))
+    cluster.start("worker", program=build)
+    server = f"python receiver.py {port} {SECRET}"
+    with terminal.background(server, until="listening", stop=signal.SIGTERM, exit_code=-signal.SIGTERM):
+        terminal.run("fencepost trigger demo/call --wait")
+        terminal.run(f"fencepost redeliver {cluster.runs()[0]['run_id']} --delivered")
+        wait_for("the repeat", lambda: [each["state"] for each in cluster.runs()[0]["attempts"]] == ["Succeeded"] * 2)
+    assert sql(terminal, "SELECT n FROM booking") == [(1,)]
+
+
+def test_the_remote_engine(cluster, terminal, build):
+    port = free_base_port(1) + 1
+    write(terminal.folder / "remote_engine.py", shipped("examples/remote_engine.py").text)
+    write_secret(cluster.dir, "engine", "Bearer token")
+    settings = 'sign_with = []\nheaders.Authorization = { secret = "engine" }'
+    cluster.apply(CALLS_A_SERVICE.format(port=port, settings=settings, kind="remote"))
+    cluster.start("worker", program=build)
+    terminal.env |= {"ENGINE_TOKEN": "token", "DATABASE": "db", "PORT": str(port)}
+    with terminal.background("python remote_engine.py", until="Running on"):
+        terminal.run("fencepost trigger demo/call --wait")
+    assert sql(terminal, "SELECT state FROM job") == [("succeeded",)]
+
+
+def test_reading_a_backup_without_fencepost(cluster, terminal):
+    write(terminal.folder / "read.py", shipped("docs/operate/backup.md").python[0])
+    cluster.apply('[[schedule]]\nnamespace = "ops"\nname = "nightly"\nmanual = true\ncommand.argv = ["true"]')
+    terminal.run("fencepost backup --into backups")
+    (backup,) = (terminal.folder / "backups").iterdir()
+    assert "nightly" in terminal.run(f"python read.py {backup}")
