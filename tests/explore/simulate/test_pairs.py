@@ -68,7 +68,6 @@ TAKES_EFFECT_AFTER = {
 CHANGES_NOTHING = {"submit again"}
 
 VERSION_4_DEFECTS = {
-    ("timed out, but complete", "rerun"): "rule 1: repeated a reported success without its override",
     ("attested, but complete", "rerun", "freeze"): "rule 1: repeated a reported success without its override",
     ("failed, clock behind", "clock rewind", "rerun all"): "rule 3: a run holds its slot until a rewound time",
     ("running, with a dependant, rewound",): "rule 3: a run holds its slot until a rewound time",
@@ -76,6 +75,9 @@ VERSION_4_DEFECTS = {
 }
 
 SAMPLE = [
+    ("timed out, but complete", "rerun all", "rerun"),
+    ("failed outside retry_on", "rerun all"),
+    ("failed permanently", "rerun all"),
     ("succeeded", "rerun --succeeded", REPORT, "rerun"),
     ("unknown, but complete", "cancel", REPORT, "rerun"),
     ("awaiting a retry", "pause --hold", "restore"),

@@ -53,11 +53,12 @@ class Operator:
         listing: taken just before the current action.
     """
 
-    def __init__(self, scenario, *, uses_python, timeout_s=None, has_dependant=False):
+    def __init__(self, scenario, *, uses_python, timeout_s=None, has_dependant=False, policies=None):
         self._scenario, self._oracle, self._cluster = scenario, scenario.oracle, scenario.cluster
         self._command, self._call = scenario.interfaces.command, scenario.interfaces.call
         self.uses_python, self._timeout_s, self.has_dependant = uses_python, timeout_s, has_dependant
         self._releases, self._jobs, self.listing = [Release()], 1, None
+        self._policies = {"cron": f"*/{PERIOD_S // 60} * * * *"} | (policies or {})
 
     @property
     def _schedule(self):
@@ -80,7 +81,7 @@ class Operator:
     def _declarations(self, release):
         found = {"report": self._settings("report", 1) | {"manual": True}}
         if release.name is not None:
-            found[release.name] = self._settings(SCHEDULE, release.version) | {"cron": f"*/{PERIOD_S // 60} * * * *"}
+            found[release.name] = self._settings(SCHEDULE, release.version) | self._policies
             if self.has_dependant:
                 found[DEPENDANT] = self._settings(DEPENDANT, release.version) | {"after": release.name}
         return found

@@ -1,6 +1,7 @@
 """The real CLI commands and Python client, connected to a simulated cluster. Both block, so they run in a thread."""
 
 import asyncio
+import logging
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache
@@ -18,7 +19,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.commands import parser
-from fencepost.errors import Exit, Failure
+from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.process import task_modules
 from tests.explore.simulate.jobs.work import SteppedThread
 
@@ -98,7 +99,7 @@ class Interfaces:
 
         printers = {"write": write, "write_error": self._print, "warn": self._print}
         shell = Shell(lambda: client, **printers, now_ms=clock.wall_ms, confirm=lambda _: True, sleep=self._sleep)
-        outcome = await self._in_thread(lambda: arguments.do(arguments, shell), Failure)
+        outcome = await self._in_thread(lambda: arguments.do(arguments, shell), (Failure, Uncertain))
         if outcome.value is Exit.DONE:
             self.used.add(" ".join(("fencepost", *argv[: 2 if "action" in arguments else 1])))
         return Outcome(outcome.value is Exit.DONE, values[-1])
@@ -109,19 +110,21 @@ class Interfaces:
         subject = self._client.job(job_id, namespace=namespace) if job else self._client
         name = f"{'Job' if job else 'Client'}.{method}"
         self._note(f">>> {name} {job or ''} {args} {options}")
-        outcome = await self._in_thread(lambda: getattr(subject, method)(*args, **options), fencepost.NotDone)
+        errors = (fencepost.NotDone, fencepost.OutcomeUnknown)
+        with patch.object(logging.getLogger("fencepost.client"), "disabled", new=True):
+            outcome = await self._in_thread(lambda: getattr(subject, method)(*args, **options), errors)
         if outcome.succeeded:
             self._print(repr(outcome.value))
             self.used.add(name)
         return outcome
 
-    async def _in_thread(self, function, refusal):
+    async def _in_thread(self, function, errors):
         done = asyncio.get_running_loop().create_future()
 
         def run():
             try:
                 done.set_result(Outcome(True, function()))
-            except refusal as error:
+            except errors as error:
                 self._print(f"refused: {error}")
                 done.set_result(Outcome(False))
             except Exception as error:  # noqa: BLE001 - the scenario reports it as a crash

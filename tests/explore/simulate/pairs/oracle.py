@@ -111,6 +111,7 @@ class Oracle:
             launch.is_listed = True
             if launch.execution.end is None:
                 self.holds.pop(run_id, None)
+                self._excuse_rerun(launch)
 
     def reported(self, run_id, attempt, result):
         """Record a report. `result` is "succeeded" or "failed" if the work gave one."""
@@ -118,6 +119,12 @@ class Oracle:
         for launch in self._launches_of(run_id, attempt):
             if result == "succeeded" or (result == "failed" and launch.reported != RESTORED):
                 launch.reported = SUCCEEDED if result == "succeeded" else FAILED
+                self._excuse_rerun(launch)
+
+    def _excuse_rerun(self, launch):
+        """Do not insist on a queued rerun that new evidence would have refused."""
+        if launch.known not in {FAILED, *self._overrides.get(launch.work, ())}:
+            self.owed.pop(launch.work, None)
 
     def contact_lost(self, worker=None):
         """Forget the polls of one worker, or of all."""
@@ -204,8 +211,7 @@ class Oracle:
         is_new = not is_requested and work not in intent.planned
         self.require(not (intent.pause == "held" or (intent.pause and is_new)), f"rule 2: a pause was lost: {work}")
         self.require(intent.is_defined or not is_new, f"rule 3: a removed schedule ran: {work}")
-        held = [each for each in self.holds.values() if each.startswith(SCHEDULE)]
-        self.require(not held, f"rule 2: launched despite an Unknown hold: {work}, held by {held}")
+        self.require(not self._held(), f"rule 2: launched despite an Unknown hold: {work}, held by {self._held()}")
 
     def inspect(self, listing):
         """Check a `Listing` that was taken between two commands."""
@@ -234,16 +240,11 @@ class Oracle:
             is_stranded = run["state"] == "Pending" and run["not_before_s"] > listing.now_s + MAX_BACKOFF_S
             self.require(not is_stranded, f"rule 3: a run holds its slot until a rewound time: {work_of(run)}")
 
-    def unpaid(self):
-        """Return the owed works, except reruns that later evidence must withdraw."""
-        withdrawn = {
-            each.work
-            for each in self._launches
-            if each.work in self._overrides
-            and each.reported == SUCCEEDED
-            and SUCCEEDED not in self._overrides[each.work]
-        }
-        return {work: command for work, command in self.owed.items() if work not in withdrawn}
+    def expects_occurrences(self):
+        return self.intent.is_defined and not (self.intent.pause or self._held())
+
+    def _held(self):
+        return [each for each in self.holds.values() if each.startswith(SCHEDULE)]
 
     def has_run(self, name, since_s):
         """Return whether a schedule has launched an occurrence that fell due since then, as currently defined."""
@@ -259,5 +260,5 @@ class Oracle:
         self.counts["effects"] = sum(each.execution.completed for each in self._launches)
         for earlier, later, violation in self._repeats:
             self.require(not (earlier.execution.completed and later.execution.completed), f"{violation}: {later.work}")
-        for work, command in self.unpaid().items():
+        for work, command in self.owed.items():
             self._report(f"rule 3: `{command}` succeeded, but the work never launched: {work}")

@@ -66,8 +66,9 @@ STATES = {
 _EVENTS = (
     *[("report",)] * 4,
     *[("wait", duration_s) for duration_s in (2, 25, 60)],
-    *[("cut_off", "w1"), ("kill", "w1"), ("start", "w2"), ("failover",), ("backup", "recent")],
+    *[("cut_off", "w1"), ("kill", "w1"), ("shut_down", "w1"), ("start", "w2"), ("failover",), ("backup", "recent")],
 )
+_POLICIES = ({}, {}, {"overlap": "queue_all"}, {"overlap": "queue_one"}, {"keep": 1}, {"catch_up": {"policy": "none"}})
 
 
 def pair_plan(state, *names, interface="cli", version=None):
@@ -83,7 +84,8 @@ def pair_plan(state, *names, interface="cli", version=None):
 def draw_pairs(seed):
     """Return a longer sequence from a random state, with events between the actions."""
     random = Random(f"{seed} pairs")
-    steps = [*STATES[random.choice(list(STATES))]]
+    policies, state = {"policies": random.choice(_POLICIES)}, random.choice(list(STATES))
+    steps = [("set_up", each[1] | policies) if each[0] == "set_up" else each for each in STATES[state]]
     favoured = random.sample(list(ACTIONS), 8)  # related actions must meet more often than chance allows
     for _ in range(random.randint(3, 10)):
         steps.append(("operator", random.choice(favoured if random.random() < 0.6 else list(ACTIONS))))

@@ -36,7 +36,7 @@ class PairScenario(Deployment):
         last_step: what the plan's last step did; None if it crashed before.
     """
 
-    timing = replace(TIMING, pulse_s=30, poll_s=27, contact_s=30, sweep_s=3_000)
+    timing = replace(TIMING, pulse_s=30, poll_s=27, contact_s=30, sweep_s=160)
     cluster_type, last_step = PartitionedCluster, None
 
     async def _run(self):
@@ -119,6 +119,10 @@ class PairScenario(Deployment):
     async def do_kill(self, worker):
         if worker in self.hosts:
             self.hosts[worker].kill()
+
+    async def do_shut_down(self, worker):
+        if worker in self.hosts:
+            self.hosts[worker].drain()
 
     async def do_cut_off(self, worker):
         self.cluster.cut_off.setdefault(worker, asyncio.Event())
@@ -216,24 +220,27 @@ class PairScenario(Deployment):
             if is_needed:
                 await self._operate(ACTIONS[name])
         await self._run_next_occurrence()
-        if oracle.unpaid():
+        if oracle.owed:
             await self._operate(Operator.attest)
             if oracle.intent.pause:
                 await self._operate(Operator.resume)
-            await self._wait_until(lambda: not oracle.unpaid(), POSTPONE_S + PERIOD_S)
+            await self._wait_until(lambda: not oracle.owed, POSTPONE_S + PERIOD_S)
         await self._wait_until(lambda: not self._running(), PERIOD_S)
         oracle.check_effects()
 
     async def _run_next_occurrence(self):
-        oracle = self.oracle
+        oracle, names = self.oracle, (SCHEDULE, DEPENDANT) if self.operator.has_dependant else (SCHEDULE,)
+
+        def has_run():
+            return all(oracle.has_run(each, since_s) for each in names)
+
         await self._wait_until(lambda: not self._running(), PERIOD_S)
         await asyncio.sleep(SETTLE_S)
         await self._inspect()
-        is_held = any(each.startswith(SCHEDULE) for each in oracle.holds.values())
-        names = (SCHEDULE, DEPENDANT) if self.operator.has_dependant else (SCHEDULE,)
         since_s = self.cluster.now_s()
-        await self.do_wait(-since_s % PERIOD_S + 3)
-        if oracle.intent.is_defined and not (oracle.intent.pause or is_held):
-            has_run = await self._wait_until(lambda: all(oracle.has_run(each, since_s) for each in names), PERIOD_S)
-            oracle.require(has_run, "rule 3: the schedule has stopped running as it is defined")
-        await self._inspect()
+        await asyncio.sleep(-since_s % PERIOD_S + 3)
+        if oracle.expects_occurrences() and not await self._wait_until(has_run, PERIOD_S + 4):
+            await self._inspect()
+            oracle.require(
+                not oracle.expects_occurrences(), "rule 3: the schedule has stopped running as it is defined"
+            )
