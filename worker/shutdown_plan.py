@@ -8,15 +8,19 @@ from fencepost.worker.timing import Timing
 
 DEFAULT_GRACE_S: Final = 30.0
 """From SIGTERM to SIGKILL on Kubernetes, ECS and Heroku."""
-_HAND_OVER_DRAIN_S: Final = 30.0
+_HOST_DRAIN_S: Final = 30.0  # where no platform kills the worker
 _STOP_S: Final = 10.0  # as after a cancellation
 _MARGIN_S: Final = 3.0  # for the signal to arrive, and for an application to finish its own shutdown
 
 
 class Stopping(Enum):
-    """What is being stopped. Commands and isolated tasks outlive only a stop of the process."""
+    """What is being stopped. Commands and isolated tasks outlive only a stop of the process.
+
+    `APPLICATION` is the process of an embedded worker, which its server may kill after a grace period.
+    """
 
     PROCESS = "process"
+    APPLICATION = "application"
     CONTAINER = "container"
     HOST = "host"
 
@@ -53,7 +57,7 @@ def plan_shutdown(timing: Timing, stopping: Stopping, *, hands_over: bool) -> Sh
     """
     grace_s, drain_s, flush_s = timing.termination_grace_s, timing.drain_s, timing.flush_s
     if stopping is Stopping.PROCESS and hands_over:
-        return ShutdownPlan(stops_jobs=False, drain_s=drain_s or _HAND_OVER_DRAIN_S, stop_s=flush_s, flush_s=flush_s)
+        return ShutdownPlan(stops_jobs=False, drain_s=drain_s or _HOST_DRAIN_S, stop_s=flush_s, flush_s=flush_s)
     if grace_s is not None:
         return _fit(grace_s, flush_s, timing.host_shutdown_s if stopping is Stopping.HOST else drain_s)
     if stopping is Stopping.HOST:
@@ -61,6 +65,8 @@ def plan_shutdown(timing: Timing, stopping: Stopping, *, hands_over: bool) -> Sh
     stops_jobs = stopping is Stopping.CONTAINER
     if drain_s is not None:
         return ShutdownPlan(stops_jobs, drain_s, stop_s=flush_s, flush_s=flush_s)
+    if stopping is Stopping.PROCESS:
+        return ShutdownPlan(stops_jobs=False, drain_s=_HOST_DRAIN_S, stop_s=_STOP_S, flush_s=flush_s)
     return replace(_fit(DEFAULT_GRACE_S, flush_s, None), stops_jobs=stops_jobs)
 
 

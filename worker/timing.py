@@ -19,8 +19,8 @@ class Timing:
         backoff_most_s: the maximum retry delay.
         denied_repeat_s: the delay before repeating a denied report.
         grant_expiry_s: how long after the first request a permit may be used, at most 60. A later one is forfeited.
-        termination_grace_s: the platform's time from SIGTERM to SIGKILL. Unset, 30 s is assumed, except at a host
-            shutdown.
+        termination_grace_s: the platform's time from SIGTERM to SIGKILL. Unset, 30 s is assumed for a container or
+            an embedded worker.
         drain_s: how long shutdown waits for running work, instead of the wait derived from the grace period. Without a
             configured grace period, allow `drain_s` + 2 * `flush_s` before SIGKILL.
         host_shutdown_s: the same when the host shuts down.

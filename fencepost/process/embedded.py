@@ -99,12 +99,18 @@ async def run_embedded(
                 yield
             finally:
                 stop_requested.set()
-                worker.drain(Stopping.PROCESS if hands_over() else scope, hands_over=hands_over())
+                worker.drain(_stopping(scope, hands_over=hands_over()), hands_over=hands_over())
                 await _wait_drained(worker_task)
     finally:
         if engine.calls:
             _log.warning("tasks_still_run", worker=ledger.worker, attempts=sorted(map(str, engine.calls)))
         await ledger.aclose(keep_lock=bool(engine.calls))  # while they run, no successor may report them stopped
+
+
+def _stopping(scope: Stopping, *, hands_over: bool) -> Stopping:
+    if hands_over:
+        return Stopping.PROCESS
+    return Stopping.APPLICATION if scope is Stopping.PROCESS else scope
 
 
 async def _open_ledger(settings: WorkerConfig, clock: SystemClock, randomness: SystemRandom) -> tuple[Ledger, Path]:

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
 MARKER: Final = "host-shutdown"
 """The unit's `ExecStop=` creates this in the service's runtime directory before the signal."""
-_EXIT_S: Final = 15.0
+EXIT_S: Final = 15.0
+"""What a worker may need beyond its `ShutdownPlan`, to kill and report the tasks that ignored it."""
 _SERVICE_MANAGERS: Final = frozenset({"systemd", "supervisord"})
 _SHELLS: Final = frozenset({"sh", "ash", "bash", "dash"})
 SHELL_WARNING: Final = (
@@ -87,7 +88,7 @@ def extend_stop_timeout(environ: Mapping[str, str], timing: Timing) -> float:
     `TimeoutStopSec=` can then stay short, so that a hung worker does not delay a restart. It still applies if this
     message is lost, which is as safe as a crash.
     """
-    needed_s = plan_shutdown(timing, Stopping.HOST, hands_over=True).total_s + _EXIT_S
+    needed_s = plan_shutdown(timing, Stopping.HOST, hands_over=True).total_s + EXIT_S
     notify_systemd(environ, b"EXTEND_TIMEOUT_USEC=%d" % (needed_s * 1e6))
     return needed_s
 

@@ -56,6 +56,7 @@ ExecStart=
 ExecStart=/usr/bin/fencepost worker --config {WORKER_TOML} --hand-over --own-cgroup --tasks jobs
 TimeoutStopSec=4
 """
+LIKE_AN_OLDER_WORKER = """/usr/bin/env -u NOTIFY_SOCKET sh -c 'sleep 3; exec "$$0" "$$@"'"""
 
 
 @pytest.fixture(scope="module")
@@ -149,6 +150,18 @@ def test_a_reboot_straight_after_a_restart_waits_for_jobs(host):
     with host.rebooting():
         until_ok(host, "journalctl --boot --unit fencepost-worker | grep host_shutdown")
         host.run("cp jobs.py /opt; touch /var/tmp/enough", check=False)
+    assert finished(host, run)[0] == "Succeeded"
+
+
+def test_the_unit_runs_a_worker_that_is_slow_to_handle_signals_and_never_reports_readiness(host):
+    (run,) = start(host, "plain")
+    host.put("older", OVERRIDE.replace("ExecStart=/usr", f"ExecStart={LIKE_AN_OLDER_WORKER} /usr").encode())
+    override = "/etc/systemd/system/fencepost-worker.service.d/override.conf"
+    host.run(f"sed /TimeoutStopSec/d older > {override} && systemctl daemon-reload")
+    host.run("timeout 30 systemctl restart fencepost-worker")
+    with host.rebooting():
+        until_ok(host, "journalctl --boot --unit fencepost-worker | grep host_shutdown")
+        host.run(f"cp unit {override}; touch /var/tmp/enough", check=False)
     assert finished(host, run)[0] == "Succeeded"
 
 

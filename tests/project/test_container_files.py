@@ -24,8 +24,8 @@ def test_a_containerized_worker_does_not_use_hand_over() -> None:
     assert not parser().parse_words(PARTS["worker1"]["command"]).hand_over, "its commands end with the container"
 
 
-def test_stop_grace_periods_match_the_systemd_units() -> None:
-    unit = (FOLDER.parent / "systemd" / "fencepost-worker.service").read_text()
+def test_stop_grace_periods_match_the_voters_unit() -> None:
+    unit = (FOLDER.parent / "systemd" / "fencepost-runner@.service").read_text()
     (needed,) = re.findall(r"^TimeoutStopSec=(\d+)$", unit, re.MULTILINE)
     assert {service["stop_grace_period"] for service in PARTS.values()} == {f"{needed}s"}
 

@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 
 from fencepost.commands import parser
+from fencepost.process.host_shutdown import EXIT_S
 from fencepost.process.supervised_process import STOP_TIMEOUT_S
+from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
+from fencepost.worker.timing import Timing
 
 UNITS = sorted((Path(__file__).parents[2] / "deploy" / "systemd").glob("*.service"))
 
@@ -46,7 +49,18 @@ def test_the_worker_unit_hands_over_jobs_and_kills_only_its_main_process() -> No
     (worker,) = (service(unit) for unit in UNITS if "worker" in unit.stem)
     assert (worker["KillMode"], "--hand-over" in worker["ExecStart"]) == ("process", True)
     assert (worker["Delegate"], "--own-cgroup" in worker["ExecStart"]) == ("yes", True)
-    assert int(worker["TimeoutStopSec"]) > 35, "it may need that long to give back what it has not begun"
+
+
+@pytest.mark.parametrize("hands_over", [True, False])
+def test_the_worker_unit_outwaits_a_drain_and_the_killing_of_stuck_tasks(hands_over):
+    (worker,) = (service(unit) for unit in UNITS if "worker" in unit.stem)
+    plan = plan_shutdown(Timing(), Stopping.PROCESS, hands_over=hands_over)
+    assert int(worker["TimeoutStopSec"]) >= plan.total_s + EXIT_S
+
+
+def test_the_worker_unit_needs_no_message_that_older_workers_do_not_send():
+    (worker,) = (service(unit) for unit in UNITS if "worker" in unit.stem)
+    assert (worker["Type"], worker.get("WatchdogSec")) == ("exec", None)
 
 
 def test_the_single_machine_unit_leaves_jobs_running_on_restart() -> None:

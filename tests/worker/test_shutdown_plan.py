@@ -6,7 +6,7 @@ from fencepost.process.host_shutdown import scope_in_container
 from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
 from fencepost.worker.timing import Timing
 
-PROCESS, CONTAINER, HOST = Stopping
+PROCESS, APPLICATION, CONTAINER, HOST = Stopping
 
 
 @pytest.mark.parametrize(
@@ -14,11 +14,14 @@ PROCESS, CONTAINER, HOST = Stopping
     [
         ({}, CONTAINER, False, True, 12, 27),
         ({}, CONTAINER, True, True, 12, 27),
-        ({}, PROCESS, False, False, 12, 27),
+        ({}, APPLICATION, False, False, 12, 27),
+        ({}, PROCESS, False, False, 30, 45),
         ({}, PROCESS, True, False, 30, 40),
         ({}, HOST, True, True, 300, 320),
         ({"termination_grace_s": 120}, CONTAINER, False, True, 102, 117),
         ({"termination_grace_s": 120}, PROCESS, False, True, 102, 117),
+        ({"termination_grace_s": 30}, PROCESS, False, True, 12, 27),
+        ({"termination_grace_s": 120}, APPLICATION, False, True, 102, 117),
         ({"termination_grace_s": 120}, PROCESS, True, False, 30, 40),
         ({"termination_grace_s": 120}, HOST, True, True, 102, 117),
         ({"termination_grace_s": 3600}, HOST, True, True, 300, 315),
