@@ -5,13 +5,13 @@ makes it fall behind. A cursor file per attempt lets the next incarnation resume
 """
 
 import asyncio
+import threading
 from codecs import utf_8_decode
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from threading import Event, Thread
 from typing import Annotated, Final
 
 import msgspec
@@ -73,8 +73,8 @@ class OutputLog:
         self._sink = LogSink(fd)
         self._entries: dict[Key, _Entry] = {}
         self._dropped = 0
-        self._closing = Event()
-        self._thread = Thread(target=self._run, name="fencepost-output-log", daemon=True)
+        self._closing = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="fencepost-output-log", daemon=True)
 
     def start(self, live: Collection[Key]) -> None:
         """Resume from stored cursors and start the thread. Attempts that are not in `live` have finished.

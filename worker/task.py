@@ -151,7 +151,7 @@ _tasks: Final[dict[str, Function]] = {}
 _isolated: Final[dict[str, str]] = {}
 _hooks: Final[dict[Hook, None]] = {}
 _setups: Final[dict[Function, None]] = {}
-_importers: Final[dict[Callable[[], None], None]] = {}
+_importers: Final[dict[Callable[..., None], None]] = {}
 
 
 def task(
@@ -269,16 +269,21 @@ def interruptible_run() -> Run | None:
     return None if run is None or stop_request(run).was_seen or EXITING_HOOKS.get() is stop_request(run) else run
 
 
-def defer_import(importer: Callable[[], None]) -> None:
+def defer_import(importer: Callable[..., None]) -> None:
     """Register a function that imports a framework's task modules. Only `run_deferred_imports` calls it."""
     _importers[importer] = None
 
 
-def run_deferred_imports() -> None:
-    """Import the task modules that frameworks know of, unless that is done. For processes that run or apply tasks."""
+def run_deferred_imports(*, is_embedded: bool = False) -> None:
+    """Import the task modules that frameworks know of, unless that is done. For processes that run or apply tasks.
+
+    Args:
+        is_embedded: import only what is safe inside the application. A later call imports the rest.
+    """
     for importer in tuple(_importers):
-        importer()
-        _importers.pop(importer, None)
+        importer(is_embedded=is_embedded)
+        if not is_embedded:
+            _importers.pop(importer, None)
 
 
 def registered() -> Mapping[str, Function]:

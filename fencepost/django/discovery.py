@@ -1,11 +1,17 @@
 """Imports the task modules of a project's apps."""
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from importlib import import_module
 
+from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
 from django.utils.module_loading import autodiscover_modules
+
+from fencepost.worker.task import registered
 
 
 def task_module_names() -> Sequence[str]:
@@ -16,11 +22,70 @@ def task_module_names() -> Sequence[str]:
     return modules
 
 
-def import_task_modules() -> None:
+def import_task_modules(*, is_embedded: bool) -> None:
     """Import the URLconf and then every app's task modules.
 
     Django's system checks load a project in this order, and its circular imports may resolve in no other.
+
+    Args:
+        is_embedded: the process is the application's, so its start must not depend on the URLconf.
     """
+    with _outside_event_loop():
+        if not apps.ready:
+            _import_while_apps_load()
+            return
+        try:
+            _import_urlconf()
+        except Exception as error:
+            if not is_embedded:
+                raise
+            from fencepost.log import get_logger  # noqa: PLC0415 - web processes do not load structlog
+
+            why = f"{type(error).__name__} while importing ROOT_URLCONF; only the apps' task modules are searched"
+            get_logger("fencepost.django").warning("urlconf_not_imported", why=why, fix="run `manage.py check`")
+        autodiscover_modules(*task_module_names())
+
+
+def _import_while_apps_load() -> None:
+    """Import the task modules without the URLconf, which would miss the routes of the apps that are not ready.
+
+    If they cannot do without it, the admin collects its models first.
+    """
+    try:
+        autodiscover_modules(*task_module_names())
+        if registered():
+            return
+    except (ImportError, AttributeError):  # how a circular import fails; any other cause is raised again below
+        pass
+    if apps.is_installed("django.contrib.admin"):
+        from django.contrib.admin import apps as admin  # noqa: PLC0415 - only if it is installed
+
+        if isinstance(apps.get_app_config("admin"), admin.AdminConfig):
+            import_module("django.contrib.admin").autodiscover()
+    _import_urlconf()
+    autodiscover_modules(*task_module_names())
+
+
+def _import_urlconf() -> None:
     if isinstance(urlconf := getattr(settings, "ROOT_URLCONF", None), str):
         import_module(urlconf)
-    autodiscover_modules(*task_module_names())
+
+
+@contextmanager
+def _outside_event_loop() -> Iterator[None]:
+    """Run the block as if this thread had no running loop, under which Django refuses queries.
+
+    Another thread would deadlock on the modules that this one is importing, and could not install signal handlers.
+    """
+    loop = asyncio._get_running_loop()  # noqa: SLF001 - exported by asyncio, despite its name
+    if loop is None:
+        yield
+        return
+    asyncio._set_running_loop(None)  # noqa: SLF001 - the same
+    try:
+        yield
+    finally:
+        try:
+            connections.close_all()  # no later code on the loop can use or close them
+        finally:
+            asyncio._set_running_loop(loop)  # noqa: SLF001 - the same

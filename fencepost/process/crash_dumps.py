@@ -1,49 +1,63 @@
-"""Prints every thread's stack when a task crashes or freezes a standalone worker.
+"""Names the task that crashed or froze a standalone worker, without endangering a healthy one.
 
-A task's frames are labelled with its name and run (`worker.engine.tasks`), so the dump identifies it.
+A task's frames are labelled with its name and run (`worker.engine.tasks`), so a stack dump identifies it.
 """
 
+import ctypes
 import faulthandler
-import os
-import select
+import signal
 import threading
 import time
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Sequence
 from typing import Final
 
-import structlog
+from fencepost.log import get_logger
 
 FROZEN_S: Final = 10.0
 """How long native code may hold the GIL. That is well before the cluster gives up on the worker."""
 _STDERR: Final = 2
+_FAULTS: Final = (signal.SIGSEGV, signal.SIGFPE, signal.SIGABRT, signal.SIGBUS, signal.SIGILL)
+_MAX_LISTED: Final = 50
 
-_log = structlog.get_logger("fencepost.worker")
+_log = get_logger("fencepost.worker")
 
 
 def enable_crash_dumps() -> None:
-    """Dump on a fatal signal, and once whenever no Python code could run for `FROZEN_S`."""
-    faulthandler.enable(_STDERR)
-    arming = threading.Lock()
+    """Print all stacks at a fatal signal. Call it before the application is imported.
 
-    def disarm() -> None:
-        """A child would wait at its exit for the timer's thread, which a fork does not copy."""
-        arming.acquire()
-        faulthandler.cancel_dump_traceback_later()
+    Runtimes such as WebAssembly engines and the JVM recover from their own faults, and pass the others to the handler
+    that they found. `faulthandler` passes a signal on without its context, so it must never displace one of theirs.
+    """
+    if faulthandler.is_enabled():
+        return
+    get_handler = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int)(("PyOS_getsig", ctypes.pythonapi))
+    if handled := [each.name for each in _FAULTS if get_handler(each) not in {None, signal.SIG_IGN}]:
+        why = f"a library that was loaded before the worker handles {', '.join(handled)}, so a crash names no task"
+        _log.warning("crash_dumps_disabled", why=why, fix="set PYTHONFAULTHANDLER=1")
+    else:
+        faulthandler.enable(_STDERR)
 
-    os.register_at_fork(before=disarm, after_in_parent=arming.release, after_in_child=arming.release)
-    threading.Thread(target=_postpone_dump, args=(arming,), name="fencepost-freeze-timer", daemon=True).start()
+
+def report_freezes(running_since: Callable[[float], Sequence[str]]) -> None:
+    """Log the tasks that were running whenever no Python code could run for `FROZEN_S`, once that is over.
+
+    Nothing can be printed during the freeze: reading other threads' stacks without the GIL can crash the process.
+
+    Args:
+        running_since: names the tasks that were running at a monotonic time or later.
+    """
+    threading.Thread(target=_watch, args=(running_since,), name="fencepost-freeze-timer", daemon=True).start()
 
 
-def _postpone_dump(arming: AbstractContextManager[object]) -> None:
-    """Keep restarting a timer that needs no GIL, and log each time that it expired."""
+def _watch(running_since: Callable[[float], Sequence[str]]) -> None:
     while True:
         began_s = time.monotonic()
-        with arming:
-            if select.select((), (_STDERR,), (), 0)[1]:
-                faulthandler.dump_traceback_later(FROZEN_S, file=_STDERR)
-            else:  # the next restart would wait for a dump that nobody reads
-                faulthandler.cancel_dump_traceback_later()
         time.sleep(FROZEN_S / 10)
         if (frozen_s := time.monotonic() - began_s) >= FROZEN_S:
-            why = "native code held the GIL, or the process was paused; the stack dump above names the running tasks"
-            _log.error("worker_frozen", seconds=round(frozen_s), why=why, fix='set isolation="process" on that task')
+            _log.error(
+                "worker_frozen",
+                seconds=round(frozen_s),
+                running=running_since(began_s + FROZEN_S)[:_MAX_LISTED],
+                why="native code held the GIL, or the process was paused",
+                fix='set isolation="process" on the task that calls such code',
+            )

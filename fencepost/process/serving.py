@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.errors import Unfit
+from fencepost.process.green_threads import private_running_loop
 from fencepost.worker.engine.task_log import IN_TASK_PROCESS
 from fencepost.worker.task import run_deferred_imports
 
@@ -66,7 +67,7 @@ class EmbeddedWorker(AsyncContextDecorator):
         """
         if IN_TASK_PROCESS.is_set():
             return
-        run_deferred_imports()  # in this thread, which may hold the lock of a module that the tasks import
+        run_deferred_imports(is_embedded=True)  # this thread may hold the lock of a module that the tasks import
         thread = _WorkerThread(self)
         thread.start()
         try:
@@ -102,7 +103,8 @@ class EmbeddedWorker(AsyncContextDecorator):
         if platform.system() == "Windows":
             raise Unfit("workers do not run on Windows; run this application in WSL, or test it with fencepost.testing")
         self.error, self._hands_over = None, False
-        run_deferred_imports()
+        if not isinstance(threading.current_thread(), _WorkerThread):
+            run_deferred_imports(is_embedded=True)
         await self._stack.enter_async_context(
             run_embedded(self._config, self._record_failure, lambda: self._hands_over)
         )
@@ -137,7 +139,8 @@ class _WorkerThread(threading.Thread):
     def run(self) -> None:
         """Run the worker on a new event loop, passing a startup error to `ready` and a later one to its `error`."""
         try:
-            asyncio.run(self._serve())
+            with private_running_loop():
+                asyncio.run(self._serve())
         except BaseException as error:
             if self.ready.done():
                 self._worker.error = self._worker.error or error

@@ -17,7 +17,7 @@ from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
 from fencepost.process.certificates import open_admission
-from fencepost.process.crash_dumps import enable_crash_dumps
+from fencepost.process.crash_dumps import enable_crash_dumps, report_freezes
 from fencepost.process.dev_worker import prepare_output, run_until_reload
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_limits import ensure_limits
@@ -100,10 +100,11 @@ def run(
             nothing on disk was changed.
     """
     remember_sigterm()
-    notify_systemd(os.environ, b"READY=1")  # a shutdown of the host may follow, now that the signal is not fatal
+    notify_systemd(os.environ, b"READY=1")  # for units with Type=notify: the signal is no longer fatal
     policy = _StopPolicy(hands_over, stop_scope(hands_over=hands_over), config_file and config_file.absolute())
     forks.reset_signals_in_children()
     _configure_logging(config.name)
+    enable_crash_dumps()
     config = with_supported_kinds(config)
     refuse_root_by_hand("worker", config.name, config.data_dir)
     ensure_limits(config.slots, DEFAULT_KINDS if config.serves is None else config.serves)
@@ -123,7 +124,8 @@ def run(
     warn_if_django_is_not_set_up()
     for warning in root_warnings(config, os.geteuid(), has_tasks=bool(tasks)):
         _log.warning("runs_as_root", why=warning)
-    _tune_interpreter(has_tasks=bool(tasks))
+    if not tasks:  # user code may rely on the collector to close connections and files
+        raise_gc_threshold()
     try:
         asyncio.run(_run_worker(config, ledger, folder, tasks, this_host, clock, randomness, policy))
     except BaseExceptionGroup as error_group:
@@ -140,13 +142,6 @@ def _configure_logging(name: str) -> None:
     if logging.lastResort:  # prints task tracebacks unless a task module configures logging
         logging.lastResort.setFormatter(EscapingFormatter())
     prepare_output()
-
-
-def _tune_interpreter(*, has_tasks: bool) -> None:
-    if has_tasks:
-        enable_crash_dumps()
-    else:  # user code may rely on the collector to close connections and files
-        raise_gc_threshold()
 
 
 def _await_ledger_upgrade(config: WorkerConfig, clock: SystemClock) -> bool:
@@ -207,6 +202,8 @@ async def _run_worker(
     secrets = SecretFiles(config.secrets)
     polling = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
     task_engine = TaskEngine(tasks, clock, folder)
+    if tasks:
+        report_freezes(task_engine.calls.running_since)
     with _command_engine(config, folder, clock, secrets) as commands:
         async with (
             WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,

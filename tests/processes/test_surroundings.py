@@ -102,12 +102,15 @@ def test_a_task_that_freezes_or_crashes_its_worker_is_named(cluster):
         bystander = client.submit("wander", namespace="test", id="wait", args={"until": str(cluster.folder / "never")})
         wait_for("the bystander", (cluster.folder / "never.moved").exists)
         frozen = client.submit("freeze", namespace="test", id="freeze").wait(HANG_S)
-        wait_for("the report of the freeze", lambda: events(cluster, "worker", "worker_frozen"))
+        culprit = f"task freeze, run {frozen.run_id}, attempt 1"
+        wait_for(
+            "its report", lambda: any(culprit in each["running"] for each in events(cluster, "worker", "worker_frozen"))
+        )
         crashed = client.submit("crash", namespace="test", id="crash")
         cluster.processes.pop("worker").wait(HANG_S)
         before, _, dump = cluster.log("worker").read_text().partition("Fatal Python error")
         current = dump.partition("Current thread")[2].partition("\n\n")[0]
-        assert f"in task freeze, run {frozen.run_id}, attempt 1" in before
+        assert "most recent call first" not in before, "reading stacks without the GIL can crash the worker"
         assert f"in task crash, run {crashed.status().run_id}, attempt 1" in current
         assert bystander.status().run_id not in current
     cluster.kill("node1")

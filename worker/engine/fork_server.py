@@ -46,22 +46,23 @@ class ForkServer:
             return self._running[1]
         ours, theirs = socket_pair()
         ours.setblocking(False)  # noqa: FBT003 - positional-only
+        passed = theirs.detach()  # or a `Popen` that runs the fork hooks, as gevent's does, would close it in the child
         try:
             process = subprocess.Popen(  # noqa: S603 - fixed interpreter and module
-                [*self._argv, str(theirs.fileno()), json.dumps(astuple(self._limits)), str(_OPEN_FILES)],
+                [*self._argv, str(passed), json.dumps(astuple(self._limits)), str(_OPEN_FILES)],
                 env=self._env,
                 cwd=self._cwd if self._cwd is not None and os.access(self._cwd, os.X_OK) else None,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
-                pass_fds=(theirs.fileno(),),
+                pass_fds=(passed,),
                 start_new_session=True,
             )
         except OSError:
             ours.close()
             raise
         finally:
-            theirs.close()
+            os.close(passed)
         self._running = process, ours
         return ours
 

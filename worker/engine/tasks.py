@@ -7,7 +7,6 @@ import threading
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from threading import get_ident
 from types import FunctionType
 from typing import Final, TypeVar
 
@@ -23,6 +22,7 @@ from fencepost.worker.engine.open_files import flush_at_exit
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.record import Limits
+from fencepost.worker.engine.running_calls import RunningCalls
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_attempt import (
     accept_arguments,
@@ -68,7 +68,7 @@ class TaskEngine:
         self._tasks = tasks
         self._clock = clock
         self._disk = DiskSpace(data_dir)
-        self.calls: set[Call] = set()
+        self.calls = RunningCalls[Call](clock)
         loop = asyncio.get_running_loop()
         self._watchdog = LoopWatchdog(loop, self.calls, self._report_blocked)
         if tasks:
@@ -166,7 +166,7 @@ class Call:
         self,
         function: Callable[[], object],
         run: Run,
-        calls: "set[Call]",
+        calls: "RunningCalls[Call]",
         clock: Clock,
         tracker: Tracker,
         *,
@@ -181,6 +181,7 @@ class Call:
             note: added to the outcome's evidence.
         """
         self.key = run.id, run.attempt
+        self.label = f"task {run.task}, run {run.id}, attempt {run.attempt}"
         self._note = note
         self.receipt = _receipt(clock)
         self._function = function
@@ -303,8 +304,7 @@ class Call:
 
     def _labelled(self, method: "Callable[[Call], T]") -> Callable[[], T]:
         """Bind a copy of a method whose frame has this call's name. A crash dump shows nothing but frames."""
-        name = f"task {self._run.task}, run {self._run.id}, attempt {self._run.attempt}"
-        return partial(FunctionType(method.__code__.replace(co_name=name), method.__globals__), self)
+        return partial(FunctionType(method.__code__.replace(co_name=self.label), method.__globals__), self)
 
     async def _run_async(self) -> None:
         """Await the task and its hooks if it may still start; publish the outcome once its background work is done."""
@@ -319,9 +319,9 @@ class Call:
 
     def _run_blocking(self) -> None:
         """Run the task and its hooks in this thread if it may still start, then pass the result to the event loop."""
-        self._tracker.threads.add(get_ident())
+        self._tracker.threads.add(threading.get_ident())
         result = call_blocking(self._function, self._run, registered_hooks()) if self._may_start() else None
-        self._tracker.threads.discard(get_ident())
+        self._tracker.threads.discard(threading.get_ident())
         try:
             self._loop.call_soon_threadsafe(self._finish_when_idle, result, self._cause)
         except RuntimeError:  # the loop is closed; the next incarnation reports the attempt
@@ -335,7 +335,7 @@ class Call:
         completed = result is not None and self._ending(result) is Ending.COMPLETED
         running = self._tracker.close_if_idle(ignore_background=completed)
         if self._tracker.is_closed:
-            self._calls.discard(self)
+            self._calls.finish(self)
             if not self._next_report.cancelled():  # otherwise nobody observes the call any more
                 self._publish(self._build_outcome(result, cause, running))
             elif self._timer is not None:

@@ -1,12 +1,12 @@
 """Where the ledger's blocking disk operations run: in a thread, or in the caller."""
 
 import asyncio
+import queue
 import sqlite3
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from queue import SimpleQueue
-from threading import Thread
 from typing import Protocol
 
 Job = Callable[[], None]
@@ -39,11 +39,12 @@ class DiskThread:
     """Implements `DiskRunner` with a daemon thread.
 
     An executor would refuse jobs at interpreter exit, when an embedded worker may still be draining.
+    The queue and thread classes are looked up on use, because gevent may replace them after this module is loaded.
     """
 
     def __init__(self) -> None:
-        self._jobs: SimpleQueue[Job | None] = SimpleQueue()
-        self._thread = Thread(target=self._serve, name="fencepost-ledger", daemon=True)
+        self._jobs: queue.SimpleQueue[Job | None] = queue.SimpleQueue()
+        self._thread = threading.Thread(target=self._serve, name="fencepost-ledger", daemon=True)
         self._thread.start()
 
     def start(self, job: Job, on_done: OnDone) -> None:

@@ -1,0 +1,35 @@
+"""The set of running task calls, which also remembers those that have just finished."""
+
+from collections import deque
+from typing import Final, Protocol, TypeVar
+
+from fencepost.worker.ports import Clock
+
+_MAX_REMEMBERED: Final = 1_000
+
+
+class _Labelled(Protocol):
+    label: str
+
+
+T = TypeVar("T", bound=_Labelled)
+
+
+class RunningCalls(set[T]):
+    """Changed only on the event loop. A task that froze the process may finish before another thread can name it."""
+
+    def __init__(self, clock: Clock) -> None:
+        super().__init__()
+        self._clock = clock
+        self._finished = deque[tuple[float, str]](maxlen=_MAX_REMEMBERED)
+
+    def finish(self, call: T) -> None:
+        """Remove a call, if it is present."""
+        if call in self:
+            self._finished.append((self._clock.mono_s(), call.label))
+            self.remove(call)
+
+    def running_since(self, mono_s: float) -> list[str]:
+        """Return the labels of the calls that are running, or finished at this time or later. Thread-safe."""
+        running = {each.label for each in self.copy()}
+        return sorted(running | {label for at_s, label in self._finished.copy() if at_s >= mono_s})
