@@ -17,6 +17,7 @@ from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BulkAction,
 from fencepost.models.calls import Read
 
 PROGRESS_INTERVAL_MS: Final = 1_000
+NO_BULK_ROUTES: Final = "no_bulk_routes"
 
 _TIME_FORMS: Final = "today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
 _FILTERS: Final = {
@@ -94,7 +95,7 @@ def run_bulk_action(
         page = [*_tables(accepted), f"would {action} {plural(len(accepted), 'run')}"]
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
     is_complete = _send_batches(selection, found, result, arguments, shell)
-    _print_changes(result, action, arguments, shell)
+    print_changes(result, action, arguments, shell)
     is_refused = any(refusal.code not in bulk.EXPECTED_REFUSALS for refusal, _ in result.refusals())
     return Exit.DONE if is_complete and not is_refused else Exit.REFUSED
 
@@ -107,7 +108,8 @@ def _list_matches(selection: Read[MatchesForm], shell: Shell) -> MatchesForm:
         except Failure as error:
             if error.code != "not_found":  # the route; a missing schedule has another code
                 raise
-            raise Failure("the voters are older than 0.4.0; upgrade them, or give one RUN at a time") from error
+            message = "the voters are older than 0.4.0; upgrade them, or give one RUN at a time"
+            raise Failure(message, code=NO_BULK_ROUTES) from error
     return listing.result()
 
 
@@ -140,7 +142,7 @@ def _send_batches(
     return True
 
 
-def _print_changes(result: BulkResult, action: BulkAction, arguments: Namespace, shell: Shell) -> None:
+def print_changes(result: BulkResult, action: BulkAction, arguments: Namespace, shell: Shell) -> None:
     """Print each changed run and the totals. A failure to print only warns, because the changes are made."""
     _warn_of_refusals(result, shell)
     summary = _summarize(result, action)

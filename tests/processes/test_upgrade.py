@@ -411,3 +411,20 @@ def test_the_old_cli_works_against_a_new_cluster(tmp_path, release):
         revision = str(cluster.json("unknown")[0]["row_revision"])
         old_cli("attest", unknown["run_id"], "1", "--row-revision", revision, *ATTESTATION, config="recovery.toml")
         assert cluster.json("show", unknown["run_id"])["state"] == "Quiesced"
+
+
+def test_the_new_cli_cancels_a_schedules_runs_on_voters_without_bulk_routes(tmp_path):
+    cluster = Cluster(tmp_path, voters=1, init_with=release_build("0.3.0"))
+    try:
+        cluster.start("node1", program=release_build("0.3.0"))
+        cluster.wait_for_owner()
+        cluster.apply("".join(MANUAL.format(name=name, target='command.argv = ["true"]') for name in ("a", "b")))
+        for name in "aab":
+            assert cluster.cli("trigger", f"test/{name}", "--overlap", "allow").returncode == 0
+        assert "would cancel 2 runs" in cluster.cli("cancel", "--schedule", "test/a", "--dry-run").stdout
+        done = cluster.cli("cancel", "--schedule", "test/a", "--pending")
+        assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "cancelled 2 runs"), done.stderr
+        states = sorted((run["schedule"], run["state"]) for run in cluster.runs())
+        assert states == [("a", "Cancelled"), ("a", "Cancelled"), ("b", "Pending")]
+    finally:
+        cluster.stop()

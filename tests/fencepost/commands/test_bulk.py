@@ -305,7 +305,7 @@ def test_the_exit_code_reports_work_that_a_safeguard_left(tmp_path, capsys, refu
 
 def test_voters_without_bulk_routes_give_advice(tmp_path, capsys):
     with ScriptedVoter(responds_json(404, {"code": "not_found", "certainty": "not_done"})) as voter:
-        assert main(["cancel", "--schedule", "demo/tick", "--config", write_operator_config(tmp_path, voter.url)]) == 1
+        assert main(["cancel", "--task", "charge", "--config", write_operator_config(tmp_path, voter.url)]) == 1
     assert "older than 0.4.0" in capsys.readouterr().err
 
 
