@@ -62,6 +62,10 @@ class Failure(Exception):
         self.stale_index: int | None = None
 
 
+class BadRequest(Failure):
+    """A voter could not parse a request, or does not know one of its parameters (HTTP 400)."""
+
+
 class Unprocessable(Failure):
     """A voter refused a request because of its content, not because of the state of the cluster (HTTP 422)."""
 

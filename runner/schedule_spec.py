@@ -4,12 +4,12 @@ from collections.abc import Iterator
 from itertools import chain, compress
 from operator import ne
 from types import MappingProxyType
-from typing import Annotated, Final, Literal, TypeAlias
+from typing import Annotated, Final, Literal, NamedTuple, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import astuple
 
-from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap
+from fencepost.models.common import DEFAULT_RETENTION_S, EventType, Overlap, Source
 from fencepost.models.params import Param
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, is_job
 from fencepost.worker.protocol import Endpoint, Target
@@ -148,6 +148,16 @@ class NamedDates(Struct, frozen=True):
     dates: tuple[str, ...]
 
 
+FullName: TypeAlias = tuple[str, str]
+
+
+class Owner(NamedTuple):
+    """What last applied a definition, and may therefore prune it."""
+
+    source: Source
+    set_name: str | None
+
+
 class ScheduleSpec(Struct, frozen=True):
     """A schedule's definition.
 
@@ -160,7 +170,7 @@ class ScheduleSpec(Struct, frozen=True):
         deadline_s: how long after its scheduled time a webhook is retried.
         start_ms: no occurrences before this time.
         end_ms: no occurrences after this time.
-        max_runs: limit on scheduled runs since the schedule was created or revived.
+        max_runs: limit on scheduled runs since the schedule was created, or revived after `delete`.
         exclude: exclusions as written (see `fencepost.runner.calendar.exclusions`).
         calendars: the calendars that `exclude` refers to.
         jitter_ms: maximum start delay.
@@ -198,6 +208,10 @@ class ScheduleSpec(Struct, frozen=True):
     expect_s: Annotated[int, Meta(ge=1)] | None = None
     shadow: bool = False
     params: dict[str, Param] | UnsetType = UNSET
+
+    @property
+    def full_name(self) -> FullName:
+        return self.namespace, self.name
 
     @property
     def is_job(self) -> bool:

@@ -165,9 +165,10 @@ OPERATIONS: Final = {
     ),
     ("POST", "/v1/apply"): _change(
         "apply",
-        "Create or change schedules, rules, endpoints and pools",
+        "Create, change, rename or prune schedules, rules, endpoints and pools",
         description=(
-            "Atomic. Objects that the body omits are unchanged. Returns 422 for values outside the ranges in "
+            "Atomic. Objects that the body omits are unchanged, unless `prune` deletes them. "
+            "Returns 422 for values outside the ranges in "
             "`fencepost docs reference/schedule-file`. The schema shows the canonical form; the spellings of a schedule file "
             "are also accepted, such as `every` with a duration, `command.shell` and numbers in `env`."
         ),

@@ -1381,11 +1381,11 @@ paths:
   /v1/apply:
     post:
       operationId: apply
-      summary: Create or change schedules, rules, endpoints and pools
-      description: Atomic. Objects that the body omits are unchanged. Returns 422 for values outside the ranges
-        in `fencepost docs reference/schedule-file`. The schema shows the canonical form; the spellings of a schedule
-        file are also accepted, such as `every` with a duration, `command.shell` and numbers in `env`. Returns 403
-        for a namespace outside the credential's scope.
+      summary: Create, change, rename or prune schedules, rules, endpoints and pools
+      description: Atomic. Objects that the body omits are unchanged, unless `prune` deletes them. Returns 422 for
+        values outside the ranges in `fencepost docs reference/schedule-file`. The schema shows the canonical form;
+        the spellings of a schedule file are also accepted, such as `every` with a duration, `command.shell` and
+        numbers in `env`. Returns 403 for a namespace outside the credential's scope.
       security:
       - bearer:
         - operator
@@ -1412,6 +1412,54 @@ paths:
         schema:
           type: string
           minLength: 1
+      - name: source
+        in: query
+        required: false
+        description: Where the definitions were written. Without it, stored ones keep their owner and new ones have
+          none.
+        schema:
+          enum:
+          - client
+          - code
+          - file
+      - name: from_code
+        in: query
+        required: false
+        description: With `source=file`, this many leading schedules have the source `code` instead.
+        schema:
+          type: integer
+          minimum: 0
+          maximum: 1000
+      - name: set
+        in: query
+        required: false
+        description: The name of the set to which the definitions belong.
+        schema:
+          type: string
+          minLength: 1
+      - name: prune
+        in: query
+        required: false
+        description: Also delete the definitions of the same source and set that the body omits, in the namespaces
+          that it uses. With only `source=file` and no `set`, delete all that belong to no named set.
+        schema:
+          type: boolean
+          default: false
+      - name: namespaces
+        in: query
+        required: false
+        description: Further namespaces to prune, separated by commas.
+        schema:
+          type: string
+          minLength: 1
+      - name: max_deletions
+        in: query
+        required: false
+        description: Refuse the request with `unconfirmed_deletions` if it would prune more definitions.
+        schema:
+          type: integer
+          minimum: 0
+          maximum: 999999999999999
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key_of_change'
       requestBody:
@@ -3940,6 +3988,15 @@ components:
           type: array
           items:
             type: string
+        deleted:
+          description: what was pruned, up to 1,000 definitions.
+          type: array
+          items:
+            $ref: '#/components/schemas/PrunedSchedule'
+        remaining:
+          description: how many more are to be pruned; repeat the request with a new key. null has a new schedule's
+            target.
+          type: integer
     AppliedSchedule:
       description: The effect of an apply on one schedule or notification rule.
       type: object
@@ -3961,8 +4018,11 @@ components:
           - created
           - revived
           - unchanged
+        renamed_from:
+          description: its name before this apply, if that differs.
+          type: string
     ApplyBody:
-      description: Body of POST /v1/apply. Applied atomically; objects that it omits are unchanged.
+      description: Body of POST /v1/apply. Applied atomically; objects that it omits are unchanged unless it prunes.
       type: object
       additionalProperties: false
       properties:
@@ -5525,6 +5585,11 @@ components:
           type:
           - boolean
           - 'null'
+        renamed_from:
+          description: the schedule's previous name.
+          type:
+          - string
+          - 'null'
     FailingTaskForm:
       description: A task with an unusual number of one-off jobs that failed in the last 24 hours and are still
         Failed.
@@ -6682,7 +6747,7 @@ components:
             items:
               type: string
         revives:
-          description: deleted schedules that would be restored, enabled and with their previous ID.
+          description: deleted schedules that would be restored with their previous ID.
           type: array
           items:
             type: string
@@ -6715,6 +6780,43 @@ components:
           type: array
           items:
             type: string
+        renames:
+          description: the old name of each schedule that would be renamed, by its new one; it is also changed or
+            revived.
+          type: object
+          additionalProperties:
+            type: string
+        deletes:
+          description: schedules and rules that would be pruned.
+          type: array
+          items:
+            type: string
+    PrunedSchedule:
+      description: A schedule or notification rule that an apply deleted. Its unfinished runs continue unless they
+        are held.
+      type: object
+      required:
+      - namespace
+      - name
+      - schedule_id
+      - open_runs
+      - pending_runs
+      - held
+      properties:
+        namespace:
+          type: string
+        name:
+          type: string
+        schedule_id:
+          type: string
+        open_runs:
+          type: integer
+        pending_runs:
+          description: how many of `open_runs` wait for their first or next attempt.
+          type: integer
+        held:
+          description: '`disable --hold` keeps its runs from starting.'
+          type: boolean
     QuotaForm:
       description: A namespace's usage of `jobs`, `job_bytes`, `definitions` or `definition_bytes`.
       type: object
@@ -7512,6 +7614,14 @@ components:
           - $ref: '#/components/schemas/PodTarget'
           - type: 'null'
           default: null
+        renamed_from:
+          description: the former name, or up to 8 of them; the stored schedule of that name is renamed.
+          anyOf:
+          - type: string
+          - type: array
+            items:
+              type: string
+            maxItems: 8
     ScheduleDeleted:
       description: The schedule is deleted. Its unfinished runs continue.
       type: object
@@ -7782,6 +7892,15 @@ components:
         planned_runs:
           description: how many of `max_runs` were planned.
           type: integer
+        source:
+          description: where it was last applied from, if that was recorded.
+          enum:
+          - client
+          - code
+          - file
+        set:
+          description: the name of its set, if it has one.
+          type: string
     ScheduleName:
       description: Identifies a schedule or endpoint. Body of POST /v1/delete.
       type: object

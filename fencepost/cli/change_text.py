@@ -11,7 +11,7 @@ from fencepost.client.lost_hosts import rerun_command
 from fencepost.client.records import describe_cancel_reply
 from fencepost.client.results import Result
 from fencepost.models.common import Decided
-from fencepost.models.definitions import AppliedSchedule, PreviewForm
+from fencepost.models.definitions import AppliedSchedule, PreviewForm, PrunedSchedule
 from fencepost.models.deliveries import NotSent, RedeliveryForm
 from fencepost.models.jobs import JobChanged
 from fencepost.models.recovery import (
@@ -91,7 +91,9 @@ def _field_lines(result: Result[Struct]) -> Iterator[str]:
 def _describe_item(item: object) -> str:
     match item:
         case AppliedSchedule():
-            text = f"{item.namespace}/{item.name} {item.outcome}"
+            text = item.describe()
+        case PrunedSchedule():
+            text = f"{item.namespace}/{item.name}"
         case LeftForm():
             text = f"{item.scheduled_for} ({_OMITTED.get(item.why, item.why)})"
         case SkippedMeanwhile():
@@ -119,7 +121,7 @@ def skip_reason(run: Triggered) -> str:
     return f"run {run.run_id} was recorded as Skipped ({_SKIPPED.get(reason, reason)}){hint}"
 
 
-def unfinished_runs(name: str, result: ScheduleSwitched | ScheduleDeleted) -> Iterator[str]:
+def unfinished_runs(name: str, result: ScheduleSwitched | ScheduleDeleted | PrunedSchedule) -> Iterator[str]:
     """Yield warnings about the runs that a pause or deletion does not stop, with the commands that do."""
     cancel, pending = f"fencepost cancel --schedule {name}", result.pending_runs
     if pending is UNSET:  # the cluster is not yet at version 3
@@ -127,7 +129,7 @@ def unfinished_runs(name: str, result: ScheduleSwitched | ScheduleDeleted) -> It
             yield f"{plural(result.open_runs, 'unfinished run')} can still start or continue; to stop: {cancel}"
         return
     pause = result if isinstance(result, ScheduleSwitched) else None
-    held = pause is not None and pause.held is True
+    held = not isinstance(result, ScheduleDeleted) and result.held is True
     if pending and held:
         yield f"{plural(pending, 'run is', 'runs are')} held; to cancel: {cancel} --pending"
     elif pending:
@@ -141,17 +143,20 @@ def unfinished_runs(name: str, result: ScheduleSwitched | ScheduleDeleted) -> It
 
 
 def apply_preview(preview: PreviewForm) -> list[Part]:
-    lines: list[Part] = [
+    lines: list[Part] = [f"would rename {old} to {new}" for new, old in (preview.renames or {}).items()]
+    lines += [
         f"would {verb} {name}" + (f": {', '.join(keys)}" if (keys := preview.differences.get(name)) else "")
         for verb, names in (("create", preview.creates), ("change", preview.changes), ("revive", preview.revives))
         for name in names
+        if preview.differences.get(name) != ["name"]
     ]
     for kind, names, new in (
         ("pool", preview.pools, preview.new_pools),
         ("endpoint", preview.endpoints, preview.new_endpoints),
     ):
         lines += [f"would {'create' if name in new else 'change'} {kind} {name}" for name in names]
-    return [*lines, *(f"unchanged {name}" for name in preview.unchanged), *map(Bad, preview.warnings)]
+    lines += [f"unchanged {name}" for name in preview.unchanged]
+    return [*lines, *map(Bad, preview.warnings), *(Bad(f"would delete {name}") for name in preview.deletes or ())]
 
 
 def backfill_preview(preview: BackfillForm) -> Page:

@@ -9,6 +9,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
+from fencepost.errors import BadRequest, Failure
 from fencepost.models import queries
 from fencepost.models.calls import Change, Read
 from fencepost.models.cluster import StatusForm
@@ -65,6 +66,16 @@ def apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Change[Appli
 
 def preview_apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Read[PreviewForm]:
     return Read(APPLY.path, PreviewForm, {"force": force, "dry_run": True}, msgspec.json.encode(body))
+
+
+def source_query(declared: int | None, *, has_files: bool) -> dict[str, str | int | None]:
+    """Return an apply's source parameters. `declared` counts the leading schedules from code; None if it has no code."""
+    return {"source": "file", "from_code": declared} if has_files else {"source": "code"}
+
+
+def may_lack_ownership(error: Failure) -> bool:
+    """Return whether a refused apply may succeed without its source, set and pruning, which need cluster version 5."""
+    return error.code == "upgrade_pending" or (isinstance(error, BadRequest) and error.code is None)
 
 
 def preview_backfill(body: BackfillBody) -> Read[BackfillForm]:

@@ -20,7 +20,16 @@ import msgspec
 
 from fencepost.client.older_voters import exchange
 from fencepost.client.results import Result
-from fencepost.errors import Failure, Forbidden, NoResponse, StaleRead, Unauthenticated, Uncertain, Unprocessable
+from fencepost.errors import (
+    BadRequest,
+    Failure,
+    Forbidden,
+    NoResponse,
+    StaleRead,
+    Unauthenticated,
+    Uncertain,
+    Unprocessable,
+)
 from fencepost.models.calls import Call, Change, Read
 from fencepost.models.common import LOST_RESULT_CODES
 from fencepost.worker.protocol.retry_after import retry_after_ms
@@ -42,6 +51,7 @@ _MAX_INDEX_DIGITS: Final = 20
 _MAY_FOLLOW_FORWARDING: Final = frozenset({HTTPStatus.FOUND, HTTPStatus.SEE_OTHER, HTTPStatus.REQUEST_TIMEOUT})
 """Statuses below 500 that an intermediary may send after it has forwarded a request."""
 _ERRORS: Final[dict[int, type[Failure]]] = {
+    HTTPStatus.BAD_REQUEST: BadRequest,
     HTTPStatus.FORBIDDEN: Forbidden,
     HTTPStatus.UNPROCESSABLE_ENTITY: Unprocessable,
 }

@@ -1,6 +1,6 @@
 """`fencepost apply`, with its dry run and pruning."""
 
-from argparse import Namespace
+from argparse import ArgumentTypeError, Namespace
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -11,17 +11,22 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.cli import change_text
-from fencepost.cli.arguments import schedule_name
 from fencepost.cli.output import Bad, Good, Part
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
-from fencepost.client.formatting import cell
+from fencepost.client.application.declared_schedules import declared_entries
+from fencepost.client.formatting import cell, plural
+from fencepost.client.results import Result
 from fencepost.client.sync import Client
+from fencepost.commands import apply_before_sets
 from fencepost.commands.validate import add_declarations_option, load_sources
-from fencepost.errors import Exit, Failure, InputError, Uncertain, Unprocessable
-from fencepost.models.definitions import ApplyBody, EndpointBody, PreviewForm, ScheduleBody
-from fencepost.models.schedules import DELETE_SCHEDULE
+from fencepost.config.nearest import quoted
+from fencepost.errors import Exit, Failure, InputError, Unprocessable
+from fencepost.models.calls import Change
+from fencepost.models.common import NAME_FORM
+from fencepost.models.definitions import Applied, ApplyBody, EndpointBody, PreviewForm, ScheduleBody
+from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.schedules import body_of
@@ -39,50 +44,104 @@ def register(commands: Commands) -> None:
     apply.add_argument(
         "--dry-run", action="store_true", help="show the changes without applying them; exit with 10 if there are any"
     )
+    description = "name of this deployment's definitions, which only an apply with the same name prunes"
+    apply.add_argument("--set", type=_name, metavar="NAME", help=description)
     description = (
-        "delete schedules and notification rules missing from the files; affects only namespaces used in the files"
+        "also delete what this set applied before and now omits, in the namespaces that it uses; files without --set"
+        " delete every schedule and notification rule there that belongs to no named set"
     )
     apply.add_argument("--prune", action="store_true", help=description)
+    description = "also prune this namespace, to delete its last schedule; repeatable"
+    apply.add_argument("--namespace", type=_name, action="append", default=[], metavar="NS", help=description)
     apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
     description = "run a past `at` even if another schedule already ran the same target at that time"
     apply.add_argument("--force", action="store_true", help=description)
 
 
-def _apply(arguments: Namespace, shell: Shell) -> Exit:
-    """Apply the schedule files, or preview them; with --prune, also delete definitions that they omit.
+def _name(text: str) -> str:
+    if NAME.fullmatch(text) is None:
+        raise ArgumentTypeError(f"{quoted(text)} is not a name: {NAME_FORM}")
+    return text
 
-    Prints the result. Pruning needs confirmation or --yes.
-    """
+
+def _apply(arguments: Namespace, shell: Shell) -> Exit:
+    """Apply the definitions, or preview them, and print the result. Pruning needs confirmation or --yes."""
     if STDIN in arguments.file and shell.body is None and shell.sleep is None:
         raise InputError("-f - is available only in a shell: this standard input carries commands")
     if arguments.tasks and shell.sleep is None:
         raise InputError("--tasks is available only in a shell: it would import the application into this process")
-    body = msgspec.Raw(shell.body or msgspec.json.encode(load_sources(arguments.file, arguments.tasks)))
-    to_prune = _find_prunable(body, shell) if arguments.prune else []
+    if arguments.namespace and not arguments.prune:
+        raise InputError("--namespace selects what --prune deletes; add --prune, or remove it")
+    allow_empty = bool(arguments.namespace)
+    loaded = shell.body or msgspec.json.encode(load_sources(arguments.file, arguments.tasks, allow_empty=allow_empty))
+    body, key = msgspec.Raw(loaded), shell.key(arguments)
     try:
-        if arguments.dry_run:
-            return _dry_run(arguments, shell, body, to_prune)
-        if to_prune and not arguments.yes:
-            _confirm_prune(to_prune, shell)
-        key = shell.key(arguments)
-        code = shell.change(Namespace(key=key, because=arguments.because), api.apply(body, force=arguments.force))
+        try:
+            return _send(arguments, shell, body, key)
+        except Failure as error:
+            if not api.may_lack_ownership(error):
+                raise
+        return _send_before_sets(arguments, shell, body, key)
     except Unprocessable as error:
         raise Unprocessable(f"{', '.join(map(str, [*arguments.file, *arguments.tasks]))}: {error}") from error
-    return _prune(to_prune, key, arguments.because, shell) if to_prune else code
 
 
-def _dry_run(arguments: Namespace, shell: Shell, body: msgspec.Raw, to_prune: Sequence[str]) -> Exit:
-    """Print what `apply` would change or delete; return `Exit.CHANGES` if there is anything."""
-    result = shell.client.read(api.preview_apply(body, force=arguments.force), shell.key(arguments))
+def _send(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
+    """Send the definitions with their owner. The cluster prunes in the same change."""
+    declared = len(declared_entries()) if arguments.tasks else None
+    options = api.source_query(declared, has_files=bool(arguments.file))
+    options |= {"set": arguments.set, "prune": arguments.prune, "namespaces": ",".join(arguments.namespace) or None}
+    preview = api.preview_apply(body, force=arguments.force).with_query(**options)
+    if arguments.dry_run:
+        client = replace(shell.client, allow_stale=False) if arguments.prune else shell.client
+        return _print_preview(client.read(preview, key), body, shell)
+    change = api.apply(body, force=arguments.force).with_query(**options)
+    if arguments.prune and not arguments.yes:
+        deletes = shell.client.read(preview, key).value.deletes or []
+        _confirm_prune(deletes, shell)
+        change = change.with_query(max_deletions=len(deletes))
+    applied = _submit(change, key, arguments.because, shell)
+    while remaining := applied and applied.remaining:  # more than fit in one command
+        try:
+            applied = _submit(change.with_query(max_deletions=remaining), shell.new_key(), arguments.because, shell)
+        except Failure as error:
+            shell.warn(f"applied, but {plural(remaining, 'definition is', 'definitions are')} not pruned: {error}")
+            return Exit.REFUSED
+    return Exit.DONE
+
+
+def _submit(change: Change[Applied], key: str, because: str | None, shell: Shell) -> Applied | None:
+    """Send an apply, and print its result and the unfinished runs of what it pruned."""
+    applied = shell.submit(Namespace(key=key, because=because), change)[1].value_or_none
+    for each in (applied and applied.deleted) or ():
+        for line in change_text.unfinished_runs(f"{each.namespace}/{each.name}", each):
+            shell.warn(line)
+    return applied
+
+
+def _send_before_sets(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
+    """Send the definitions alone, to a cluster before version 5."""
+    wanted = _decode_definitions(body) if arguments.prune else None
+    to_prune = [] if wanted is None else apply_before_sets.find_prunable(arguments, wanted, shell)
+    if wanted is not None and wanted == ApplyBody(calendars=wanted.calendars):
+        raise Failure("a cluster before version 5 cannot prune with an empty set; use `fencepost delete`")
+    if arguments.dry_run:
+        return _print_preview(
+            shell.client.read(api.preview_apply(body, force=arguments.force), key), body, shell, to_prune
+        )
+    if not arguments.yes:
+        _confirm_prune(to_prune, shell)
+    _submit(api.apply(body, force=arguments.force), key, arguments.because, shell)
+    return apply_before_sets.delete_each(to_prune, key, arguments.because, shell)
+
+
+def _print_preview(result: Result[PreviewForm], body: msgspec.Raw, shell: Shell, deletes: Sequence[str] = ()) -> Exit:
+    """Print what `apply` would change, with further `deletes`; return `Exit.CHANGES` if there is anything."""
     shell.warn_if_stale(result)
-    preview = result.value
-    page = [
-        *change_text.apply_preview(preview),
-        *(Bad(f"would delete {name}") for name in to_prune),
-        *differences(preview, _decode_definitions(body), shell.client),
-    ]
+    preview = msgspec.structs.replace(result.value, deletes=[*(result.value.deletes or ()), *deletes])
+    page = [*change_text.apply_preview(preview), *differences(preview, _decode_definitions(body), shell.client)]
     shell.write(shell.render(page, False), result.json)  # noqa: FBT003 -- signature of `Render`
-    changes = (preview.creates, preview.changes, preview.revives, preview.pools, preview.endpoints, to_prune)
+    changes = (preview.creates, preview.changes, preview.revives, preview.pools, preview.endpoints, preview.deletes)
     return Exit.CHANGES if any(changes) else Exit.DONE
 
 
@@ -94,58 +153,15 @@ def _decode_definitions(body: msgspec.Raw) -> ApplyBody:
         raise InputError(f"invalid definitions: {error}") from error
 
 
-def _find_prunable(body: msgspec.Raw, shell: Shell) -> list[str]:
-    """Return the stored schedules and rules that `body` omits, within the namespaces that it uses.
-
-    A rule without a namespace is stored in its endpoint's, which may belong to another team, so it prunes nothing there.
-    """
-    wanted = _decode_definitions(body)
-    kept = {(each.namespace, each.name) for each in wanted.schedules}
-    kept |= {(rule.storage_namespace, rule.name) for rule in wanted.notify}
-    namespaces = {each.namespace for each in wanted.schedules} | {rule.namespace for rule in wanted.notify}
-    client = replace(shell.client, allow_stale=False)  # even in a dry run, which would report nothing to delete
-    stored = {(each.namespace, each.name) for each in client.read_all(api.schedules()).value}
-    stored |= {(rule.namespace, rule.name) for rule in client.read_all(api.notification_rules()).value}
-    return [f"{namespace}/{name}" for namespace, name in sorted(stored - kept) if namespace in namespaces]
-
-
 def _confirm_prune(names: Sequence[str], shell: Shell) -> None:
     """List the names and ask whether to delete them; raise Failure if declined, or InputError without a terminal."""
+    if not names:
+        return
     if shell.confirm is None:
         raise InputError(f"this would delete {', '.join(names)}; add --yes to confirm")
     question = "Unfinished runs continue, and applying the same names restores them. Delete them? [y/N]"
     if not shell.confirm("\n".join([*(f"would delete {name}" for name in names), question])):
         raise Failure("nothing was changed")
-
-
-def _prune(names: Sequence[str], key: str, because: str | None, shell: Shell) -> Exit:
-    """Delete schedules and rules and print each result, in rounds because dependents must be deleted first.
-
-    Returns REFUSED, with a warning for each name, if some cannot be deleted.
-
-    Raises:
-        Uncertain: with the `key` of the apply, so that repeating the command resumes the pruning.
-    """
-    remaining, refused = list(names), dict[str, str]()
-    while remaining:
-        refused.clear()
-        for name in remaining:
-            try:
-                result = shell.client.change(DELETE_SCHEDULE.call(schedule_name(name)), shell.new_key(), because)
-            except Failure as error:
-                refused[name] = str(error)
-            except Uncertain as error:
-                raise Uncertain(key, f"applied, but the deletion of {name} is unconfirmed: {error}") from error
-            else:
-                shell.write(f"deleted: {name}", None)
-                for line in change_text.unfinished_runs(name, deleted) if (deleted := result.value_or_none) else ():
-                    shell.warn(line)
-        if len(refused) == len(remaining):
-            break
-        remaining = list(refused)
-    for name, reason in refused.items():
-        shell.warn(f"applied, but {name} was not deleted: {reason}")
-    return Exit.REFUSED if refused else Exit.DONE
 
 
 def differences(preview: PreviewForm, applied: ApplyBody, client: Client) -> Iterator[Part]:
@@ -157,7 +173,7 @@ def differences(preview: PreviewForm, applied: ApplyBody, client: Client) -> Ite
         name = f"{new.namespace}/{new.name}"
         if name in changed:
             with suppress(Failure):
-                stored = client.read(api.definition(name)).value
+                stored = client.read(api.definition((preview.renames or {}).get(name, name))).value
                 if isinstance(new, ScheduleBody):  # fill in the defaults, as the server does
                     before, after = (
                         _definition_lines(schedules=stored.schedules),

@@ -37,15 +37,15 @@ def add_declarations_option(command: Parser) -> None:
     command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
 
 
-def load_sources(files: Sequence[Path], modules: Sequence[str]) -> ApplyBody:
+def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: bool = False) -> ApplyBody:
     """Load the definitions that a command line names; raise InputError if it names none or they are invalid."""
     if modules:
         from fencepost.process.definitions import load_definitions
 
-        return load_definitions(files, modules)
+        return load_definitions(files, modules, allow_empty=allow_empty)
     if not files:
         raise InputError("a schedule file or --tasks MODULE is required (see `fencepost apply --help`)")
-    return load_schedule_files(files)
+    return load_schedule_files(files, allow_empty=allow_empty)
 
 
 def validate_files(arguments: Namespace) -> Exit:

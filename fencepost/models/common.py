@@ -33,6 +33,8 @@ if TYPE_CHECKING:  # type checkers catch a misspelled state, but a newer server 
 else:
     RunStateName = JobStateName = str
 Overlap: TypeAlias = Literal["skip", "queue_one", "queue_all", "cancel_previous", "allow"]
+Source: TypeAlias = Literal["code", "file", "client"]
+"""Where a definition was written: in `fencepost.schedule`, in a schedule file, or by a program at run time."""
 Gap = Literal["next", "skip"]
 Fold = Literal["first", "last", "both"]
 

@@ -149,13 +149,18 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
 
 
 class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):
-    """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after` and `manual`, and exactly one target."""
+    """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after` and `manual`, and exactly one target.
+
+    Attributes:
+        renamed_from: the former name, or up to 8 of them; the stored schedule of that name is renamed.
+    """
 
     command: CommandTarget | None = None
     webhook: WebhookTarget | None = None
     call: TaskTarget | None = None
     remote: RemoteTarget | None = None
     pod: PodTarget | None = None
+    renamed_from: str | Annotated[tuple[str, ...], Meta(max_length=8)] | UnsetType = UNSET
 
     @property
     def targets(self) -> list[Target]:
@@ -231,7 +236,7 @@ class PoolBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/apply. Applied atomically; objects that it omits are unchanged.
+    """Body of POST /v1/apply. Applied atomically; objects that it omits are unchanged unless it prunes.
 
     Attributes:
         calendars: date lists, copied into the schedules that exclude them; reapply a schedule to update its copy.
@@ -249,11 +254,13 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         differences: the keys that would change, per object.
-        revives: deleted schedules that would be restored, enabled and with their previous ID.
+        revives: deleted schedules that would be restored with their previous ID.
         pools: pools that would be created or get a different limit.
         new_pools: pools that would be created.
         endpoints: endpoints that would be created or changed.
         new_endpoints: endpoints that would be created.
+        renames: the old name of each schedule that would be renamed, by its new one; it is also changed or revived.
+        deletes: schedules and rules that would be pruned.
         warnings: targets that some or all workers cannot currently run.
     """
 
@@ -268,15 +275,43 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
     endpoints: list[str] = []
     new_endpoints: list[str] = []
     warnings: list[str] = []
+    renames: dict[str, str] | UnsetType = UNSET
+    deletes: list[str] | UnsetType = UNSET
 
 
 class AppliedSchedule(Struct):
-    """The effect of an apply on one schedule or notification rule."""
+    """The effect of an apply on one schedule or notification rule.
+
+    Attributes:
+        renamed_from: its name before this apply, if that differs.
+    """
 
     namespace: str
     name: str
     schedule_id: str
     outcome: Literal["created", "changed", "revived", "unchanged"]
+    renamed_from: str | UnsetType = UNSET
+
+    def describe(self) -> str:
+        """Return its name and outcome, for a person."""
+        renamed = f", renamed from {self.namespace}/{self.renamed_from}" if self.renamed_from else ""
+        return f"{self.namespace}/{self.name} {self.outcome}{renamed}"
+
+
+class PrunedSchedule(Struct):
+    """A schedule or notification rule that an apply deleted. Its unfinished runs continue unless they are held.
+
+    Attributes:
+        pending_runs: how many of `open_runs` wait for their first or next attempt.
+        held: `disable --hold` keeps its runs from starting.
+    """
+
+    namespace: str
+    name: str
+    schedule_id: str
+    open_runs: int = 0
+    pending_runs: int = 0
+    held: bool = False
 
 
 class Applied(Decided):
@@ -284,12 +319,16 @@ class Applied(Decided):
 
     Attributes:
         warnings: targets that some or all workers cannot currently run.
+        deleted: what was pruned, up to 1,000 definitions.
+        remaining: how many more are to be pruned; repeat the request with a new key. None has a new schedule's target.
     """
 
     pools: list[str]
     endpoints: list[str]
     schedules: list[AppliedSchedule]
     warnings: list[str] | UnsetType = UNSET
+    deleted: list[PrunedSchedule] | UnsetType = UNSET
+    remaining: int | UnsetType = UNSET
 
 
 APPLY: Final = Mutation("/v1/apply", ApplyBody, Applied)

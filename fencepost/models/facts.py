@@ -32,6 +32,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         text: a report as a sentence, without `message`; its wording may change.
         params: the parameters of a manual run, including defaults.
         in_flight: the task gave up without a result, but work that it had started may have completed.
+        renamed_from: the schedule's previous name.
     """
 
     code: str
@@ -81,3 +82,4 @@ class Fact(Struct, frozen=True, omit_defaults=True):
     text: str | None = None
     params: dict[str, ParamValue] | None = None
     in_flight: bool | None = None
+    renamed_from: str | None = None

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct, field
 from fencepost.models.bulk import BulkAction, MatchesForm
 from fencepost.models.calls import ReadRoute
 from fencepost.models.cluster import WorkersForm
-from fencepost.models.common import MAX_ATTEMPT, RUN_STATES
+from fencepost.models.common import MAX_ATTEMPT, MAX_SCHEDULES, RUN_STATES, Source
 from fencepost.models.credentials import CredentialForm
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm
@@ -319,11 +319,24 @@ class ApplyQuery(Struct, kw_only=True):
         force: Run a past `at` even if another schedule ran the same target at that time.
         base64_args: The task arguments that hold bytes as Base64, separated by commas. The request is refused with
             `base64_not_decoded` if a connected worker would take that text for the bytes.
+        source: Where the definitions were written. Without it, stored ones keep their owner and new ones have none.
+        from_code: With `source=file`, this many leading schedules have the source `code` instead.
+        set: The name of the set to which the definitions belong.
+        prune: Also delete the definitions of the same source and set that the body omits, in the namespaces that it
+            uses. With only `source=file` and no `set`, delete all that belong to no named set.
+        namespaces: Further namespaces to prune, separated by commas.
+        max_deletions: Refuse the request with `unconfirmed_deletions` if it would prune more definitions.
     """
 
     dry_run: bool = False
     force: bool = False
     base64_args: Text | None = None
+    source: Source | None = None
+    from_code: Annotated[int, Meta(ge=0, le=MAX_SCHEDULES)] | None = None
+    set: Text | None = None
+    prune: bool = False
+    namespaces: Text | None = None
+    max_deletions: Offset | None = None
 
 
 LIST_WORKERS: Final = ReadRoute("/v1/workers", NoQuery, WorkersForm)

@@ -5,7 +5,7 @@ from typing import Final, Literal
 from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation, Subject
-from fencepost.models.common import Decided, Launch, Name, Overlap, RunStateName, ScheduleName
+from fencepost.models.common import Decided, Launch, Name, Overlap, RunStateName, ScheduleName, Source
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
 from fencepost.models.params import ParamValues
 
@@ -146,6 +146,8 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         slot_run_id: the run that owns the overlap slot.
         held: it is disabled, and its runs wait until it is enabled.
         recent: states of its latest occurrences, oldest first, excluding intentional skips.
+        source: where it was last applied from, if that was recorded.
+        set: the name of its set, if it has one.
     """
 
     # These settings are redeclared without their defaults, so that they are always sent.
@@ -180,6 +182,8 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     task: str | UnsetType = UNSET
     calendars: list[CalendarSize] | UnsetType = UNSET
     planned_runs: int | UnsetType = UNSET
+    source: Source | UnsetType = UNSET
+    set: str | UnsetType = UNSET
 
 
 class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

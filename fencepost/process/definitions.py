@@ -27,6 +27,7 @@ class _Loaded(msgspec.Struct):
     body: ApplyBody = ApplyBody()
     errors: list[str] = []
     folders: list[str] = []
+    declared: int = 0
 
 
 def load_definitions(files: Sequence[Path], modules: Sequence[str], *, allow_empty: bool = False) -> ApplyBody:
@@ -56,16 +57,19 @@ def load_in_new_process(
     *,
     allow_empty: bool,
     note_folders: Callable[[list[str]], object] = lambda _: None,
+    note_declared: Callable[[int], object] = lambda _: None,
 ) -> ApplyBody:
     """Like `load_definitions`, for a supervisor, which must not be changed by the application's imports.
 
     Args:
         note_folders: receives the folders of the application's modules.
+        note_declared: receives the number of schedules from code, which precede those of the files.
     """
     loaded = _ask_new_process([*map(os.fspath, files)], modules, allow_empty=allow_empty)
     if loaded.errors:
         raise InputErrors([*map(InputError, loaded.errors)])
     note_folders(loaded.folders)
+    note_declared(loaded.declared)
     return loaded.body
 
 
@@ -99,6 +103,7 @@ def _main() -> None:
                 _import_tasks(modules)
             else:
                 loaded.body = load_definitions([*map(Path, files)], modules, allow_empty=allow_empty)
+                loaded.declared = len(declared_entries())
         except InputError as error:
             loaded.errors = [*error.lines]
         loaded.folders = imported_folders()

@@ -15,11 +15,12 @@ from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.calls import Change
-from fencepost.models.definitions import ApplyBody
+from fencepost.models.definitions import Applied, ApplyBody
 from fencepost.models.runs import CANCEL_RUN, CancelBody, RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
 from fencepost.models.wording import abbreviate
 from fencepost.process.definitions import load_in_new_process
+from fencepost.process.implied_renames import with_implied_renames
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
@@ -42,6 +43,7 @@ def load_watched_file(
     modules: Sequence[str] = (),
     allow_empty: bool = True,
     note_folders: Callable[[list[str]], object] = lambda _: None,
+    note_declared: Callable[[int], object] = lambda _: None,
 ) -> ApplyBody:
     """Load the watched schedule file, and the schedules that the modules declare, as `load_in_new_process` does.
 
@@ -51,7 +53,9 @@ def load_watched_file(
         raise InputError(f"{file}: not a regular file, so it cannot be watched; save its contents to a file")
     if file is None or modules:
         files = [] if file is None else [file]
-        return load_in_new_process(files, modules, allow_empty=allow_empty or not files, note_folders=note_folders)
+        return load_in_new_process(
+            files, modules, allow_empty=allow_empty or not files, note_folders=note_folders, note_declared=note_declared
+        )
     return load_schedules(file, allow_empty=allow_empty)
 
 
@@ -135,11 +139,12 @@ class ScheduleFollower:
             # An editor may empty the file while saving it, which must not disable its schedules.
             is_first_with_modules = bool(self._modules) and self._file_versions is None  # they may hold every name
             has_names = any(self._load_names())
+            allow_empty, declared = is_first_with_modules or not has_names, list[int]()
             body = load_watched_file(
-                self._file, modules=self._modules, allow_empty=is_first_with_modules or not has_names
+                self._file, modules=self._modules, allow_empty=allow_empty, note_declared=declared.append
             )
             if body != ApplyBody(calendars=body.calendars) or has_names:
-                self._apply(body)
+                self._apply(body, api.source_query(next(iter(declared), None), has_files=bool(files)))
             else:
                 self._write(f"{self._label}: no schedules; submitted jobs will run")
         except (InputError, Unprocessable) as error:
@@ -152,7 +157,7 @@ class ScheduleFollower:
             return
         self._file_versions, self._last_error = versions, ""
 
-    def _apply(self, body: ApplyBody) -> None:
+    def _apply(self, body: ApplyBody, source: Mapping[str, str | int | None]) -> None:
         """Apply the definitions, disable those removed from the file, enable those added back, and print the changes.
 
         Records the applied names in the state file.
@@ -163,10 +168,17 @@ class ScheduleFollower:
         edited_calls = self._find_edited_calls(body) if self._is_dev else []
         self._save_names(before, pending | names)  # first, so that removals are detected even after a crash
         try:
-            done = None if body == ApplyBody(calendars=body.calendars) else self._send_change(api.apply(body)).value
+            done = None if body == ApplyBody(calendars=body.calendars) else self._send_definitions(body, before, source)
         except Failure:  # others may have applied the same names
             self._save_names(before, pending)
             raise
+        # A schedule that was renamed, or returns after it was pruned, keeps an operator's pause.
+        kept = [
+            f"{row.namespace}/{row.name}"
+            for row in (done.schedules if done else ())
+            if row.outcome == "revived" or f"{row.namespace}/{row.renamed_from}" in before
+        ]
+        self._save_names(before := before.union(kept), pending | names)
         schedules, rules = self._client.read_all(api.schedules()), self._client.read_all(api.notification_rules())
         enabled_by_name = {f"{row.namespace}/{row.name}": row.enabled for row in schedules.value}
         enabled_by_name |= {f"{rule.namespace}/{rule.name}": rule.enabled for rule in rules.value}
@@ -176,11 +188,7 @@ class ScheduleFollower:
         for namespace, _, name in (each.partition("/") for each in to_enable):
             self._send_change(ENABLE_SCHEDULE.call(EnableBody(namespace, name)))
         self._save_names(names)
-        changed = [
-            f"{row.namespace}/{row.name} {row.outcome}"
-            for row in (done.schedules if done else ())
-            if row.outcome != "unchanged"
-        ]
+        changed = [row.describe() for row in (done.schedules if done else ()) if row.outcome != "unchanged"]
         summary = [
             *changed,
             *(f"{name} enabled" for name in to_enable),
@@ -190,6 +198,18 @@ class ScheduleFollower:
         for warning in (done and done.warnings) or ():
             self._write(cell(warning))
         self._cancel_pending_runs(edited_calls)
+
+    def _send_definitions(
+        self, body: ApplyBody, before: Collection[str], source: Mapping[str, str | int | None]
+    ) -> Applied:
+        """Apply the definitions with their source and renames, or without these to a cluster before version 5."""
+        try:
+            renamed = with_implied_renames(body, before, self._client)
+            return self._send_change(api.apply(renamed).with_query(**source)).value
+        except Failure as error:
+            if not api.may_lack_ownership(error):
+                raise
+        return self._send_change(api.apply(body)).value
 
     def _find_edited_calls(self, body: ApplyBody) -> list[str]:
         """Return the schedules whose task or arguments an apply would change."""

@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS
-from fencepost.runner.checkpoint.apply.schedules import NO_DIGEST
+from fencepost.runner.checkpoint.apply.write_schedules import NO_DIGEST
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, SUCCEEDED
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import ScheduleSpec

@@ -9,10 +9,10 @@ from fencepost.runner.schedule_spec import changed_keys
 
 
 def edited_schedules(op: Op) -> frozenset[tuple[str, str]]:
-    """Return (namespace, name) of each schedule that an operation applies, enables, disables or deletes."""
+    """Return (namespace, name) of each schedule that an operation applies, renames, enables, disables or deletes."""
     match op:
         case Apply(schedules=specs):
-            return frozenset((spec.namespace, spec.name) for spec in specs)
+            return frozenset((spec.namespace, spec.name) for spec in specs).union(op.affected or ())
         case SetEnabled(namespace=namespace, name=name) | Delete(namespace=namespace, name=name):
             return frozenset({(namespace, name)})
         case _:

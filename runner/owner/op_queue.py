@@ -67,9 +67,9 @@ def lane_of(op: Op) -> Lane:
 def rows_of(op: Op) -> int:
     """Estimate the rows that an operation writes or examines. It is a bulk operation if that is more than one."""
     match op if type(op) in _BULK else None:
-        case Apply(pools=pools, schedules=specs, endpoints=endpoints):
+        case Apply(pools=pools, schedules=specs, endpoints=endpoints, affected=affected):
             times = sum(len(at_times(spec.trigger)) for spec in specs)
-            rows = len(pools) + len(specs) + len(endpoints) + times // _TIMES_PER_ROW
+            rows = len(pools) + len(specs) + len(endpoints) + len(affected or ()) + times // _TIMES_PER_ROW
         case Backfill(instants=instants, unplanned=unplanned):
             rows = len(instants) + len(unplanned)
         case Redeliver(run_ids=run_ids, missed=missed):

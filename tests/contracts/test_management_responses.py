@@ -84,6 +84,10 @@ async def changes(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(200, "POST /v1/apply", BODIES["/v1/apply"])
     manual = {"name": "export", "manual": True, "params": {"days": {"default": 7}}, "command": {"argv": ["true"]}}
     await at.ask(200, "POST /v1/apply", {"schedules": [PING | manual]})
+    deploy, kept = "POST /v1/apply?source=code&set=ops&prune=true", PING | manual | {"name": "deployed"}
+    await at.ask(200, deploy, {"schedules": [kept, kept | {"name": "dropped"}]})
+    for query in ("&dry_run=true", ""):
+        await at.ask(200, deploy + query, {"schedules": [kept | {"name": "renamed", "renamed_from": "deployed"}]})
     await at.ask(200, "GET /v1/schedules?recent=5")
     await at.ask(200, "GET /v1/schedules/count")
     await at.ask(422, "POST /v1/apply", {"schedules": [BODIES["/v1/apply"]["schedules"][0] | {"pool": "none"}]})
@@ -400,6 +404,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         for member in form.get("properties", ())
     }
     documented_fields -= {
+        "Applied.remaining",
         "Problem.holds",
         "Problem.quota",
         "Redelivered.more_from",

@@ -230,7 +230,20 @@ class Operations:
             definitions = {**definitions, "schedules": [with_task_defaults(each) for each in schedules]}
         converted = with_durations(definitions)
         call = api.apply(msgspec.Raw(to_json(converted)))
-        return self._change_checking_bytes(call, _base64_arguments_of(converted.get("schedules")), key)
+        return self._apply_as_client(call, _base64_arguments_of(converted.get("schedules")), key)
+
+    def _apply_as_client(self, call: Change[Applied], base64_args: Sequence[str], key: str | None) -> Steps[Applied]:
+        """Record that the definitions were made at run time, unless the voters are too old to."""
+        options = {"source": "client", "base64_args": ",".join(base64_args) or None}
+        try:
+            return (yield from self.retrier.change(call.with_query(**options), key))
+        except (Refused, OutcomeUnknown) as fault:
+            if isinstance(fault, Refused) and fault.code == BASE64_NOT_DECODED:
+                raise TypeError(str(fault)) from None
+            if fault.status != HTTPStatus.BAD_REQUEST:  # how voters up to 0.4 reject `source`
+                raise
+            key = fault.key if isinstance(fault, OutcomeUnknown) else key
+        return (yield from self._change_checking_bytes(call, base64_args, key))
 
     def pause(
         self, schedule: str, *, until: datetime | None = None, hold: bool = False, key: str | None = None

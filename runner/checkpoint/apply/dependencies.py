@@ -2,12 +2,12 @@
 
 import sqlite3
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.schedule_spec import After, Manual, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import After, FullName, Manual, OnNews, ScheduleSpec
 
 MAX_DEPENDANTS: Final = 32
 """Dependents per schedule. One command creates a run for each of them."""
@@ -18,7 +18,7 @@ TOO_MANY_DEPENDANTS: Final = "too_many_dependants"
 
 
 def find_invalid_dependency(
-    db: sqlite3.Connection, edits: Iterable[tuple[ScheduleSpec, Schedule | None]]
+    db: sqlite3.Connection, edits: Iterable[tuple[ScheduleSpec, Schedule | None]], gone: Container[FullName]
 ) -> tuple[str, str] | None:
     """Return the reason code and schedule name of the first invalid dependency, or None.
 
@@ -26,6 +26,7 @@ def find_invalid_dependency(
 
     Args:
         edits: each definition with its stored row, if any.
+        gone: the names that are pruned or renamed at the same time.
     """
     specs: dict[str, dict[str, ScheduleSpec]] = {}
     new: dict[str, dict[str, str]] = {}
@@ -36,7 +37,7 @@ def find_invalid_dependency(
         elif isinstance(spec.trigger, Manual) and stored is not None and not _trigger_unchanged(spec, stored):
             new.setdefault(spec.namespace, {})  # its dependants would never run again
     for namespace, links in new.items():
-        found = _first_graph_error(db, namespace, specs[namespace], links)
+        found = _first_graph_error(db, namespace, specs[namespace], links, gone)
         if found is not None:
             return found[0], f"{namespace}/{found[1]}"
     return None
@@ -48,7 +49,11 @@ def _trigger_unchanged(spec: ScheduleSpec, stored: Schedule | None) -> bool:
 
 
 def _first_graph_error(
-    db: sqlite3.Connection, namespace: str, specs: Mapping[str, ScheduleSpec], new: Mapping[str, str]
+    db: sqlite3.Connection,
+    namespace: str,
+    specs: Mapping[str, ScheduleSpec],
+    new: Mapping[str, str],
+    gone: Container[FullName],
 ) -> tuple[str, str] | None:
     """Return the reason code and schedule name of the first fault in the resulting dependency graph, or None.
 
@@ -60,6 +65,7 @@ def _first_graph_error(
             return NO_PREDECESSOR, name
     stored = queries.dependants(db, namespace).items()
     links = {name: upstream for upstream, names in stored for name in names if name not in specs}
+    links = {name: upstream for name, upstream in links.items() if (namespace, name) not in gone}
     links |= {name: spec.trigger.schedule for name, spec in specs.items() if isinstance(spec.trigger, After)}
     for name, upstream in links.items():
         if upstream in specs and isinstance(specs[upstream].trigger, Manual):

@@ -14,6 +14,7 @@ from typing import Final
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.apply.idempotency import RESULT_RETENTION_MS, key_time_ms
+from fencepost.runner.checkpoint.apply.restraints import has_progress, is_paused
 from fencepost.runner.checkpoint.limits import MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -121,7 +122,10 @@ def is_tombstone_expired(db: sqlite3.Connection, schedule: Schedule, now_ms: int
     """Return whether a deleted schedule's tombstone can be removed.
 
     It must have no history and be older than `MAX_WINDOW_S`, so that a new schedule of that name cannot repeat a run.
+    One that keeps a pause or progress for the schedule's return stays until `delete` resets it.
     """
+    if is_paused(schedule) or has_progress(schedule):
+        return False
     if schedule.deleted_ms is None or schedule.deleted_ms >= now_ms - MAX_WINDOW_S * 1_000:
         return False
     found: tuple[int] = db.execute(_HAS_HISTORY, (schedule.schedule_id,) * 2).fetchone()

@@ -343,13 +343,18 @@ def _emit_and_notify(commit: Commit, schedule: Schedule, event: NotificationEven
 def _notify(commit: Commit, schedule: Schedule, event: NotificationEvent) -> None:
     """Queue notifications of a schedule's event for matching rules, unless the schedule is itself a rule."""
     if not schedule.spec.is_rule:  # failed notifications cause no notifications
-        _notify_rules(commit, schedule.spec.namespace, event)
+        _notify_rules(commit, schedule.spec.namespace, event, schedule.earlier_names)
 
 
-def _notify_rules(commit: Commit, namespace: str, event: NotificationEvent) -> None:
-    """Add the event to the notification batch of each rule in `namespace` that subscribes to it."""
+def _notify_rules(commit: Commit, namespace: str, event: NotificationEvent, former_names: Sequence[str] = ()) -> None:
+    """Add the event to the notification batch of each rule in `namespace` that subscribes to it.
+
+    A rule's pattern also matches a schedule's former names, so that a rename never silences it.
+    """
     for rule in commit.cache.rules(namespace):
-        if _subscribes(rule.spec, event):
+        if _subscribes(rule.spec, event) or any(
+            _subscribes(rule.spec, replace(event, of=name)) for name in former_names
+        ):
             _add_to_batch(commit, rule, event)
 
 

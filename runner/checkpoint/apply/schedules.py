@@ -1,7 +1,7 @@
 """Operators' changes of schedules and pools: apply, trigger, delete."""
 
 import sqlite3
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -10,13 +10,14 @@ import msgspec
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
-from fencepost.runner.checkpoint.apply import dependencies, endpoints, notifications, quota
+from fencepost.runner.checkpoint.apply import dependencies, endpoints, notifications, quota, renames, write_schedules
+from fencepost.runner.checkpoint.apply.deployment import HAS_DEPENDANTS, Deployment, find_orphan, match_rows
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.overlap import Placement, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
-from fencepost.runner.checkpoint.apply.write_schedules import Edit, put_schedules
+from fencepost.runner.checkpoint.apply.write_schedules import NO_DIGEST, Edit, tombstone_spec
 from fencepost.runner.checkpoint.limits import MAX_JITTER_MS, MAX_TARGET_BYTES, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -27,27 +28,21 @@ from fencepost.runner.checkpoint.tables.payloads import store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
-from fencepost.runner.schedule_spec import EndpointSpec, PoolSpec, ScheduleSpec, changed_keys
-from fencepost.worker.protocol import CommandTarget
+from fencepost.runner.schedule_spec import EndpointSpec, FullName, Owner, PoolSpec, ScheduleSpec, changed_keys
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
 NO_SUCH_SCHEDULE: Final = "no_such_schedule"
-NO_TARGET: Final = CommandTarget(argv=("",))
-"""Replaces the target of a deleted schedule, which may be long or hold secrets. No schedule file can contain it."""
-NO_DIGEST: Final = ""
 
 _TOMBSTONE: Final = (
     "UPDATE schedules SET spec = ?, digest = ?, enabled = 0, deleted_ms = ?, tail_skip_ms = NULL, overdue_ms = NULL,"
     " held_ms = NULL, definition_revision = ?, revision = ? WHERE schedule_id = ?"
 )
 _KEEP_DIGEST: Final = "UPDATE schedules SET deleted_digest = ?, resume_ms = NULL WHERE schedule_id = ?"
-
-_encoder = msgspec.json.Encoder(order="deterministic")
+_RESET: Final = "UPDATE schedules SET pruned_enabled = NULL, pruned_resume_ms = NULL, held_ms = NULL, revision = ? WHERE schedule_id = ?"
 
 DELETED: Final = "schedule_deleted"
 HELD: Final = "schedule_held"
 UNKNOWN_POOL: Final = "unknown_pool"
-HAS_DEPENDANTS: Final = "has_dependants"
 ALREADY_RAN: Final = "already_ran"
 RUNS_AFTER: Final = "runs_after"
 
@@ -59,6 +54,7 @@ def delete(commit: Commit, op: Delete) -> OpResult:
 
     Refused while other schedules run after it, or while it holds runs that the deletion would release.
     A tombstone keeps the id and watermark, so that reapplying the name plans no occurrence twice. Idempotent.
+    Deleting a pruned schedule resets the pause and progress that it kept.
     """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     if schedule is None:
@@ -70,21 +66,24 @@ def delete(commit: Commit, op: Delete) -> OpResult:
     if any(queries.count_runs_in_state(commit.tables, schedule_id, state) for state in releasable):
         return _refused("holds_runs")
     if not is_deleted:
-        bare = msgspec.structs.replace(schedule.spec, target=NO_TARGET, exclude=(), calendars=(), params=msgspec.UNSET)
-        spec = _encoder.encode(bare)
-        written = (spec, NO_DIGEST, commit.now_ms, commit.revision, commit.revision, schedule_id)
+        written = (
+            tombstone_spec(schedule.spec),
+            NO_DIGEST,
+            commit.now_ms,
+            commit.revision,
+            commit.revision,
+            schedule_id,
+        )
         commit.db.execute(_TOMBSTONE, written)
         if commit.has(Feature.ONE_SHOT_RUNS_ONCE):
             commit.db.execute(_KEEP_DIGEST, (schedule.digest, schedule_id))
         payloads.delete_unused(commit.db, schedule.digest)
-        commit.mark_changed(f"schedule:{schedule_id}")
-        fact = Fact("schedule", namespace=op.namespace, name=op.name)
-        # Deletions are indexed by the name in `why`.
-        commit.audit(
-            Cause(op.operation.principal, "delete", f"{op.namespace}/{op.name}", fact=fact), to_state="deleted"
-        )
+    elif schedule.was_pruned:
+        commit.db.execute(_RESET, (commit.revision, schedule_id))
+    if not (unchanged := is_deleted and not schedule.was_pruned):
+        write_schedules.audit_deletion(commit, schedule, op.operation.principal)
     counts = count_runs(commit, schedule_id)
-    return OpResult("done", detail={"schedule_id": schedule_id, **counts, "unchanged": is_deleted})
+    return OpResult("done", detail={"schedule_id": schedule_id, **counts, "unchanged": unchanged})
 
 
 def count_runs(commit: Commit, schedule_id: str) -> dict[str, int]:
@@ -102,6 +101,7 @@ class ApplyPlan:
     pools: list[PoolSpec]
     endpoints: list[tuple[EndpointSpec, Endpoint | None]]
     edits: list[Edit]
+    deployment: Deployment
 
 
 def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
@@ -112,12 +112,16 @@ def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
     if error is not None:
         return error
     limits = queries.pool_limits(commit.tables)
-    edits = _validate_edits(commit, op, limits.keys() | {pool.name for pool in op.pools})
+    found = match_rows(commit, op)
+    if isinstance(found, OpResult):
+        return found
+    edits = _validate_edits(commit, op, found, limits.keys() | {pool.name for pool in op.pools})
     if isinstance(edits, OpResult):
         return edits
     changed_endpoints = endpoints.changed(commit, op)
     if op.bounded:
         deltas = [quota.schedule_usage_delta(edit.spec, edit.stored) for edit in edits]
+        deltas += [quota.UsageDelta(row.spec.namespace, -1, 0) for row in found.removed]
         deltas += [
             quota.endpoint_usage_delta(spec, queries.endpoint(commit.tables, spec.namespace, spec.name))
             for spec in op.endpoints
@@ -125,14 +129,21 @@ def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
         over_quota = quota.check_quota(commit.tables, deltas, commit.version)
         if over_quota is not None:
             return over_quota
-    dependency_error = dependencies.find_invalid_dependency(commit.tables, [(edit.spec, edit.stored) for edit in edits])
-    if dependency_error is not None:
-        return _refused(dependency_error[0], schedule=dependency_error[1])
-    return ApplyPlan([pool for pool in op.pools if limits.get(pool.name) != pool.limit], changed_endpoints, edits)
+    changed_pools = [pool for pool in op.pools if limits.get(pool.name) != pool.limit]
+    return _check_dependencies(commit, edits, found) or ApplyPlan(changed_pools, changed_endpoints, edits, found)
+
+
+def _check_dependencies(commit: Commit, edits: Sequence[Edit], found: Deployment) -> OpResult | None:
+    """Return the refusal of the first invalid dependency that an apply would leave, or None."""
+    db, gone = commit.tables, {*found.new_names, *(row.spec.full_name for row in found.removed)}
+    if found.removed and (orphan := find_orphan(db, found, [edit.spec for edit in edits], gone)):
+        return orphan
+    error = dependencies.find_invalid_dependency(db, [(edit.spec, edit.stored) for edit in edits], gone)
+    return None if error is None else _refused(error[0], schedule=error[1])
 
 
 def apply(commit: Commit, op: Apply) -> OpResult:
-    """Store and audit schedules, pools and endpoints: all of them, or none if `check_apply` refuses one."""
+    """Store, prune and audit definitions: all of them, or none if `check_apply` refuses one."""
     plan, principal = check_apply(commit, op), op.operation.principal
     if isinstance(plan, OpResult):
         return plan
@@ -142,8 +153,23 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     if limits := {pool.name: pool.limit for pool in plan.pools}:
         commit.audit(Cause(principal, "apply", fact=Fact("pools", limits=limits)), to_state="changed")
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
-    outcomes = put_schedules(commit, plan.edits, principal)
-    return OpResult("done", detail={"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes})
+    found = plan.deployment
+    write_schedules.rename_tombstones(commit, found.displaced, None)
+    outcomes = write_schedules.put_schedules(commit, plan.edits, principal)
+    freed = {row.spec.full_name: found.rows[row.spec.full_name].spec.name for row in found.displaced}
+    write_schedules.rename_tombstones(commit, found.displaced, freed)
+    detail: dict[str, Any] = {"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes}
+    if found.removed:
+        detail["deleted"] = [_describe_pruned(commit, row) for row in found.removed]
+        write_schedules.prune_schedules(commit, found.removed, principal)
+    return OpResult("done", detail=detail | ({"remaining": len(found.remaining)} if found.remaining else {}))
+
+
+def _describe_pruned(commit: Commit, row: Schedule) -> dict[str, Any]:
+    """Return the entry of a pruned schedule in an apply's result."""
+    entry = {"namespace": row.spec.namespace, "name": row.spec.name, "schedule_id": row.schedule_id}
+    is_busy = queries.has_open_run(commit.tables, row.schedule_id)
+    return entry | (count_runs(commit, row.schedule_id) if is_busy else {}) | ({"held": True} if row.is_held else {})
 
 
 def trigger(commit: Commit, op: Trigger) -> OpResult:
@@ -223,20 +249,20 @@ def _check_pool_names(pools: Sequence[PoolSpec]) -> OpResult | None:
     return None
 
 
-def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResult | list[Edit]:
-    """Validate every schedule against its stored row; return the edits or the first refusal."""
+def _validate_edits(commit: Commit, op: Apply, found: Deployment, pools: Container[str]) -> OpResult | list[Edit]:
+    """Validate every schedule against its stored row; return the edits or the first refusal.
+
+    Further edits make the schedules that the apply omits follow a renamed upstream.
+    """
     edits: list[Edit] = []
     names: set[tuple[str, str]] = set()
-    rows, ids = (
-        commit.rows_before(op),
-        schedule_lists.ids_in_use(commit.tables, [each.schedule_id for each in op.schedules]),
-    )
-    endpoint_names = {(each.namespace, each.name) for each in op.endpoints}
-    for spec in op.schedules:
+    ids = schedule_lists.ids_in_use(commit.tables, [each.schedule_id for each in op.schedules])
+    endpoint_names, new_names = {(each.namespace, each.name) for each in op.endpoints}, found.new_names
+    has_renames = commit.has(Feature.DEPLOYMENTS)
+    specs = renames.with_current_upstreams(commit.tables, op.schedules, new_names) if has_renames else op.schedules
+    for index, spec in enumerate(specs):
         name = (spec.namespace, spec.name)
-        stored = rows.get(name)
-        keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
-        edit = Edit(spec, stored, target_bytes(default_target(spec)), keys)
+        edit = _build_edit(commit, op, spec, found.rows.get(name), renames.owner_of(op, index), new_names)
         reason = _check_names(spec, name in names, pools) or _check_edit(commit, edit, ids)
         if reason is not None:
             identity = {"pool": spec.pool} if reason == UNKNOWN_POOL else {}
@@ -250,7 +276,30 @@ def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResul
         names.add(name)
         ids.add(spec.schedule_id)
         edits.append(edit)
-    return edits
+    handled = {row.schedule_id for row in (*found.rows.values(), *found.removed)} if new_names else ()
+    return edits + [
+        _build_edit(commit, op, renames.follow_upstream(row.spec, new_names), row, None, new_names)
+        for row in renames.other_dependants(commit.tables, new_names, handled)
+    ]
+
+
+def _build_edit(
+    commit: Commit,
+    op: Apply,
+    spec: ScheduleSpec,
+    stored: Schedule | None,
+    owner: Owner | None,
+    new_names: Mapping[FullName, str],
+) -> Edit:
+    """Compare a definition with its row. Without an `owner`, a live row keeps its own."""
+    keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
+    if stored is not None and stored.deleted_ms is None:
+        owner = owner or stored.owner
+        # Following a renamed upstream is not a new dependency, which would drop the occurrences that wait for it.
+        if new_names and "trigger" in keys and renames.follow_upstream(stored.spec, new_names).trigger == spec.trigger:
+            stored = msgspec.structs.replace(stored, spec=renames.follow_upstream(stored.spec, new_names))
+    former_names = renames.former_names_after(op, spec, stored)
+    return Edit(spec, stored, target_bytes(default_target(spec)), keys, owner, former_names)
 
 
 def check_repeated_one_shot(

@@ -12,6 +12,7 @@ from msgspec.structs import astuple
 
 from fencepost.models.scope import matches
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.apply.deployment import match_rows
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -25,7 +26,6 @@ from fencepost.worker.protocol.targets import PodTarget, SecretName, Target
 
 OUT_OF_SCOPE: Final = "out_of_scope"
 
-_HAS_OPEN_RUN: Final = "SELECT 1 FROM runs WHERE schedule_id = ? AND ended_ms IS NULL LIMIT 1"
 _OPEN_TARGETS: Final = "SELECT DISTINCT needs, endpoint FROM runs WHERE schedule_id = ? AND ended_ms IS NULL"
 
 
@@ -58,10 +58,7 @@ class ScopeCheck:
         """
         match op:
             case Apply(pools=(), endpoints=()):
-                rows = self._commit.rows_before(op)
-                return _first_refusal(
-                    self._check_definition(each, rows.get((each.namespace, each.name))) for each in op.schedules
-                )
+                return self._check_apply(op)
             case Trigger() | Backfill() | SetEnabled() | Delete():
                 return self._check_schedule(queries.schedule_named(self._db, op.namespace, op.name))
             case SubmitJob():
@@ -82,6 +79,14 @@ class ScopeCheck:
                 )
             case _:
                 return _scope_refusal("operation")
+
+    def _check_apply(self, op: Apply) -> OpResult | None:
+        """Check an apply's definitions, and the rows that it renames or prunes."""
+        found = match_rows(self._commit, op)
+        if isinstance(found, OpResult):
+            return found
+        definitions = (self._check_definition(each, found.rows.get(each.full_name)) for each in op.schedules)
+        return _first_refusal(chain(definitions, map(self._check_schedule, (*found.displaced, *found.removed))))
 
     def _check_definition(self, spec: ScheduleSpec, stored: Schedule | None) -> OpResult | None:
         """Check a new definition, the schedule that it replaces and the one that it depends on.
@@ -114,7 +119,7 @@ class ScopeCheck:
         self._checked.add(row.schedule_id)
         if self._is_forbidden(row):
             return _scope_refusal(violation, row.spec)
-        has_open_run = self._db.execute(_HAS_OPEN_RUN, (row.schedule_id,)).fetchone()  # far cheaper than DISTINCT
+        has_open_run = queries.has_open_run(self._db, row.schedule_id)  # far cheaper than DISTINCT
         for needs, endpoint in self._db.execute(_OPEN_TARGETS, (row.schedule_id,)).fetchall() if has_open_run else ():
             if not matches(self._targets, kind_of_run(needs, endpoint), endpoint or needs):
                 return _scope_refusal("unfinished_run", row.spec)

@@ -1,10 +1,12 @@
-"""Stores the schedules of a checked apply, in batches.
+"""Stores and prunes the schedules of a checked apply, in batches.
 
 SQLite opens a statement journal for every write to `schedules`, because of its triggers and expression indexes. Inside the
 leader's savepoint, each costs time in proportion to the pages changed so far, so one statement per schedule is quadratic.
 """
 
-from collections.abc import Sequence
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
+
+from collections.abc import Mapping, Sequence
 from itertools import chain
 from typing import Any, Final
 
@@ -15,47 +17,82 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications, overlap
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_waiting_occurrences
+from fencepost.runner.checkpoint.apply.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import payloads
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.schedule_spec import ScheduleSpec
+from fencepost.runner.schedule_spec import FullName, Owner, ScheduleSpec
+from fencepost.worker.protocol import CommandTarget
 from fencepost.worker.protocol.frozen_target import digest_of
 
 ROWS_PER_STATEMENT: Final = 100
 
+NO_TARGET: Final = CommandTarget(argv=("",))
+"""Replaces the target of a deleted schedule, which may be long or hold secrets. No schedule file can contain it."""
+NO_DIGEST: Final = ""
+
+_LABELS: Final = ("source", "set_name", "former_names")
 _DEFINED: Final = (
-    *("spec", "digest", "beside_limit", "listens", "well_ms", "overdue_ms", "definition_revision", "revision"),
+    *("name", "spec", "digest", "beside_limit", "listens", "well_ms", "overdue_ms", "definition_revision", "revision"),
     *first_watermark.PlanningStart._fields,
+    *_LABELS,
 )
 _COVERAGE: Final = occurrence.Coverage._fields
 """Null before `Feature.COVERAGE`, which leaves them and `paused_ms` and `deleted_digest` as they are."""
-_COLUMNS: Final = ("schedule_id", "namespace", "name", *_DEFINED, *_COVERAGE)
-_INSERT: Final = f"INSERT INTO schedules (enabled, {', '.join(_COLUMNS)}) VALUES "  # noqa: S608 -- constants
-_ROW: Final = f"(1{', ?' * len(_COLUMNS)})"
-_OR_UPDATE: Final = f"""
+_COLUMNS: Final = ("schedule_id", "namespace", "enabled", "resume_ms", *_DEFINED, *_COVERAGE)
+_UPSERT: Final = f"""
+    INSERT INTO schedules ({", ".join(_COLUMNS)}) VALUES {{rows}}
     ON CONFLICT (schedule_id) DO UPDATE SET tail_skip_ms = NULL,
         {", ".join(f"{name} = excluded.{name}" for name in _DEFINED)},
         {", ".join(f"{name} = IFNULL(excluded.{name}, {name})" for name in _COVERAGE)},
-        paused_ms = IIF(excluded.created_ms IS NOT NULL AND (enabled OR deleted_ms IS NOT NULL), NULL, paused_ms),
+        paused_ms = IIF(excluded.created_ms IS NOT NULL AND excluded.enabled, NULL, paused_ms),
         deleted_digest = IIF(excluded.created_ms IS NULL, deleted_digest, NULL),
-        -- A revived schedule is enabled and healthy, and restarts its `max_runs` count.
-        planned_runs = IIF(deleted_ms IS NULL, planned_runs, 0), troubled_by = IIF(deleted_ms IS NULL, troubled_by, NULL),
-        enabled = enabled OR deleted_ms IS NOT NULL, deleted_ms = NULL"""
+        enabled = excluded.enabled, resume_ms = excluded.resume_ms, held_ms = IIF(excluded.enabled, NULL, held_ms),
+        -- A revived schedule is healthy, and restarts its `max_runs` count unless it was pruned.
+        planned_runs = IIF(deleted_ms IS NULL OR pruned_enabled IS NOT NULL, planned_runs, 0),
+        troubled_by = IIF(deleted_ms IS NULL, troubled_by, NULL),
+        deleted_ms = NULL, pruned_enabled = NULL, pruned_resume_ms = NULL"""
+_FROM_ROWS: Final = " FROM (VALUES {rows}) WHERE schedule_id = column1"
+_RELABEL: Final = (
+    f"UPDATE schedules SET ({', '.join(_LABELS)}, revision) = (column2, column3, column4, column5){_FROM_ROWS}"
+)
+_RENAME: Final = f"UPDATE schedules SET (name, spec, revision) = (column2, column3, column4){_FROM_ROWS}"
+# A hold stays in force, so that removing a schedule does not release its runs.
+_PRUNE: Final = (
+    f"UPDATE schedules SET spec = column2, deleted_digest = digest, digest = '{NO_DIGEST}', deleted_ms = column3,"
+    " pruned_enabled = enabled, pruned_resume_ms = resume_ms, enabled = 0, resume_ms = NULL, tail_skip_ms = NULL,"
+    f" overdue_ms = NULL, definition_revision = column4, revision = column4{_FROM_ROWS}"
+)
 _NOTIFY_AGAIN: Final = "UPDATE schedules SET troubled_by = 'untold' WHERE troubled_by = 'failed'"
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
 class Edit(Struct, frozen=True, gc=False):
-    """A definition with its stored row, its encoded target and the keys in which it differs from that row."""
+    """A definition with its stored row, its encoded target and the keys in which it differs from that row.
+
+    Attributes:
+        owner: the owner to store; likewise `former_names`.
+    """
 
     spec: ScheduleSpec
     stored: Schedule | None
     target: bytes
     keys: list[str]
+    owner: Owner | None = None
+    former_names: str | None = None
+
+    @property
+    def renamed_from(self) -> str | None:
+        return None if self.stored is None or self.stored.spec.name == self.spec.name else self.stored.spec.name
+
+    @property
+    def labels(self) -> tuple[str | None, ...]:
+        """The values of `_LABELS`."""
+        return *(self.owner or (None, None)), self.former_names
 
     @property
     def outcome(self) -> str:
@@ -68,53 +105,110 @@ class Edit(Struct, frozen=True, gc=False):
 def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list[dict[str, Any]]:
     """Store and audit new and changed schedules, skipping occurrences that they no longer await; return all outcomes."""
     outcomes: list[dict[str, Any]] = []
-    rows: list[tuple[object, ...]] = []
+    rows, relabelled = list[tuple[object, ...]](), list[tuple[object, ...]]()
     targets, replaced, rules = dict[str, bytes](), list[str](), list[ScheduleSpec]()
     db = commit.tables  # the loop buffers only audit events
     for edit in edits:
-        spec, stored, outcome = edit.spec, edit.stored, edit.outcome
+        spec, stored, outcome, old_name = edit.spec, edit.stored, edit.outcome, edit.renamed_from
         if stored is not None:
             spec = msgspec.structs.replace(spec, schedule_id=stored.schedule_id)
-        outcomes.append(
-            {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id, "outcome": outcome}
-        )
-        if outcome == "unchanged":
+        entry = {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id, "outcome": outcome}
+        outcomes.append(entry if old_name is None else entry | {"renamed_from": old_name})
+        if stored is not None and outcome == "unchanged":
+            if edit.labels != (stored.source, stored.set_name, stored.former_names):
+                relabelled.append((spec.schedule_id, *edit.labels, commit.revision))
+                commit.mark_changed(f"schedule:{spec.schedule_id}")
             continue
         if stored is not None and outcome == "changed":
             skip_waiting_occurrences(commit, db, stored, spec)
         digest = digest_of(edit.target)
-        rows.append(_row(commit, spec, stored, digest))
+        rows.append(_row(commit, spec, edit, digest))
         if stored is None or stored.digest != digest:
             targets[digest] = edit.target
             replaced += () if stored is None else (stored.digest,)
         rules += (spec,) if spec.is_rule else ()
         commit.mark_changed(f"schedule:{spec.schedule_id}")
         keys = tuple(edit.keys) if outcome == "changed" else None
-        fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=keys)
+        fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=keys, renamed_from=old_name)
         commit.audit(Cause(principal, "apply", fact=fact), to_state=outcome)
-    for start in range(0, len(rows), ROWS_PER_STATEMENT):
-        batch = rows[start : start + ROWS_PER_STATEMENT]
-        commit.db.execute(_INSERT + ", ".join([_ROW] * len(batch)) + _OR_UPDATE, list(chain.from_iterable(batch)))
+    _write_in_batches(commit, _UPSERT, rows)
+    _write_in_batches(commit, _RELABEL, relabelled)
     payloads.replace_all(commit.tables, targets, replaced)
     _notify_again(commit, rules)
     return outcomes
 
 
-def _row(commit: Commit, spec: ScheduleSpec, stored: Schedule | None, digest: str) -> tuple[object, ...]:
+def _write_in_batches(commit: Commit, statement: str, rows: Sequence[tuple[object, ...]]) -> None:
+    for start in range(0, len(rows), ROWS_PER_STATEMENT):
+        batch = rows[start : start + ROWS_PER_STATEMENT]
+        placeholders = ", ".join([f"({', '.join('?' * len(batch[0]))})"] * len(batch))
+        commit.db.execute(statement.format(rows=placeholders), list(chain.from_iterable(batch)))
+
+
+def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str) -> tuple[object, ...]:
     """Return the values of `_COLUMNS`."""
+    stored = edit.stored
     current = None if stored is None or stored.deleted_ms is not None else stored
     healthy_ms = commit.now_ms if current is None or current.well_ms is None or current.spec.shadow else current.well_ms
-    expected = notifications.expect_deadline(spec, healthy_ms, enabled=current is None or current.enabled)
+    enabled, resume_ms = pause_after(spec, stored, commit.now_ms)
+    expected = notifications.expect_deadline(spec, healthy_ms, enabled=enabled)
     return (
-        *(spec.schedule_id, spec.namespace, spec.name, _encoder.encode(spec), digest),
+        *(spec.schedule_id, spec.namespace, enabled, resume_ms, spec.name, _encoder.encode(spec), digest),
         *(overlap.concurrency_limit(spec), listens_of(spec), *expected.values(), commit.revision, commit.revision),
         *first_watermark.planning_start(spec, stored, commit.head, commit.version),
+        *edit.labels,
         *(
             occurrence.coverage_after(spec, stored, commit.now_ms)
             if commit.has(Feature.COVERAGE)
             else (None, None, None)
         ),
     )
+
+
+def pause_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> tuple[bool, int | None]:
+    """Return `enabled` and `resume_ms` after a definition is applied. A pruned one returns with its unexpired pause."""
+    if stored is not None and stored.deleted_ms is None:
+        return stored.enabled, stored.resume_ms
+    if stored is None or not is_paused(stored) or stored.spec.is_rule is not spec.is_rule:
+        return True, None
+    has_expired = stored.pruned_resume_ms is not None and stored.pruned_resume_ms <= now_ms
+    return (True, None) if has_expired else (False, stored.pruned_resume_ms)
+
+
+def tombstone_spec(spec: ScheduleSpec) -> bytes:
+    """Return the `spec` column of a deleted schedule."""
+    bare = msgspec.structs.replace(spec, target=NO_TARGET, exclude=(), calendars=(), params=msgspec.UNSET)
+    return _encoder.encode(bare)
+
+
+def audit_deletion(commit: Commit, row: Schedule, principal: str, reason: str | None = None) -> None:
+    """Record that a schedule was deleted, and mark its row as changed."""
+    namespace, name = row.spec.full_name
+    commit.mark_changed(f"schedule:{row.schedule_id}")
+    fact = Fact("schedule", reason, namespace, name)
+    # Deletions are indexed by the name in `why`.
+    commit.audit(Cause(principal, "delete", f"{namespace}/{name}", fact=fact), to_state="deleted")
+
+
+def prune_schedules(commit: Commit, rows: Sequence[Schedule], principal: str) -> None:
+    """Replace schedules with tombstones that keep their pause and progress. Unfinished runs continue."""
+    values = [(row.schedule_id, tombstone_spec(row.spec), commit.now_ms, commit.revision) for row in rows]
+    _write_in_batches(commit, _PRUNE, values)
+    payloads.replace_all(commit.tables, {}, (row.digest for row in rows))
+    for row in rows:
+        audit_deletion(commit, row, principal, "pruned")
+
+
+def rename_tombstones(commit: Commit, rows: Sequence[Schedule], names: Mapping[FullName, str] | None) -> None:
+    """Give tombstones the names that `names` maps theirs to or, to free their names first, their unique IDs."""
+    values = []
+    for row in rows:
+        name = f"#{row.schedule_id}" if names is None else names[row.spec.full_name]
+        values.append(
+            (row.schedule_id, name, tombstone_spec(msgspec.structs.replace(row.spec, name=name)), commit.revision)
+        )
+        commit.mark_changed(f"schedule:{row.schedule_id}")
+    _write_in_batches(commit, _RENAME, values)
 
 
 def _notify_again(commit: Commit, rules: Sequence[ScheduleSpec]) -> None:

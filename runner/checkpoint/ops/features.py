@@ -147,3 +147,5 @@ class Feature(Enum):
     """A run records the revision that created it."""
     UNSET_FIELDS = 5
     """A call marks the fields of its pydantic models that are unset."""
+    DEPLOYMENTS = 5
+    """Definitions record their source and set, an apply can rename and prune, and a pruned schedule keeps its pause."""

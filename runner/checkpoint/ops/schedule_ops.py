@@ -4,7 +4,7 @@ from typing import Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
-from fencepost.models.common import ClusterEventType
+from fencepost.models.common import ClusterEventType, Source
 from fencepost.models.deliveries import DELETE_ENDPOINT, ENABLE_ENDPOINT
 from fencepost.models.params import ParamValue
 from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
@@ -12,12 +12,44 @@ from fencepost.runner.checkpoint.ops.management_ops import DeclaredRoute, Operat
 from fencepost.runner.schedule_spec import EndpointSpec, Missed, PoolSpec, ScheduleSpec
 
 
+class Origin(Struct, frozen=True):
+    """The owner that an apply records for its schedules and rules.
+
+    Attributes:
+        from_code: this many leading schedules have the source `code` instead.
+    """
+
+    source: Source
+    set_name: str | None = None
+    from_code: int = 0
+
+
+class Pruning(Struct, frozen=True):
+    """Selects the omitted definitions that an apply deletes. They always have the set name of its `Origin`.
+
+    Attributes:
+        namespaces: where the definitions of each source are deleted.
+        any_source: in those namespaces, also delete definitions with another source or none.
+        rules: which notification rules may be deleted; `namespace` excludes those that watch the cluster.
+        limit: refuse the apply if it would delete more.
+    """
+
+    namespaces: dict[Source, tuple[str, ...]]
+    any_source: bool = False
+    rules: Literal["none", "namespace", "all"] = "none"
+    limit: int | None = None
+
+
 class Apply(Struct, frozen=True, tag="apply"):
-    """Create or change the named schedules, pools and endpoints, all or none; leaves enabled/disabled and all others alone.
+    """Create, change, rename and prune definitions, all or none. It neither enables nor disables a schedule.
 
     Attributes:
         bounded: the caller is namespace-scoped, so quotas apply.
         force: run a past `at` even if another schedule ran the same target at that time.
+        origin: without it, a stored definition keeps its owner, and a new one has none.
+        renamed_from: the former names of schedules, by NAMESPACE/NAME.
+        affected: the other schedules that it is expected to rename or prune, whose due occurrences the owner plans
+            first. The state machine ignores it.
     """
 
     operation: Operation
@@ -26,6 +58,10 @@ class Apply(Struct, frozen=True, tag="apply"):
     endpoints: tuple[EndpointSpec, ...] = ()
     bounded: bool = False
     force: bool | UnsetType = UNSET
+    origin: Origin | UnsetType = UNSET
+    pruning: Pruning | UnsetType = UNSET
+    renamed_from: dict[str, tuple[str, ...]] | UnsetType = UNSET
+    affected: tuple[tuple[str, str], ...] | UnsetType = UNSET
 
 
 class SetEnabled(Struct, frozen=True, tag="set_enabled"):

@@ -69,6 +69,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (AddCredential, "rate_limit"): Feature.SCOPED_CREDENTIALS,
     (Operation, "targets"): Feature.SCOPED_CREDENTIALS,
     (Apply, "force"): Feature.ONE_SHOT_RUNS_ONCE,
+    **{(Apply, name): Feature.DEPLOYMENTS for name in ("origin", "pruning", "renamed_from", "affected")},
     WorkStranded: Feature.STRANDED_WORK,
     ConditionChanged: Feature.CONDITIONS,
     SkipSlice: Feature.COVERAGE,

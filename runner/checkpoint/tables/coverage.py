@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, Evidence, Verdict
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
+from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
 from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, At, ScheduleSpec
@@ -142,7 +142,7 @@ def skipped_since(db: sqlite3.Connection, head: Head, run: Run) -> tuple[int, in
 
 def skips_within(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int, limit: int) -> list[SkipRange]:
     """Return the skip ranges that overlap a span, oldest first."""
-    query = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips WHERE schedule_id = ? AND last_ms >= ?"
+    query = f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ? AND last_ms >= ?"
     found = (SkipRange(*row) for row in db.execute(f"{query} ORDER BY last_ms LIMIT ?", (schedule_id, first_ms, limit)))
     return [skip for skip in found if skip.first_ms <= last_ms]
 

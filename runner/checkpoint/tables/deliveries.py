@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.states.stop_result import STOPPED_EARLY
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
-from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
+from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB, RESTORES, TARGET_ENDPOINT
 
 EndpointName = tuple[str, str]
@@ -26,7 +26,7 @@ _SCHEDULES: Final = (
     f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_sending WHERE {NOT_JOB} AND namespace = ? AND deleted_ms IS NULL"
     f" AND {TARGET_ENDPOINT} = ? AND json_extract(spec, '$.target.kind') = 'webhook' ORDER BY schedule_id"
 )
-_SKIPS: Final = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips WHERE schedule_id = ?"
+_SKIPS: Final = f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ?"
 _LAST_ID: Final = "~"
 _RESTORED: Final = f"SELECT 1 FROM events WHERE {RESTORES} AND at_ms >= ? AND at_ms <= IFNULL(?, at_ms) LIMIT 1"
 _NOT_ACCEPTED: Final = frozenset({"http", "refused", STOPPED_EARLY})

@@ -32,6 +32,7 @@ from fencepost.runner.checkpoint.tables.rows import (
     ENDPOINT_COLUMNS,
     RUN_COLUMNS,
     SCHEDULE_COLUMNS,
+    SKIP_COLUMNS,
     attempt_of,
     endpoint_of,
     run_of,
@@ -60,7 +61,7 @@ _HEAD: Final = f"SELECT {', '.join(Head.__struct_fields__)} FROM head"
 _RUNS: Final = f"SELECT {RUN_COLUMNS} FROM runs JOIN schedules USING (schedule_id)"
 _OPEN_STATES: Final = ", ".join(f"'{state.value}'" for state in RunState if state not in ENDED)
 _ATTEMPTS: Final = f"SELECT {ATTEMPT_COLUMNS} FROM attempts"
-_SKIPS: Final = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips"
+_SKIPS: Final = f"SELECT {SKIP_COLUMNS} FROM skips"
 _SCHEDULES: Final = f"SELECT {SCHEDULE_COLUMNS} FROM schedules"
 _NO_JOBS: Final = f"INDEXED BY schedules_defined WHERE {NOT_JOB}"
 
@@ -171,6 +172,11 @@ def count_open_runs(db: sqlite3.Connection, schedule_id: str) -> int:
     return count
 
 
+def has_open_run(db: sqlite3.Connection, schedule_id: str) -> bool:
+    query = "SELECT 1 FROM runs WHERE schedule_id = ? AND ended_ms IS NULL LIMIT 1"
+    return db.execute(query, (schedule_id,)).fetchone() is not None
+
+
 def count_runs_in_state(db: sqlite3.Connection, schedule_id: str, state: RunState) -> int:
     query = "SELECT COUNT(*) FROM runs WHERE schedule_id = ? AND state = ?"
     return int(db.execute(query, (schedule_id, state.value)).fetchone()[0])
@@ -190,7 +196,10 @@ def run(db: sqlite3.Connection, run_id: str) -> Run | None:
 
 def schedule_names_by_run(db: sqlite3.Connection, run_ids: Collection[str]) -> dict[str, tuple[str, str]]:
     """Map each run ID to its namespace and schedule name, omitting runs that do not exist."""
-    among = "SELECT run_id, namespace, schedule FROM runs WHERE run_id IN (SELECT value FROM json_each(?))"
+    among = (
+        "SELECT run_id, runs.namespace, name FROM runs JOIN schedules USING (schedule_id)"
+        " WHERE run_id IN (SELECT value FROM json_each(?))"
+    )
     return {run_id: (namespace, name) for run_id, namespace, name in db.execute(among, (json.dumps(list(run_ids)),))}
 
 

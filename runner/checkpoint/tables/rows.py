@@ -25,15 +25,16 @@ from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker import protocol
 
 ATTEMPT_COLUMNS: Final = ", ".join(f"attempts.{field.name}" for field in fields(Attempt))
-RUN_COLUMNS: Final = ", ".join(
-    "schedules.slot_run_id IS runs.run_id" if field.name == "holds_slot" else f"runs.{field.name}"
-    for field in fields(Run)
-)
+# A rename rewrites no history, so runs and skips are read with their schedule's current name.
+_OF_SCHEDULE: Final = {"holds_slot": "schedules.slot_run_id IS runs.run_id", "schedule": "schedules.name"}
+RUN_COLUMNS: Final = ", ".join(_OF_SCHEDULE.get(field.name, f"runs.{field.name}") for field in fields(Run))
+_SKIP_NAME: Final = "(SELECT name FROM schedules WHERE schedules.schedule_id = skips.schedule_id)"
+SKIP_COLUMNS: Final = ", ".join(_SKIP_NAME if name == "schedule" else name for name in SkipRange.__struct_fields__)
 SCHEDULE_COLUMNS: Final = (
     "spec, schedule_id, enabled, definition_revision, watermark_ms, anchor_ms, slot_run_id, revision,"
     " digest, tail_skip_ms, pruned_before_ms, deleted_ms, planned_runs, defined_ms, kept_runs, troubled_by, well_ms, overdue_ms,"
     " created_ms, retimed_ms, served_until_ms, paused_ms, resume_ms, forced_backfills,"
-    " zone_offsets, held_ms, job_troubled_by, early_spans"
+    " zone_offsets, held_ms, job_troubled_by, early_spans, source, set_name, former_names, pruned_enabled, pruned_resume_ms"
 )
 
 _spec_decoder = msgspec.json.Decoder(ScheduleSpec)

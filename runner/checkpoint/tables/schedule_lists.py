@@ -6,14 +6,18 @@ import json
 import sqlite3
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import starmap
 from typing import Final, Literal, get_args
 
+from msgspec import Struct
+
+from fencepost.models.common import Source
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of, schedule_of
-from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE
+from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE, WATCHES_CLUSTER
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW, PRESENT_MS
-from fencepost.runner.schedule_spec import ScheduleSpec
+from fencepost.runner.schedule_spec import FullName
 
 Only = Literal["disabled", "troubled"]
 """Filters: disabled schedules, or those with a problem since their last success."""
@@ -130,14 +134,69 @@ def _namespace_condition(namespaces: Collection[str]) -> str:
     return f"namespace IN ({', '.join('?' * len(namespaces))})"
 
 
-def by_name(db: sqlite3.Connection, specs: Iterable[ScheduleSpec]) -> dict[tuple[str, str], Schedule]:
-    """Return the rows, tombstones too, that have the names of these definitions, with one query per namespace."""
-    names = defaultdict[str, list[str]](list)
-    for spec in specs:
-        names[spec.namespace].append(spec.name)
+def by_name(db: sqlite3.Connection, names: Iterable[FullName]) -> dict[FullName, Schedule]:
+    """Return the rows, tombstones too, that have these names, with one query per namespace."""
     query = f"SELECT {SCHEDULE_COLUMNS} FROM schedules WHERE namespace = ? AND name IN (SELECT value FROM json_each(?))"
-    rows = (row for namespace, each in names.items() for row in db.execute(query, (namespace, json.dumps(each))))
-    return {(row.spec.namespace, row.spec.name): row for row in map(schedule_of, rows)}
+    rows = (row for namespace, each in _by_namespace(names) for row in db.execute(query, (namespace, json.dumps(each))))
+    return {row.spec.full_name: row for row in map(schedule_of, rows)}
+
+
+def by_former_name(db: sqlite3.Connection, names: Collection[FullName]) -> dict[FullName, list[Schedule]]:
+    """Return the rows, tombstones too, that once had each of these names, ordered by their current name."""
+    query = "SELECT schedule_id, former_names FROM schedules INDEXED BY schedules_renamed WHERE namespace = ?"
+    ids = [
+        schedule_id
+        for namespace, wanted in ((namespace, set(each)) for namespace, each in _by_namespace(names))
+        for schedule_id, former in db.execute(f"{query} AND former_names IS NOT NULL", (namespace,))
+        if not wanted.isdisjoint(former.split())
+    ]
+    found: dict[FullName, list[Schedule]] = {}
+    for row in by_id(db, ids):
+        for name in row.earlier_names:
+            if (row.spec.namespace, name) in names:
+                found.setdefault((row.spec.namespace, name), []).append(row)
+    return found
+
+
+def _by_namespace(names: Iterable[FullName]) -> Iterable[tuple[str, list[str]]]:
+    grouped = defaultdict[str, list[str]](list)
+    for namespace, name in names:
+        grouped[namespace].append(name)
+    return grouped.items()
+
+
+def by_id(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[Schedule]:
+    """Return the rows with these IDs, ordered by namespace and name."""
+    query = f"SELECT {SCHEDULE_COLUMNS} FROM schedules WHERE schedule_id IN (SELECT value FROM json_each(?))"
+    rows = db.execute(query, (json.dumps(schedule_ids),)) if schedule_ids else ()
+    return sorted(map(listed_schedule_of, rows), key=lambda row: row.spec.full_name)
+
+
+class Summary(Struct, frozen=True, gc=False):
+    """The columns that decide whether an apply prunes a schedule or rule."""
+
+    namespace: str
+    name: str
+    schedule_id: str
+    digest: str
+    source: Source | None
+    set_name: str | None
+    is_rule: bool
+    watches_cluster: bool
+
+    @property
+    def full_name(self) -> FullName:
+        return self.namespace, self.name
+
+
+def summaries(db: sqlite3.Connection, namespaces: Sequence[str]) -> Iterator[Summary]:
+    """Yield the schedules and then the rules of these namespaces, by name, without decoding their definitions."""
+    select = (
+        f"SELECT namespace, name, schedule_id, digest, source, set_name, {IS_RULE}, {WATCHES_CLUSTER} FROM schedules"
+    )
+    among = "deleted_ms IS NULL AND namespace IN (SELECT value FROM json_each(?)) ORDER BY namespace, name"
+    for kind in (f"schedules_listed WHERE {IS_SCHEDULE}", f"schedules_listening WHERE {IS_RULE}"):
+        yield from starmap(Summary, db.execute(f"{select} INDEXED BY {kind} AND {among}", (json.dumps(namespaces),)))
 
 
 def ids_in_use(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> set[str]:

@@ -54,6 +54,7 @@ CREATE TABLE schedules (
     job_troubled_by TEXT,
     held_ms INTEGER,
     early_spans TEXT, job_delayed_ms INTEGER,
+    source TEXT, set_name TEXT, former_names TEXT, pruned_enabled INTEGER, pruned_resume_ms INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -329,6 +330,7 @@ _INDEXES: Final = (
     "CREATE INDEX schedules_of_target ON schedules (digest)",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
+    "CREATE INDEX schedules_renamed ON schedules (namespace, former_names) WHERE former_names IS NOT NULL",
     "CREATE INDEX schedules_held ON schedules (held_ms) WHERE held_ms IS NOT NULL",
     f"CREATE INDEX schedules_pruned ON schedules ({LAST_DIGEST}, pruned_before_ms) WHERE pruned_before_ms IS NOT NULL",
     f"CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE {IS_RULE}",

@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, Self
+from typing import Any, Final, Self, TypeVar, cast
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,8 +14,8 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run, Schedule
-from fencepost.runner.checkpoint.tables import routine_events, schedule_lists
+from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run
+from fencepost.runner.checkpoint.tables import routine_events
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.events import encode_fact
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
@@ -29,6 +29,8 @@ This drains a backlog even with two levels of 32 dependents each.
 MAX_EVIDENCE_CHARS: Final = 5_000
 """Per event; longer than any attestation or report."""
 _COMPACT_SINCE: Final = Feature.COMPACT_EVENTS.since
+
+T = TypeVar("T")
 
 
 class Cause(Struct, frozen=True, gc=False):
@@ -73,7 +75,7 @@ class Commit:
     _changed: dict[str, None] = field(default_factory=dict)
     _events: list[NotificationEvent] = field(default_factory=list)
     _ordinal: int = 0
-    _rows_before: tuple[Apply, Mapping[tuple[str, str], Schedule]] | None = None
+    _computed: tuple[Apply, object] | None = None
 
     def __post_init__(self) -> None:
         """Copy the commit's time and revision from its head."""
@@ -99,11 +101,11 @@ class Commit:
         """Return whether this command's cluster version has a behavior."""
         return feature.is_in(self.version)
 
-    def rows_before(self, op: Apply) -> Mapping[tuple[str, str], Schedule]:
-        """Return the stored rows of an apply's schedules by name. The scope check and the handler share one read."""
-        if self._rows_before is None or self._rows_before[0] is not op:
-            self._rows_before = op, schedule_lists.by_name(self.tables, op.schedules)
-        return self._rows_before[1]
+    def compute_once(self, op: Apply, compute: "Callable[[Commit, Apply], T]") -> T:
+        """Return `compute(self, op)`, which an apply's scope check and its handler share. Only the last is kept."""
+        if self._computed is None or self._computed[0] is not op:
+            self._computed = op, compute(self, op)
+        return cast("T", self._computed[1])
 
     def mark_changed(self, key: str) -> None:
         """Add a row's key to the current operation's `changed`."""

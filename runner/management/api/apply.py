@@ -5,21 +5,20 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from itertools import count
 from typing import Final
-from uuid import UUID
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.definitions import ApplyBody, PreviewForm
+from fencepost.models.definitions import ApplyBody
 from fencepost.models.jobs import BASE64_NOT_DECODED, describe_unchecked_bytes
+from fencepost.models.queries import ApplyQuery
 from fencepost.runner.calendar import BadExpression, check_timing, timing_of
-from fencepost.runner.checkpoint.apply.endpoints import UNKNOWN_ENDPOINT
+from fencepost.runner.checkpoint.apply.deployment import match_rows
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
-from fencepost.runner.checkpoint.apply.schedules import UNKNOWN_POOL, ApplyPlan, check_apply, check_repeated_one_shot
+from fencepost.runner.checkpoint.apply.schedules import check_repeated_one_shot
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
@@ -29,23 +28,25 @@ from fencepost.runner.checkpoint.records import Head, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.dry_run import UNSENT, dry_run
-from fencepost.runner.management.api.permissions import protect_global_rules, require_access
+from fencepost.runner.management.api.apply_ownership import ownership_warnings, with_ownership
+from fencepost.runner.management.api.apply_preview import preview
+from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import TITLES, refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DiagnoseTarget, NewId, Read, Steps
 from fencepost.runner.management.definitions.endpoint import endpoint_spec
 from fencepost.runner.management.definitions.notify import rule_spec
 from fencepost.runner.management.definitions.policies import MAX_INTEGER, InvalidDefinition
-from fencepost.runner.management.definitions.schedule import calendar_warnings, spec_of, target_warning
+from fencepost.runner.management.definitions.schedule import calendar_warnings, former_names, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_problem
-from fencepost.runner.management.forms.fact_text import describe_keys
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
     At,
     EndpointSpec,
+    FullName,
     Manual,
     OnNews,
     PoolSpec,
@@ -63,8 +64,10 @@ _MAX_REPEATED: Final = 5
 """More schedules with the same problem share one warning."""
 _EMPTY: Final = Apply(UNSENT, (), ())
 
+Rows = Mapping[FullName, Schedule]
 
-def check_request(body: ApplyBody, principal: Principal) -> None:
+
+def check_request(body: ApplyBody, principal: Principal, *, may_be_empty: bool = False) -> None:
     """Check an apply's permissions, and reject an empty body, duplicate names and excessive pool limits.
 
     Raises:
@@ -81,7 +84,7 @@ def check_request(body: ApplyBody, principal: Principal) -> None:
         raise refusal_problem(OUT_OF_SCOPE, {"violation": "operation"})
     for namespace, _ in (*schedules, *endpoints, *rules):
         require_access(principal, namespace)
-    if not (body.pools or body.schedules or body.endpoints or body.notify):
+    if not (may_be_empty or body.pools or body.schedules or body.endpoints or body.notify):
         raise _invalid("the body", "is empty; add at least one schedule, notify, endpoint or pool")
     _require_unique("pool", [pool.name for pool in body.pools])
     _require_unique("schedule or rule", list(map("/".join, (*schedules, *rules))))
@@ -109,29 +112,49 @@ def check_base64(fleet: Fleet, call: TaskTarget, pool: str, namespace: str, base
     return None
 
 
-def prepare(
-    _: sqlite3.Connection,
-    body: ApplyBody,
-    principal: Principal,
-    *,
-    force: bool,
-    is_dry_run: bool,
-    base64_args: Collection[str] = (),
-) -> Steps[Read]:
+def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, options: ApplyQuery) -> Steps[Read]:
     """Validate the definitions, yielding between them; return the read that leads to the `Change` or its preview.
-
-    Args:
-        force: allow a past `at` that would repeat a run.
-        base64_args: for `check_base64`.
 
     Raises:
         Problem: 422 for the first definition that is invalid or has no future run. A dry run also raises the refusal that
             the change would get now.
     """
     op = yield from _validate(body)
-    op = replace(op, bounded=principal.namespaces is not None, force=force or UNSET)
-    finish = partial(_preview, principal) if is_dry_run else _change
-    return Read(lambda _, fleet: _slice_read(op, 0, _check_calls(body, fleet, base64_args), finish), needs_fleet=True)
+    op = replace(op, bounded=principal.namespaces is not None, force=options.force or UNSET)
+    op = with_ownership(op, options, body, principal)
+    finish = partial(preview, principal) if options.dry_run else _change
+    base64_args = () if options.base64_args is None else options.base64_args.split(",")
+
+    def start(_: sqlite3.Connection, fleet: Fleet, commit: Commit) -> Steps[Read]:
+        matched, rows, warnings = _match(commit, op)
+        return _then(_slice_read(matched, rows, 0, [*_check_calls(body, fleet, base64_args), *warnings], finish))
+
+    return Read(start, needs_fleet=True, needs_commit=True)
+
+
+def _match(commit: Commit, op: Apply) -> tuple[Apply, Rows, list[str]]:
+    """Return the operation to propose, the row of each definition as if it were renamed already, and warnings.
+
+    Raises:
+        Problem: the refusal of a rename or deletion.
+    """
+    if not (commit.has(Feature.DEPLOYMENTS) or op.pruning):
+        op = replace(op, origin=UNSET)
+    found = match_rows(commit, op)
+    if isinstance(found, OpResult):
+        raise refusal_problem(found.reason or found.kind, found.detail)
+    rows = {
+        name: row if row.spec.name == name[1] else replace(row, spec=replace(row.spec, name=name[1]))
+        for name, row in found.rows.items()
+    }
+    affected = (*found.new_names, *(row.spec.full_name for row in found.removed))
+    return replace(op, affected=affected or UNSET), rows, list(ownership_warnings(op, found, commit.now_ms))
+
+
+def _then(read: Read) -> Steps[Read]:
+    """Yield to the event loop before a read."""
+    yield
+    return read
 
 
 def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:
@@ -229,7 +252,9 @@ def _validate(body: ApplyBody) -> Steps[Apply]:
         with _naming(f"endpoint {endpoint.namespace}/{endpoint.name}"):
             endpoints.append(endpoint_spec(endpoint))
         yield
-    return Apply(UNSENT, tuple(PoolSpec(each.name, each.limit) for each in body.pools), tuple(specs), tuple(endpoints))
+    pools = tuple(PoolSpec(each.name, each.limit) for each in body.pools)
+    renamed = {f"{each.namespace}/{each.name}": former_names(each) for each in body.schedules if each.renamed_from}
+    return Apply(UNSENT, pools, tuple(specs), tuple(endpoints), renamed_from=renamed or UNSET)
 
 
 @contextmanager
@@ -244,6 +269,7 @@ def _naming(item: str) -> Iterator[None]:
 def _check_slice(
     db: sqlite3.Connection,
     op: Apply,
+    rows: Rows,
     start: int,
     warnings: Sequence[str],
     finish: Callable[[Apply, list[str]], Change | Read],
@@ -255,7 +281,7 @@ def _check_slice(
     The steps lead to the next slice, and after the last to `finish`, which gets all warnings.
     """
     specs, head = op.schedules[start : start + SLICE], queries.head(db)
-    pairs = [(each, queries.schedule_named(db, each.namespace, each.name)) for each in specs]
+    pairs = [(each, rows.get(each.full_name)) for each in specs]
     found = [*warnings, *_check_targets(pairs, diagnose, may_refuse=True)]
     found += [each for each in calendar_warnings(specs, head.now_ms) if each not in warnings]
     if not (op.force or commit.has(Feature.ONE_SHOT_RUNS_ONCE)) and any(
@@ -268,15 +294,16 @@ def _check_slice(
             _require_future_run(spec, row, head)
             found.extend(_past_warnings(spec, row, first_watermark.new_past_times(spec, row, commit.head)))
             yield
-        return _slice_read(op, start + SLICE, found, finish) if op.schedules[start + SLICE :] else finish(op, found)
+        rest = _slice_read(op, rows, start + SLICE, found, finish)
+        return rest if op.schedules[start + SLICE :] else finish(op, found)
 
     return steps()
 
 
 def _slice_read(
-    op: Apply, start: int, warnings: Sequence[str], finish: Callable[[Apply, list[str]], Change | Read]
+    op: Apply, rows: Rows, start: int, warnings: Sequence[str], finish: Callable[[Apply, list[str]], Change | Read]
 ) -> Read:
-    query = partial(_check_slice, op=op, start=start, warnings=warnings, finish=finish)
+    query = partial(_check_slice, op=op, rows=rows, start=start, warnings=warnings, finish=finish)
     return Read(query, needs_diagnosis=True, needs_commit=True)
 
 
@@ -289,49 +316,6 @@ def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
 
 def _change(op: Apply, warnings: list[str]) -> Change:
     return Change(partial(_with_ids, op), {"warnings": warnings} if warnings else {})
-
-
-def _preview(principal: Principal, op: Apply, warnings: list[str]) -> Read:
-    """Return the read that lists what the state machine would change, or raises its refusal."""
-
-    def query(db: sqlite3.Connection, commit: Commit) -> PreviewForm:
-        protect_global_rules(db, None, principal, op)
-        unused_ids = (str(UUID(int=n)) for n in count())
-        plan = dry_run(commit, _with_ids(op, UNSENT, partial(next, unused_ids)), principal, _check_listing_names)
-        names, limits = defaultdict[str, list[str]](list), queries.pool_limits(db)
-        for edit in plan.edits:
-            names[edit.outcome].append(_full_name(edit.spec))
-        return PreviewForm(
-            creates=names["created"],
-            changes=names["changed"],
-            differences={
-                _full_name(edit.spec): list(describe_keys(edit.keys))
-                for edit in plan.edits
-                if edit.outcome == "changed"
-            },
-            revives=names["revived"],
-            unchanged=names["unchanged"],
-            pools=[pool.name for pool in plan.pools],
-            new_pools=[pool.name for pool in plan.pools if pool.name not in limits],
-            endpoints=[_full_name(spec) for spec, _ in plan.endpoints],
-            new_endpoints=[_full_name(spec) for spec, stored in plan.endpoints if stored is None],
-            warnings=warnings,
-        )
-
-    return Read(query, needs_commit=True)
-
-
-def _check_listing_names(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
-    """Run `check_apply`, and add the defined names to the refusal of an unknown pool or endpoint."""
-    result = check_apply(commit, op)
-    if isinstance(result, ApplyPlan) or result.reason not in {UNKNOWN_POOL, UNKNOWN_ENDPOINT}:
-        return result
-    names = {*queries.pool_limits(commit.tables), *(pool.name for pool in op.pools)}
-    if result.reason == UNKNOWN_ENDPOINT:
-        namespace = result.detail["schedule"].partition("/")[0]
-        names = {each.name for each in queries.endpoints(commit.tables, namespaces=[namespace])}
-        names |= {each.name for each in op.endpoints if each.namespace == namespace}
-    return replace(result, detail={**result.detail, "defined": ", ".join(sorted(names))})
 
 
 def _past_warnings(spec: ScheduleSpec, row: Schedule | None, past: Sequence[int]) -> list[str]:
@@ -369,6 +353,8 @@ def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) ->
     """Raise a 422 if a new or changed time-based schedule has no occurrence left to run."""
     if _is_unchanged(spec, row) or isinstance(spec.trigger, After | Manual | OnNews):
         return
+    if row is not None and row.was_pruned and (row.spec.trigger, row.spec.end_ms) == (spec.trigger, spec.end_ms):
+        return  # a rollback may bring back a schedule that has ended
     # Past `at` times still run within the catch-up window.
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     after_ms = head.now_ms - (max_lateness_ms(spec) + 1 if any(isinstance(part, At) for part in parts) else 0)

@@ -24,6 +24,8 @@ HOW_TO_GENERATE: Final = (
     "Its timestamp guards against repeats after a restore. Generate one with"
     " `python -c 'import fencepost; print(fencepost.new_key())'` or any UUIDv7 library; fencepost.Client does so itself."
 )
+_MAY_DIFFER_IN_RETRY: Final = frozenset({"source", "from_code", "max_deletions"})
+"""Parameters of an apply: clients omit the first two for older voters, and derive the last from the current state."""
 
 
 def operation_of(request: Request) -> Operation:
@@ -44,7 +46,8 @@ def operation_of(request: Request) -> Operation:
         because.strip() and len(because) <= MAX_BECAUSE_CHARS and is_one_plain_line(because)
     ):
         raise _bad_request(f"because must be one plain line of 1 to {MAX_BECAUSE_CHARS} characters.")
-    covered = "\n".join([request.method, request.path, *(f"{k}={v}" for k, v in sorted(request.query.items())), ""])
+    query = (f"{name}={value}" for name, value in sorted(request.query.items()) if name not in _MAY_DIFFER_IN_RETRY)
+    covered = "\n".join([request.method, request.path, *query, ""])
     digest = hashlib.sha256(covered.encode() + request.body).hexdigest()
     targets = UNSET if request.principal.targets is None else request.principal.targets
     return Operation(principal=request.principal.name, key=key, digest=digest, because=because, targets=targets)

@@ -6,11 +6,12 @@ from typing import Final
 
 import msgspec
 
+from fencepost.models.common import NAME_FORM
 from fencepost.models.conditions import is_calendar_ending
 from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
-from fencepost.runner.ids import format_timestamp
+from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.management.definitions.params import checked_params
 from fencepost.runner.management.definitions.policies import (
     MAX_INTEGER,
@@ -57,6 +58,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         InvalidDefinition: a setting is invalid or conflicts with another.
     """
     body = msgspec.structs.replace(body, timezone=canonical_name(body.timezone))
+    former_names(body)
     trigger = checked_trigger(body)
     start_ms, end_ms = checked_bounds(body)
     target = _checked_target(body)
@@ -91,6 +93,20 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         shadow=body.shadow,
         params=checked_params(body, target),
     )
+
+
+def former_names(body: ScheduleBody) -> tuple[str, ...]:
+    """Return the names in `renamed_from` without their namespace, or raise InvalidDefinition."""
+    given = (body.renamed_from,) if isinstance(body.renamed_from, str) else body.renamed_from or ()
+    names = tuple(dict.fromkeys(each.removeprefix(f"{body.namespace}/") for each in given))
+    for name in names:
+        if "/" in name:
+            raise InvalidDefinition(("renamed_from",), f"a schedule can be renamed only within {body.namespace}")
+        if NAME.fullmatch(name) is None:
+            raise InvalidDefinition(("renamed_from",), f"expected a name: {NAME_FORM}")
+        if name == body.name:
+            raise InvalidDefinition(("renamed_from",), "this is the schedule's own name; write its former name")
+    return names
 
 
 def _checked_target(body: ScheduleBody) -> Target:

@@ -51,7 +51,7 @@ _WHY: Final = {
     "restored": "generation {generation}",
     "resumed": "monitored by {worker}/{incarnation}",
     "rollback": "rollback detected by {worker} ({reason})",
-    "schedule": "{namespace}/{name}[: {keys:, }][, until {until}]",
+    "schedule": "{namespace}/{name}[: {keys:, }][, until {until}][, renamed from {renamed_from}]",
     "schedule:catch_up": "{namespace}/{name}, catching up",
     "schedule:hold": "{namespace}/{name}, holding its runs[, until {until}]",
     "schedule:pause_expired": "{namespace}/{name}, pause expired",
@@ -89,7 +89,7 @@ _REPORTS: Final = {
 _PUBLIC: Final = (
     *("code", "reason", "namespace", "name", "keys", "role", "pools", "namespaces", "run_id", "key", "scheduled_for"),
     *("until", "count", "voter", "disk_id", "epoch", "generation", "index", "token", "worker", "incarnation"),
-    *("exit_code", "http_status", "ended_at", "request", "address", "attester"),
+    *("exit_code", "http_status", "ended_at", "request", "address", "attester", "renamed_from"),
 )
 """The fields shown to a principal that may not read evidence."""
 

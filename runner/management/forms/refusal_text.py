@@ -9,6 +9,7 @@ from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
+from fencepost.runner.checkpoint.apply.deployment import MAX_DELETIONS
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.forms.advice import Advice
@@ -152,6 +153,20 @@ _ADVICE: Final = {
     "permit_unused": Advice(
         "the worker may still use its permit to launch the job", "attest once the permit has expired"
     ),
+    "possible_duplicate": Advice(
+        "a new schedule has the target of an omitted one, which is not pruned because it has no recorded source",
+        "add renamed_from to the new schedule, or apply once without --prune if both should run",
+    ),
+    "probable_rename": Advice(
+        "a new schedule has the target of one that would be pruned, and would escape what restrains it",
+        "add renamed_from to the new schedule, or if they are unrelated first run {}",
+        "fencepost delete",
+    ),
+    "rename_conflict": Advice(
+        "the rename would merge two schedules, or reuse the old name at once",
+        "keep one name for each schedule, and remove the other with {}",
+        "fencepost delete",
+    ),
     "not_a_worker": Advice("only a worker's credential has pools", "see {}", "fencepost credentials"),
     "role_not_yours": Advice(
         "your role cannot manage this credential",
@@ -194,6 +209,11 @@ _ADVICE: Final = {
     "too_many_credentials": Advice(
         "the cluster has reached its credential limit", "remove unused ones with {}", "fencepost credential revoke"
     ),
+    "too_many_deletions": Advice(
+        f"more than {MAX_DELETIONS} schedules to prune run after another or have a new schedule's target",
+        "prune one namespace at a time, or first remove some with {}",
+        "fencepost delete",
+    ),
     "too_many_dependants": Advice(
         f"more than {MAX_DEPENDANTS} schedules would depend on this one", "make some depend on another schedule"
     ),
@@ -203,6 +223,7 @@ _ADVICE: Final = {
         "raise its [job_quota] in the voters' configuration, or wait for finished jobs to expire",
     ),
     "uncertain": Advice("the job may still be running", "for evidence and next steps, see {}", "fencepost show"),
+    "unconfirmed_deletions": Advice("the apply would now prune more than was confirmed", "run it again"),
     "unknown_endpoint": Advice("the target's endpoint does not exist", "add an [[endpoint]] or name an existing one"),
     "unknown_pool": Advice("the pool does not exist", "add a [[pool]] or name an existing one"),
     "until_has_passed": Advice("--until is in the past", "give a future time"),
@@ -215,12 +236,20 @@ _VIOLATIONS: Final = {
     "target": "this target is not one of them",
     "unfinished_run": "an unfinished run of the schedule has a target that is not allowed",
 }
+_RESTRAINTS: Final = {
+    "max_runs": "it has used some of its max_runs",
+    "paused": "it is disabled",
+    "unfinished_run": "it has an unfinished or Unknown run",
+}
 _SUBJECTS: Final = ("schedule", "endpoint", "pool", "run_id", "state", "scheduled_for", "ran_as")
 _NOTES: Final = {
     "heard": "last report: {}",
     "after": "the permit expires at {}",
     "holds": "{}",
     "defined": "defined: {}",
+    "conflicts_with": "the other schedule is {}",
+    "runs_after": "it runs after {}, which would be pruned",
+    "same_target_as": "the old schedule is {}",
 }
 
 
@@ -233,6 +262,8 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
     notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]
     if detail.get("violation") in _VIOLATIONS:
         notes.append(_VIOLATIONS[detail["violation"]])
+    if detail.get("restraint") in _RESTRAINTS:
+        notes.append(_RESTRAINTS[detail["restraint"]])
     return advice._replace(summary="; ".join([advice.summary + (f" ({subjects})" if subjects else ""), *notes]))
 
 

@@ -128,6 +128,8 @@ def schedule_form(
         slot_run_id=row.slot_run_id,
         row_revision=row.revision,
         recent=recent,
+        source=row.source or UNSET,
+        set=row.set_name or UNSET,
     )
 
 

@@ -92,7 +92,7 @@ def test_a_stale_voter_does_not_hide_that_the_others_reject_the_credential(tmp_p
     assert "invalid, expired or revoked" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("options", ["--prune --yes", "--prune --dry-run", "--dry-run"])
+@pytest.mark.parametrize("options", ["--prune", "--prune --dry-run", "--dry-run"])
 def test_apply_decides_nothing_from_stale_data(tmp_path, capsys, options):
     file = tmp_path / "jobs.toml"
     file.write_text('[[schedule]]\nnamespace = "a"\nname = "b"\nevery = "1h"\ncommand = { argv = ["true"] }\n')

@@ -1,136 +1,227 @@
-"""`apply --prune`: which schedules it deletes, and its output before and after."""
+"""`apply --prune` against the real state machine: what each source and set deletes, and what a schedule keeps."""
 
 import json
-from io import BytesIO, TextIOWrapper
-from pathlib import Path
-from typing import Any
 
 import pytest
 
-from fencepost.cli import remote
-from fencepost.main import main
-from fencepost.models.definitions import PreviewForm
-from fencepost.models.schedules import ScheduleForm
-from tests.support.scripted_voter import (
-    Responder,
-    ScriptedVoter,
-    hangs_up,
-    problem,
-    responds,
-    responds_json,
-    write_operator_config,
-)
+from fencepost.cluster.http.auth import Principal
+from fencepost.errors import InputError
+from fencepost.runner.checkpoint.apply import deployment
+from fencepost.runner.checkpoint.ops.schedule_ops import Prune
+from fencepost.runner.checkpoint.tables import queries
+from tests.support import management
+from tests.support.deployments import Site, hourly, rule
+from tests.support.management import TENANT
+from tests.support.occurrences import at
 
-ONE = '[[schedule]]\nnamespace = "{}"\nname = "{}"\nevery = "1m"\ncommand.argv = ["true"]\n'
-APPLIED = responds_json(200, {"schedules": []})
-
-
-def there(*names: str) -> tuple[Responder, Responder]:
-    pairs = (name.split("/") for name in names)
-    return responds(
-        list[ScheduleForm], [{"namespace": namespace, "name": name} for namespace, name in pairs]
-    ), responds_json(200, [])
+KEEP = hourly("keep")
+PAGER = rule("pager", namespace="*", run_in="demo")
 
 
 @pytest.fixture
-def words(tmp_path: Path) -> list[str]:
-    (tmp_path / "a.toml").write_text(ONE.format("ops", "a"))
-    (tmp_path / "b.toml").write_text(ONE.format("media", "b"))
-    return ["apply", "--prune", "-f", str(tmp_path / "a.toml"), "-f", str(tmp_path / "b.toml")]
+def site(tmp_path):
+    return Site(tmp_path)
 
 
-def posted(voter: ScriptedVoter) -> list[tuple[str, Any]]:
-    return [(each.line.split()[1], json.loads(each.body)) for each in voter.requests if each.line.startswith("POST")]
+@pytest.fixture
+def shared(site):
+    """A namespace with a definition of every owner, and a second namespace."""
+    site.deploy(code=[KEEP, hourly("code"), hourly("staging/code")], options="")
+    site.deploy(code=[hourly("code-b")], options="--set b")
+    site.deploy(file=[hourly("file"), rule("on-call"), PAGER], options="")
+    site.deploy(file=[hourly("file-b"), rule("rule-b")], options="--set b")
+    site.send(hourly("runtime"), source="client")
+    site.send(hourly("unowned"))
+    return site
 
 
-def test_prune_deletes_only_omitted_schedules_in_the_applied_namespaces(
-    tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
-    has = there("ops/a", "ops/old", "media/b", "media/older", "billing/close")
-    with ScriptedVoter(*has, APPLIED, responds_json(200, {}), responds_json(200, {})) as voter:
-        assert main([*words, "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 0
-    (first, body), *ended = posted(voter)
-    assert first == "/v1/apply"
-    assert [each["name"] for each in body["schedules"]] == ["a", "b"]
-    assert ended == [
-        ("/v1/delete", {"namespace": "media", "name": "older"}),
-        ("/v1/delete", {"namespace": "ops", "name": "old"}),
-    ]
-    assert capsys.readouterr().out.endswith("deleted: media/older\ndeleted: ops/old\n")
+@pytest.mark.parametrize(
+    ("sources", "options", "deleted"),
+    [
+        ({"code": [KEEP]}, "", {"code"}),
+        ({"code": [KEEP]}, "--set b", {"code-b"}),
+        ({"code": [KEEP]}, "--set c", set()),
+        ({"code": [KEEP]}, "--namespace staging", {"code", "staging/code"}),
+        ({"code": [hourly("staging/new")]}, "", {"staging/code"}),
+        ({"code": []}, "--set b --namespace demo", {"code-b"}),
+        ({"file": []}, "--set b --namespace demo", {"file-b", "rule-b"}),
+        ({"file": [KEEP]}, "--set b", {"file-b", "rule-b"}),
+        ({"file": [KEEP]}, "", {"code", "file", "on-call", "pager", "runtime", "unowned"}),
+        ({"code": [KEEP], "file": [rule("on-call")]}, "", {"code", "file", "pager"}),
+        ({"code": [KEEP], "file": [hourly("other/new")]}, "", {"code"}),
+        ({"file": [rule("all", namespace="*", run_in="demo")]}, "", set()),
+    ],
+)
+def test_an_apply_prunes_only_its_own_as_its_dry_run_shows(shared, sources, options, deleted):
+    before = shared.names()
+    preview = shared.deploy(
+        **sources, options=f"{options} --prune --dry-run", status=10 if deleted or "file" in sources else 0
+    )
+    assert shared.names() == before
+    output = shared.deploy(**sources, options=f"{options} --prune --yes")
+    assert before - shared.names() == deleted
+    for text, prefix in ((preview, "would delete "), (output, "deleted: ")):
+        listed = [line.removeprefix(prefix) for line in text.splitlines() if line.startswith(prefix)]
+        assert {name.removeprefix("demo/") for name in listed} == deleted
 
 
-def test_prune_ignores_a_namespace_used_only_for_a_rules_endpoint(tmp_path: Path, words: list[str]) -> None:
-    rule = '[[notify]]\nname = "trouble"\non = ["no_worker"]\nendpoint = "billing/pager"\n'
-    (tmp_path / "b.toml").write_text(rule)
-    with ScriptedVoter(*there("ops/old", "billing/close"), APPLIED, responds_json(200, {})) as voter:
-        assert main([*words, "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 0
-    assert posted(voter)[1:] == [("/v1/delete", {"namespace": "ops", "name": "old"})]
+def test_a_restricted_credential_prunes_no_rule_that_it_could_not_apply(shared, monkeypatch):
+    tasks_only = Principal("app", "operator", namespaces=frozenset({"demo"}), targets=("task:shop.*",))
+    monkeypatch.setitem(management.TOKENS, tasks_only, b"application-token-1")
+    task = {"namespace": "demo", "name": "task", "cron": "0 * * * *", "call": {"task": "shop.report"}}
+    before, prune = shared.names(), {"source": "file", "prune": "true"}
+    assert shared.send(task, **prune, principal=tasks_only)["code"] == "out_of_scope"
+    assert shared.send(task | {"renamed_from": "file"}, principal=tasks_only)["code"] == "out_of_scope"
+    assert shared.send(**prune, namespaces="staging", principal=TENANT)["status"] == 403
+    assert shared.names() == before
+    shared.send(task, rule("on-call"), **prune, principal=TENANT)
+    assert shared.send(task, **prune, principal=tasks_only)["schedules"]
+    assert shared.names() == {"task", "on-call", "pager", "code-b", "file-b", "rule-b", "staging/code"}
 
 
-def test_nothing_changes_before_confirmation(
-    tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    asked: list[str] = []
-    with ScriptedVoter(*there("ops/old"), *there("ops/old"), *there("ops/a"), APPLIED) as voter:
-        words += ["--config", write_operator_config(tmp_path, voter.url)]
-        assert main(words) == 2
-        assert "this would delete ops/old; add --yes" in capsys.readouterr().err
-        monkeypatch.setattr(remote, "is_terminal", lambda: True)
-        monkeypatch.setattr(remote, "ask_yes_no", lambda question: asked.append(question) or False)
-        assert main(words) == 1
-        assert posted(voter) == []
-        assert main(words) == 0, "where nothing would delete nobody is asked"
-    assert [question.split("\n")[0] for question in asked] == ["would delete ops/old"]
+def test_a_definition_of_an_earlier_release_gets_the_owner_that_applies_it(site):
+    site.live.version = 4
+    site.deploy(code=[KEEP, hourly("declared"), hourly("forgotten")])
+    site.live.version = 5
+    site.deploy(code=[KEEP, hourly("declared")], options="--prune --dry-run")
+    assert "demo/forgotten: not pruned" in site.deploy(code=[KEEP, hourly("declared")])
+    site.send(hourly("declared", "edited by an older client"))
+    assert "no recorded source" in site.deploy(code=[KEEP, hourly("copy", "forgotten")], status=1)
+    site.deploy(code=[KEEP])
+    assert site.names() == {"keep", "forgotten"}
+    assert [row.get("source") for row in json.loads(site.cli("schedules --json"))] == [None, "code"]
 
 
-def test_a_dry_run_lists_what_would_be_deleted(
-    tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
-    nothing = {"creates": [], "changes": [], "unchanged": ["ops/a", "media/b"], "pools": []}
-    with ScriptedVoter(*there("ops/old"), responds(PreviewForm, nothing)) as voter:
-        assert main([*words, "--dry-run", "--config", write_operator_config(tmp_path, voter.url)]) == 10
-    assert "would delete ops/old\n" in capsys.readouterr().out
+def test_before_cluster_version_5_only_files_without_a_set_prune(site):
+    site.live.version = 4
+    site.deploy(file=[hourly("old"), rule("on-call"), PAGER])
+    for sources, options in (({"code": [KEEP]}, ""), ({"file": [KEEP]}, "--set a"), ({"code": [], "file": [KEEP]}, "")):
+        assert "demo/old: not pruned" in site.deploy(**sources, options=f"{options} --prune --yes")
+    assert "demo/new has the same target as demo/old" in site.deploy(code=[hourly("new", "old")], status=1)
+    assert "upgrade the others" in site.deploy(code=[hourly("new", "old", renamed_from="old")], options="", status=1)
+    assert site.names() == {"keep", "old", "on-call", "pager"}
+    site.deploy(file=[KEEP, PAGER])
+    assert site.names() == {"keep", "pager"}
 
 
-def test_dependants_are_deleted_first_and_failed_deletions_are_reported(
-    tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
-    needed, ended = problem(409, "not_done", "it is needed"), responds_json(200, {})
-    has = there("ops/x", "ops/y", "ops/z")
-    with ScriptedVoter(*has, APPLIED, needed, ended, needed, ended, needed, needed) as voter:
-        assert main([*words, "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 1
-    captured = capsys.readouterr()
-    assert captured.out.endswith("deleted: ops/y\ndeleted: ops/x\n")
-    assert "applied, but ops/z was not deleted: it is needed" in captured.err
+def test_a_schedule_moves_to_the_set_that_applied_it_last(site):
+    site.deploy(code=[KEEP, hourly("moved")], options="--set a")
+    assert "demo/moved: taken over from code of set a by code of set b" in site.deploy(
+        code=[hourly("moved")], options="--set b"
+    )
+    site.deploy(code=[KEEP], options="--set a --prune --yes")
+    assert site.names() == {"keep", "moved"}
 
 
-def test_a_lost_response_is_reported_as_unconfirmed_with_the_key_to_repeat(
-    tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
-    with ScriptedVoter(*there("ops/old"), APPLIED, hangs_up) as voter:
-        assert main([*words, "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 3
-    stderr = capsys.readouterr().err
-    assert "applied, but the deletion of ops/old is unconfirmed" in stderr
-    assert f"repeat with --key {voter.requests[2].headers['idempotency-key']}" in stderr, "the key of the apply"
+def test_applying_and_pruning_are_one_change_or_none(site):
+    site.deploy(code=[hourly("load"), hourly("report", after="load")])
+    site.deploy(file=[hourly("export", after="report")], options="")
+    for options in ("--prune --dry-run", "--prune --yes"):
+        assert "it runs after demo/report" in site.deploy(code=[KEEP], options=options, status=1)
+    assert site.names() == {"load", "report", "export"}
+    site.cli("delete demo/export")
+    revision = queries.head(site.db).revision
+    site.deploy(code=[KEEP], options="--prune --yes --because retired")
+    assert (site.names(), queries.head(site.db).revision) == ({"keep"}, revision + 1)
+    assert {event.evidence for event in queries.events(site.db, run_id=None, limit=3)} == {"retired"}
+    assert site.db.execute("SELECT COUNT(*) FROM payloads").fetchone() == (1,)
 
 
-def test_definitions_can_be_read_from_standard_input(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    (tmp_path / "b.toml").write_text(ONE.format("media", "b"))
-    words = ["apply", "-f", "-", "-f", str(tmp_path / "b.toml")]
-    with ScriptedVoter(APPLIED) as voter:
-        config = write_operator_config(tmp_path, voter.url)
-        monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(ONE.format("ops", "a").encode())))
-        assert main([*words, "--config", config]) == 0
-    ((_, body),) = posted(voter)
-    assert [each["name"] for each in body["schedules"]] == ["a", "b"]
-    monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(b"[[schedule]]\nname = 1\n")))
-    assert main([*words, "--config", config]) == 2
-    assert "fencepost: -:" in capsys.readouterr().err
+def test_nothing_is_deleted_without_confirmation(site):
+    site.deploy(code=[KEEP, hourly("old")], options="--prune")
+    with pytest.raises(InputError, match="this would delete demo/old; add --yes"):
+        site.deploy(code=[KEEP], options="--prune")
+    site.confirm = lambda _: False
+    site.deploy(code=[KEEP], options="--prune", status=1)
+    site.confirm = lambda _: bool(site.send(hourly("added-meanwhile"), source="code"))
+    assert "more than was confirmed" in site.deploy(code=[KEEP], options="--prune", status=1)
+    assert site.names() == {"keep", "old", "added-meanwhile"}
+    site.confirm = lambda _: True
+    key = site.key()
+    site.deploy(code=[KEEP], options=f"--prune --key {key}")
+    assert "earlier request with this key" in site.deploy(code=[KEEP], options=f"--prune --key {key}")
+    assert site.names() == {"keep"}
 
 
-def test_pruning_records_the_stated_reason(tmp_path, words):
-    with ScriptedVoter(*there("ops/old"), APPLIED, responds_json(200, {})) as voter:
-        assert main([*words, "--yes", "--because=retired", "--config", write_operator_config(tmp_path, voter.url)]) == 0
-    assert "/v1/delete?because=retired" in voter.requests[-1].line
+def test_a_large_pruning_first_deletes_what_must_not_outlive_the_apply(site, monkeypatch):
+    monkeypatch.setattr(deployment, "MAX_DELETIONS", 2)
+    old = [*map(hourly, "abc"), hourly("y", after="a"), hourly("z", "pay")]
+    site.deploy(code=old)
+    new = hourly("new", "pay", cron="30 * * * *")
+    refused = site.send(new, hourly("c2", "c"), source="code", prune="true")
+    assert refused["code"] == "too_many_deletions"
+    reply = site.send(new, source="code", prune="true")
+    assert (reply["remaining"], site.names()) == (3, {"a", "b", "c", "new"})
+    assert site.deploy(code=[new], options="--prune --dry-run", status=10).count("would delete") == 3
+    site.deploy(code=[new])
+    assert site.names() == {"new"}
+
+
+@pytest.mark.parametrize(("pause", "expected"), [("", []), (f"--until {at(3.5)}", [5, 6]), (f"--until {at(5.5)}", [6])])
+def test_a_pruned_schedule_returns_with_its_pause_and_without_catching_up(site, pause, expected):
+    tick = hourly("tick", catch_up={"policy": "all", "window": "1d"})
+    site.deploy(code=[KEEP, tick])
+    site.cli(f"disable demo/tick {pause}")
+    site.deploy(code=[KEEP])
+    site.advance(4.5, work=True)
+    assert ("still disabled" in site.deploy(code=[KEEP, tick])) is (expected != [5, 6])
+    site.advance(5, 5.6, 6, work=True)
+    assert site.drain() == expected
+
+
+def test_a_pruned_schedule_keeps_its_count_however_long_until_it_is_deleted(site):
+    tick = hourly("tick", max_runs=2, retention="1h")
+    site.deploy(code=[KEEP, tick])
+    site.advance(1, work=True)
+    site.deploy(code=[KEEP])
+    site.advance(1_000.5)
+    site.live.commit(Prune(site.row("tick").schedule_id, site.clock.now_ms, 100))
+    site.deploy(code=[KEEP, tick])
+    site.advance(1_001, 1_002, work=True)
+    assert site.drain() == [1, 1_001]
+    site.cli("disable demo/tick")
+    site.deploy(code=[KEEP])
+    site.cli("delete demo/tick")
+    site.deploy(code=[KEEP, tick])
+    site.advance(1_003, 1_004, 1_005, work=True)
+    assert site.drain() == [1, 1_001, 1_003, 1_004]
+
+
+def test_pruning_does_not_release_held_runs(site):
+    site.deploy(code=[hourly("tick", catch_up={"window": "1d"})])
+    site.advance(1)
+    site.cli("disable demo/tick --hold")
+    assert "1 run is held" in site.deploy(code=[], options="--prune --yes --namespace demo")
+    assert site.drain() == []
+    site.deploy(code=[hourly("tick", catch_up={"window": "1d"})])
+    assert site.drain() == []
+    site.cli("enable demo/tick")
+    assert site.drain() == [1]
+
+
+@pytest.mark.parametrize("ran", [True, False])
+def test_a_one_time_schedule_returns_without_running_late_or_again(site, ran):
+    once = hourly("tick", at=at(1))
+    site.deploy(code=[KEEP, once])
+    site.advance(1 if ran else 0.5, work=True)
+    site.deploy(code=[KEEP])
+    site.advance(1.5)
+    site.deploy(code=[KEEP, once])
+    site.advance(1.6)
+    assert site.drain() == [1] * ran
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        {"prune": "true"},
+        {"set": "a"},
+        {"source": "code", "set": "A b"},
+        {"source": "code", "namespaces": "demo"},
+        {"source": "code", "prune": "true", "namespaces": "demo,"},
+        {"source": "code", "from_code": "1"},
+        {"source": "file", "from_code": "2"},
+    ],
+)
+def test_contradictory_options_are_rejected(site, query):
+    assert (site.send(KEEP, **query)["code"], site.names()) == ("invalid_option", set())

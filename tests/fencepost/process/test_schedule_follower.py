@@ -46,6 +46,9 @@ class Voter:
         return ScheduleFollower(folder / "schedules.toml", folder / "followed", client, lambda _: None, lambda: 0)
 
     def answer(self, _: str, target: str, body: bytes, __: Mapping[str, str]) -> Response:
+        target = target.partition("?")[0]
+        if target.startswith("/v1/schedules/"):
+            return Response(200, {}, b"{}")
         if target == self.refuses:
             return Response(409, {}, b'{"certainty": "not_done"}')
         asked, answer = json.loads(body or b"{}"), list[dict[str, object]]()
@@ -57,7 +60,7 @@ class Voter:
         elif target == "/v1/schedules":
             named = ((name.split("/"), is_on) for name, is_on in self.enabled.items())
             answer = [{"namespace": name[0], "name": name[1], "enabled": is_on} for name, is_on in named]
-        if target == self.dies_at:
+        if target == self.dies_at and "a/one" in self.enabled:
             raise Killed
         return Response(
             200, {}, json.dumps(complete(Applied, {}) if asked else complete(list[ScheduleForm], answer)).encode()
@@ -208,7 +211,10 @@ def test_a_file_that_the_voter_could_not_accept_is_retried(tmp_path: Path) -> No
             follower.apply_if_changed()
     assert ["no owner" in each for each in messages] == [True, False, False], "each trouble is told once"
     assert messages[-1] == f"{file}: a/one created"
-    assert [each.line.split()[1] for each in voter.requests] == ["/v1/apply"] * 4 + ["/v1/schedules", "/v1/notify"]
+    assert [each.line.split()[1] for each in voter.requests] == ["/v1/apply?source=file"] * 4 + [
+        "/v1/schedules",
+        "/v1/notify",
+    ]
 
 
 def test_calendar_files_are_watched_even_while_missing_or_invalid(tmp_path):
@@ -216,7 +222,7 @@ def test_calendar_files_are_watched_even_while_missing_or_invalid(tmp_path):
 
     class Recording(Voter):
         def answer(self, method, target, body, headers):
-            if target == "/v1/apply":
+            if target.startswith("/v1/apply"):
                 applied.append(json.loads(body)["calendars"][0]["dates"])
             return super().answer(method, target, body, headers)
 

@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint.apply.schedules import NO_TARGET
+from fencepost.runner.checkpoint.apply.write_schedules import NO_TARGET
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Prune, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule

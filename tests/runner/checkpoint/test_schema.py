@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.tables import queries, schedule_lists, schema, 
 from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
+from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
 from fencepost.runner.checkpoint.tables.schema import HOLDING, OPEN
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
 from fencepost.worker.protocol import CommandTarget
@@ -141,7 +142,8 @@ def test_api_queries_use_indexes() -> None:
     for statement, plan in plans(driver, lambda: lists(driver)).items():
         # A list of everything, newest first, reads as many rows as it returns, in the order of a key.
         in_order = (
-            "WHERE" not in statement.removeprefix(SELECT_EVENTS).removeprefix(SELECT_ROUTINE_EVENTS)
+            "WHERE"
+            not in statement.replace(SKIP_COLUMNS, "").removeprefix(SELECT_EVENTS).removeprefix(SELECT_ROUTINE_EVENTS)
             and "LIMIT" in statement
         )
         walked = [part for part in scans(plan) if part != "SCAN tallies" and not in_order]

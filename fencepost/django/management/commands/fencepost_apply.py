@@ -8,12 +8,13 @@ from fencepost.django.cli_command import CliCommand
 
 _FLAGS: Final = {
     "dry-run": "show the changes without applying them; exit with 10 if there are any",
-    "prune": "delete the other schedules and notification rules of the namespaces that are used",
+    "prune": "also delete the schedules that this set declared before and now omits, in the namespaces that it uses",
     "yes": "prune without asking for confirmation",
     "force": "run a past `at` even if another schedule already ran the same target at that time",
     "json": "print JSON",
 }
 _VALUES: Final = {
+    "set": "name of this deployment's definitions, which only an apply with the same name prunes",
     "config": "client configuration (default: $FENCEPOST_CONFIG, or .fencepost/operator.toml)",
     "key": "operation key, to retry a change whose outcome is unknown",
     "because": "reason to record in the audit log",
@@ -28,13 +29,16 @@ class Command(CliCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Add the options of `fencepost apply`."""
         parser.add_argument("-f", "--file", action="append", default=[], help="also apply this schedule file")
+        description = "also prune this namespace, to delete its last schedule"
+        parser.add_argument("--namespace", action="append", default=[], help=description)
         for name, description in _FLAGS.items():
             parser.add_argument(f"--{name}", action="store_true", help=description)
         for name, description in _VALUES.items():
             parser.add_argument(f"--{name}", help=description)
 
-    def handle(self, *_: object, file: Sequence[object], **options: object) -> None:
+    def handle(self, *_: object, file: Sequence[object], namespace: Sequence[object], **options: object) -> None:
         """Apply the schedules, or raise CommandError."""
         flags = [f"--{name}" for name in _FLAGS if options[name.replace("-", "_")]]
         values = [f"--{name}={options[name]}" for name in _VALUES if options[name] is not None]
+        values += [f"--namespace={each}" for each in namespace]
         self.run_fencepost("apply", [*(f"--file={each}" for each in file), *flags, *values])

@@ -77,11 +77,16 @@ def all_times_passed(spec: ScheduleSpec, stored: Schedule | None, head: Head) ->
 
     Such a time is outside the catch-up window, or already planned, pruned or lost to a restore.
     """
-    is_new = stored is None or stored.deleted_ms is not None or stored.spec.trigger != spec.trigger
+    is_new = stored is None or _was_reset(stored) or stored.spec.trigger != spec.trigger
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     if not is_new or not all(isinstance(part, At) for part in parts):
         return False
     return max(at_times(spec.trigger)) <= _unplannable_until_ms(spec, stored, head)
+
+
+def _was_reset(stored: Schedule) -> bool:
+    """Return whether `delete` removed a schedule. The times of a pruned one are not new when it returns."""
+    return stored.deleted_ms is not None and not stored.was_pruned
 
 
 def has_too_many_times(spec: ScheduleSpec) -> bool:
@@ -93,7 +98,7 @@ def _new_at_times(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> li
     """Return the times that `at` names for the first time and that would still be planned."""
     if not (times_ms := at_times(spec.trigger)):
         return []
-    known = () if stored is None or stored.deleted_ms is not None else at_times(stored.spec.trigger)
+    known = () if stored is None or _was_reset(stored) else at_times(stored.spec.trigger)
     new_ms = sorted(set(times_ms).difference(known))
     return new_ms[bisect_right(new_ms, _unplannable_until_ms(spec, stored, head)) :]
 

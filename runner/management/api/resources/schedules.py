@@ -33,6 +33,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
+from fencepost.runner.management.api.apply_ownership import check_options
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.parameters import (
     decode_query,
@@ -82,15 +83,9 @@ def post_apply(request: Request) -> ParsedRequest:
     """Parse and validate a request to apply definitions, or with `dry_run` to preview the changes."""
     options = decode_query(request, ApplyQuery)
     body = parameters.decode_body(request, ApplyBody, decode_apply)
-    check_request(body, request.principal)
-    query = partial(
-        prepare,
-        body=body,
-        principal=request.principal,
-        force=options.force,
-        is_dry_run=options.dry_run,
-        base64_args=() if options.base64_args is None else options.base64_args.split(","),
-    )
+    check_options(options, body, request.principal)
+    check_request(body, request.principal, may_be_empty=options.namespaces is not None)
+    query = partial(prepare, body=body, principal=request.principal, options=options)
     return Read(query) if options.dry_run else DeferredChange(query, retry=partial(prepare_retry, body))
 
 

@@ -1,0 +1,215 @@
+"""Matches an apply's definitions with the stored rows: which it continues, renames and prunes. Writes nothing."""
+
+import sqlite3
+from collections import defaultdict
+from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from fencepost.runner.checkpoint.apply import renames
+from fencepost.runner.checkpoint.apply.restraints import restraint_of
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Pruning
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables.schedule_lists import Summary
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.params import default_target
+from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
+from fencepost.worker.protocol.frozen_target import target_digest
+
+MAX_DELETIONS: Final = 1_000
+"""Per command. The result counts the rest, which the same apply deletes when it is repeated."""
+
+HAS_DEPENDANTS: Final = "has_dependants"
+PROBABLE_RENAME: Final = "probable_rename"
+POSSIBLE_DUPLICATE: Final = "possible_duplicate"
+TOO_MANY_DELETIONS: Final = "too_many_deletions"
+UNCONFIRMED_DELETIONS: Final = "unconfirmed_deletions"
+
+
+@dataclass(slots=True)
+class Deployment:
+    """The stored rows that an apply concerns.
+
+    Attributes:
+        rows: the row that each definition continues, by the definition's name.
+        displaced: the tombstones that have a renamed schedule's new name. Each takes its old name instead.
+        removed: what this command prunes.
+        remaining: what is left for a further command to prune.
+        unowned: omitted schedules in the pruned namespaces that stay because they have no recorded owner.
+    """
+
+    rows: dict[FullName, Schedule]
+    displaced: list[Schedule] = field(default_factory=list)
+    removed: list[Schedule] = field(default_factory=list)
+    remaining: list[Summary] = field(default_factory=list)
+    unowned: list[Summary] = field(default_factory=list)
+
+    @property
+    def new_names(self) -> dict[FullName, str]:
+        """The new name of each renamed schedule, by its old name."""
+        return {row.spec.full_name: name for (_, name), row in self.rows.items() if row.spec.name != name}
+
+
+def match_rows(commit: Commit, op: Apply) -> Deployment | OpResult:
+    """Return the rows that an apply concerns, or the refusal of a rename or deletion."""
+    return commit.compute_once(op, _match_rows)
+
+
+def _match_rows(commit: Commit, op: Apply) -> Deployment | OpResult:
+    db = commit.tables
+    named = schedule_lists.by_name(db, (spec.full_name for spec in op.schedules))
+    if not commit.has(Feature.DEPLOYMENTS):
+        return Deployment(named)
+    renamed = renames.find_renamed(db, op, named)
+    if isinstance(renamed, OpResult):
+        return renamed
+    for spec in op.schedules if renamed else ():
+        if spec.full_name in renamed and spec.full_name in named and restraint_of(db, named[spec.full_name]):
+            return renames.conflict(spec, renamed[spec.full_name].spec.name)
+    found = Deployment(named | renamed, [named[name] for name in renamed if name in named])
+    return (_select_removals(db, op, op.pruning, found) if op.pruning else None) or found
+
+
+def _select_removals(db: sqlite3.Connection, op: Apply, pruning: Pruning, found: Deployment) -> OpResult | None:
+    """Add what the apply prunes to `found`, and the renames that this implies; or return a refusal."""
+    omitted, found.unowned = _find_omitted(db, op, pruning, {row.schedule_id for row in found.rows.values()})
+    arrivals = _arrivals_by_digest(op.schedules, found.rows) if omitted or found.unowned else {}
+    for each in found.unowned:
+        for spec in (spec for spec in arrivals.get(each.digest, ()) if spec.namespace == each.namespace):
+            return _refusal(POSSIBLE_DUPLICATE, spec, each.full_name)
+    if len(omitted) > MAX_DELETIONS and (refusal := _defer_surplus(db, omitted, arrivals, found)):
+        return refusal
+    rows = schedule_lists.by_id(db, [each.schedule_id for each in omitted[:MAX_DELETIONS]])
+    found.removed = _rename_twins(db, rows, arrivals, found)
+    if pruning.limit is not None and len(found.removed) + len(found.remaining) > pruning.limit:
+        return OpResult("refused", UNCONFIRMED_DELETIONS)
+    for row in (row for row in found.removed if not row.spec.is_rule):
+        for spec in arrivals.get(row.digest, ()):
+            if (restraint := restraint_of(db, row)) is None:
+                break
+            if not _continues_live_row(spec, found.rows):
+                return _refusal(PROBABLE_RENAME, spec, row.spec.full_name, restraint=restraint)
+    return None
+
+
+def _find_omitted(
+    db: sqlite3.Connection, op: Apply, pruning: Pruning, kept_ids: Container[str]
+) -> tuple[list[Summary], list[Summary]]:
+    """Return the omitted definitions that an apply prunes, and the omitted schedules that stay for lack of an owner."""
+    reach = {(source, namespace) for source, each in pruning.namespaces.items() for namespace in each}
+    set_name, prunable, unowned = op.origin.set_name if op.origin else None, list[Summary](), list[Summary]()
+    for each in schedule_lists.summaries(db, sorted({namespace for _, namespace in reach})):
+        if each.schedule_id in kept_ids:
+            continue
+        if _is_prunable(each, pruning, set_name, reach):
+            prunable.append(each)
+        elif each.source is None and not each.is_rule:
+            unowned.append(each)
+    return prunable, unowned
+
+
+def _is_prunable(
+    row: Summary, pruning: Pruning, set_name: str | None, reach: Container[tuple[str | None, str]]
+) -> bool:
+    """Return whether an apply of this set deletes a stored definition that it omits."""
+    if row.set_name != set_name:
+        return False
+    if row.is_rule and (pruning.rules == "none" or (pruning.rules == "namespace" and row.watches_cluster)):
+        return False
+    return pruning.any_source or (row.source, row.namespace) in reach
+
+
+def _continues_live_row(spec: ScheduleSpec, rows: Mapping[FullName, Schedule]) -> bool:
+    return (row := rows.get(spec.full_name)) is not None and row.deleted_ms is None
+
+
+def _arrivals_by_digest(
+    specs: Iterable[ScheduleSpec], rows: Mapping[FullName, Schedule]
+) -> Mapping[str, Sequence[ScheduleSpec]]:
+    """Return the schedules that an apply creates or revives, by the digest of their target."""
+    arrivals = defaultdict[str, list[ScheduleSpec]](list)
+    for spec in specs:
+        if not (spec.is_rule or _continues_live_row(spec, rows)):
+            arrivals[target_digest(default_target(spec))].append(spec)
+    return arrivals
+
+
+def _defer_surplus(
+    db: sqlite3.Connection, omitted: list[Summary], arrivals: Container[str], found: Deployment
+) -> OpResult | None:
+    """Sort first what must go with this command, and leave what follows `MAX_DELETIONS` to a further one.
+
+    A schedule must not outlive its upstream, nor run beside a new one with its target.
+    """
+    namespaces = {each.namespace for each in omitted}
+    links = (ids for namespace in namespaces for ids in queries.dependants(db, namespace).values())
+    dependants = {schedule_id for ids in links for schedule_id in ids.values()}
+
+    def can_wait(row: Summary) -> bool:
+        return row.digest not in arrivals and row.schedule_id not in dependants
+
+    omitted.sort(key=can_wait)
+    found.remaining = omitted[MAX_DELETIONS:]
+    return None if can_wait(found.remaining[0]) else OpResult("refused", TOO_MANY_DELETIONS)
+
+
+def _rename_twins(
+    db: sqlite3.Connection,
+    omitted: Sequence[Schedule],
+    arrivals: Mapping[str, Sequence[ScheduleSpec]],
+    found: Deployment,
+) -> list[Schedule]:
+    """Rename each omitted schedule that exactly one new schedule replaces, in `found`; return the others."""
+    twins = [row for row in omitted if row.digest in arrivals and not row.spec.is_rule]
+    pairs = defaultdict[Hashable, tuple[list[Schedule], list[ScheduleSpec]]](lambda: ([], []))
+    for row in twins:
+        pairs[_work_of(row.spec, row.digest)][0].append(row)
+    for digest in dict.fromkeys(row.digest for row in twins):
+        for spec in arrivals[digest]:
+            pairs[_work_of(spec, digest)][1].append(spec)
+    renamed: set[str] = set()
+    for (row, *_), (spec, *_) in (pair for pair in pairs.values() if len(pair[0]) == len(pair[1]) == 1):
+        tombstone = found.rows.get(spec.full_name)
+        if tombstone is None or (tombstone.spec.name == spec.name and not restraint_of(db, tombstone)):
+            found.displaced += () if tombstone is None else (tombstone,)
+            found.rows[spec.full_name] = row
+            renamed.add(row.schedule_id)
+    return [row for row in omitted if row.schedule_id not in renamed]
+
+
+def _work_of(spec: ScheduleSpec, digest: str) -> Hashable:
+    """Return what a schedule runs, where and when. An upstream's name is left out, because it may change too."""
+    return spec.namespace, digest, spec.pool, spec.timezone, None if type(spec.trigger) is After else spec.trigger
+
+
+def find_orphan(
+    db: sqlite3.Connection, found: Deployment, specs: Collection[ScheduleSpec], gone: Container[FullName]
+) -> OpResult | None:
+    """Return the refusal of pruning a schedule that another still runs after, or None.
+
+    Args:
+        specs: the definitions that the apply stores.
+        gone: the names that it prunes or renames.
+    """
+    pruned = {*(row.spec.full_name for row in found.removed), *(row.full_name for row in found.remaining)}
+    links = {
+        (namespace, name): upstream
+        for namespace in sorted({namespace for namespace, _ in pruned})
+        for upstream, dependants in queries.dependants(db, namespace).items()
+        for name in dependants
+        if (namespace, name) not in gone
+    }
+    links |= {spec.full_name: spec.trigger.schedule if type(spec.trigger) is After else "" for spec in specs}
+    for (namespace, name), upstream in links.items():
+        if (namespace, upstream) in pruned:
+            detail = {"schedule": f"{namespace}/{name}", "runs_after": f"{namespace}/{upstream}"}
+            return OpResult("refused", HAS_DEPENDANTS, detail=detail)
+    return None
+
+
+def _refusal(reason: str, spec: ScheduleSpec, old: FullName, **detail: str) -> OpResult:
+    names = {"schedule": "/".join(spec.full_name), "same_target_as": "/".join(old)}
+    return OpResult("refused", reason, detail=names | detail)

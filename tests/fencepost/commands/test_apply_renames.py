@@ -1,0 +1,215 @@
+"""Renames against the real state machine: what a schedule keeps, rollbacks, and refusals."""
+
+import json
+
+import pytest
+
+from fencepost.errors import InputError
+from fencepost.process.schedule_follower import ScheduleFollower
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.owner.edits import edited_schedules
+from tests.support import incident
+from tests.support.deployments import Site, hourly, rule, toml_file
+from tests.support.occurrences import at
+
+OLD = hourly("old", "pay")
+NEW = hourly("new", "pay-v2", renamed_from="old")
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+def launched(site):
+    """Run everything that can start; return the hour of every launch so far, under any name."""
+    site.drain()
+    return sorted(hour for hours in site.launched.values() for hour in hours)
+
+
+@pytest.mark.parametrize("options", ["", "--prune --yes"])
+@pytest.mark.parametrize("source", ["code", "file"])
+def test_a_rename_and_its_rollback_keep_the_id_history_and_overlap_slot(site, source, options):
+    site.deploy(**{source: [OLD]}, options=options)
+    schedule_id, attempt = site.row("old").schedule_id, site.block(2)
+    assert "would rename demo/old to demo/new" in site.deploy(
+        **{source: [NEW]}, options=f"{options} --dry-run", status=10
+    )
+    for hour, definition in enumerate((NEW, NEW, OLD, OLD, NEW), 3):
+        site.deploy(**{source: [definition]}, options=options)
+        site.advance(hour)
+        name = definition["name"]
+        assert (site.names(), site.row(name).schedule_id, launched(site)) == ({name}, schedule_id, [1])
+        assert {row["schedule"] for row in json.loads(site.cli(f"runs --schedule demo/{name} --json"))} == {name}
+    site.finish(attempt)
+    site.advance(8)
+    assert (launched(site), site.commands) == ([1, 8], ["pay", "pay-v2"])
+    assert "demo/new: name, target, renamed from old" in site.cli("events")
+
+
+def test_a_rename_keeps_the_pause_and_the_count(site):
+    site.deploy(code=[OLD | {"max_runs": 2}])
+    site.advance(1, work=True)
+    site.cli("disable demo/old")
+    site.deploy(code=[NEW | {"max_runs": 2, "renamed_from": "demo/old"}])
+    site.advance(2, work=True)
+    site.cli("enable demo/new")
+    site.advance(3, 4, work=True)
+    assert launched(site) == [1, 3]
+
+
+def test_a_one_time_schedule_that_has_run_can_be_renamed(site):
+    site.deploy(code=[hourly("old", "pay", at=at(1))])
+    site.advance(1, 5, work=True)
+    site.deploy(code=[hourly("new", "pay", at=at(1), renamed_from="old")])
+    site.advance(5.1)
+    assert (site.names(), launched(site)) == ({"new"}, [1])
+
+
+def test_a_rollback_may_skip_names_and_come_from_an_older_client(site):
+    site.deploy(code=[OLD])
+    schedule_id = site.row("old").schedule_id
+    site.deploy(code=[hourly("newest", "pay", renamed_from=["new", "old"])])
+    site.cli("disable demo/newest")
+    site.deploy(code=[NEW])
+    site.deploy(code=[hourly("newest", "pay", renamed_from="new")])
+    assert site.send(OLD)["schedules"][0]["renamed_from"] == "newest"
+    assert (site.names(), site.row("old").schedule_id, site.row("old").enabled) == ({"old"}, schedule_id, False)
+
+
+def test_a_schedule_that_was_created_under_its_new_name_can_be_rolled_back(site):
+    site.deploy(code=[NEW])
+    site.cli("disable demo/new")
+    site.deploy(code=[hourly("other")])
+    site.deploy(code=[OLD])
+    assert (site.names(), site.row("old").enabled) == ({"old"}, False)
+
+
+@pytest.mark.parametrize("owner", [{"source": "client"}, {"source": "code", "set": "other"}, {}])
+def test_another_owner_can_reuse_the_old_name(site, owner):
+    site.deploy(code=[OLD])
+    site.deploy(code=[NEW])
+    assert site.send(hourly("old", "unrelated"), **owner)["schedules"][0]["outcome"] == "created"
+    site.deploy(code=[NEW], options="--prune --dry-run")
+    site.cli("delete demo/new")
+    site.deploy(code=[NEW])
+    assert site.names() == {"old", "new"}
+
+
+def test_a_client_that_reuses_its_own_old_name_gets_a_new_schedule(site):
+    for definition in (OLD, NEW, OLD):
+        site.send(definition, source="client")
+    assert site.names() == {"old", "new"}
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ([OLD, hourly("new")], [NEW]),
+        ([OLD], [NEW, hourly("old", "unrelated")]),
+        ([OLD], [NEW, NEW | {"name": "copy"}]),
+        ([OLD, hourly("other")], [NEW | {"renamed_from": ["old", "other"]}]),
+    ],
+)
+def test_an_ambiguous_rename_is_refused(site, before, after):
+    site.deploy(code=before)
+    for options in ("--prune --dry-run", "--prune --yes"):
+        assert "would merge two schedules" in site.deploy(code=after, options=options, status=1)
+    assert site.names() == {each["name"] for each in before}
+
+
+def test_a_deleted_schedule_gives_up_its_name_unless_something_restrains_it(site):
+    site.deploy(code=[OLD, hourly("new")])
+    schedule_id = site.row("old").schedule_id
+    site.cli("disable demo/new")
+    site.deploy(code=[OLD])
+    assert "would merge two schedules" in site.deploy(code=[NEW], status=1)
+    site.cli("delete demo/new")
+    for definition in (NEW, OLD, NEW):
+        site.deploy(code=[definition])
+        assert (site.names(), site.row(definition["name"]).schedule_id) == ({definition["name"]}, schedule_id)
+
+
+def test_a_schedule_whose_only_change_is_its_name_is_renamed_without_being_told(site):
+    site.deploy(code=[OLD, hourly("after-old", "report", after="old")])
+    attempt = site.block(1)
+    output = site.deploy(code=[hourly("new", "pay"), hourly("after-new", "report", after="new")])
+    assert "demo/new changed, renamed from demo/old" in output
+    site.advance(2)
+    assert launched(site) == [1]
+    site.finish(attempt)
+    site.drain()
+    assert site.launched == {"old": [1], "after-new": [1]}
+
+
+@pytest.mark.parametrize(
+    ("restraint", "message"),
+    [("run", "unfinished or Unknown run"), ("pause", "it is disabled"), ("count", "some of its max_runs"), ("", None)],
+)
+def test_a_probable_rename_is_refused_while_anything_restrains_the_old_schedule(site, restraint, message):
+    site.deploy(code=[OLD | ({"max_runs": 5} if restraint == "count" else {})])
+    site.advance(1, work=restraint != "run")
+    if restraint == "pause":
+        site.cli("disable demo/old")
+    moved = hourly("new", "pay", cron="30 * * * *")
+    for options in ("--prune --dry-run", "--prune --yes") if message else ():
+        output = site.deploy(code=[moved], options=options, status=1)
+        assert message in output
+        assert "add renamed_from" in output
+    site.deploy(code=[moved | ({"renamed_from": "old"} if message else {})])
+    assert site.names() == {"new"}
+
+
+def test_dependants_of_any_owner_follow_a_rename_with_the_occurrence_that_they_wait_for(site):
+    theirs = [hourly("theirs", after="old")]
+    site.deploy(code=[OLD, hourly("ours", after="old")])
+    site.deploy(code=theirs, options="--set b")
+    attempt = site.block(1)
+    site.clock.now_ms += 1_000
+    site.deploy(code=[NEW, hourly("ours", after="new")])
+    assert "demo/theirs unchanged" in site.deploy(code=theirs, options="--set b --prune --yes")
+    site.finish(attempt)
+    site.drain()
+    site.deploy(code=[OLD, hourly("ours", after="old")])
+    site.advance(2, work=True)
+    assert site.launched == {"old": [1, 2], "ours": [1, 2], "theirs": [1, 2]}
+
+
+def test_a_rule_for_the_old_name_still_notifies(site):
+    site.deploy(code=[OLD], file=[rule("on-call", schedules="old"), rule("unrelated", schedules="other")])
+    site.deploy(code=[NEW])
+    site.finish(site.block(1), succeeded=False)
+    waiting = {row["name"]: row["waiting"] for row in json.loads(site.cli("notify list --json"))}
+    assert waiting == {"on-call": 1, "unrelated": 0}
+
+
+def test_the_owner_plans_the_due_occurrences_of_renamed_and_pruned_schedules_first(site, monkeypatch):
+    site.deploy(code=[OLD, hourly("pruned")])
+    submitted, submit = list[Apply](), site.live.submit
+    monkeypatch.setattr(site.live, "submit", lambda op: submitted.append(op) or submit(op))
+    site.deploy(code=[NEW])
+    assert edited_schedules(*submitted) == {("demo", "new"), ("demo", "old"), ("demo", "pruned")}
+
+
+@pytest.mark.parametrize("renamed", [NEW, hourly("new", "pay", cron="30 * * * *")])
+def test_a_rename_in_a_watched_file_keeps_the_pause(site, renamed):
+    path, lines = site.folder / "watched.toml", []
+    for definition in (OLD, renamed, OLD):
+        path.write_text(toml_file([definition]))
+        client = incident.client(site.owner)
+        ScheduleFollower(path, site.folder / "followed", client, lines.append, site.clock.wall_ms).apply_if_changed()
+        if len(lines) == 1:
+            site.cli("disable demo/old")
+        (row,) = queries.schedules(site.db)
+        assert (row.spec.name, row.enabled, row.source) == (definition["name"], False, "file")
+    assert lines[1].endswith("demo/new changed, renamed from demo/old")
+
+
+@pytest.mark.parametrize(
+    ("value", "message"),
+    [("other/old", "only within demo"), ("Old Name", "expected a name"), ("new", "own name"), (3, "renamed_from")],
+)
+def test_an_invalid_former_name_is_rejected_with_its_line(site, value, message):
+    with pytest.raises(InputError, match=rf"schedules\.toml:\d+: .*{message}"):
+        site.deploy(file=[NEW | {"renamed_from": value}])

@@ -1,0 +1,115 @@
+"""Runs `fencepost apply` on the real management API, planner and state machine."""
+
+import asyncio
+import json
+import shlex
+from dataclasses import replace
+from functools import cache
+from itertools import count
+
+import pytest
+
+from fencepost.cli.shell import Shell
+from fencepost.client.application import declared_schedules
+from fencepost.commands import parser
+from fencepost.errors import Failure
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from tests.support import incident
+from tests.support.occurrences import ScheduleDriver
+
+_modules, _parser = count(), cache(parser)
+
+
+def hourly(name, program=None, **settings):
+    """Return the keys of a schedule, in `demo` unless `name` has a namespace. It runs `program`, or else its name."""
+    namespace, _, name = name.rpartition("/")
+    trigger = {} if settings.keys() & {"cron", "every", "at", "after"} else {"cron": "0 * * * *"}
+    return {
+        "namespace": namespace or "demo",
+        "name": name,
+        "command": {"argv": [program or name]},
+        **trigger,
+        **settings,
+    }
+
+
+def rule(name, **settings):
+    return {"namespace": "demo", "name": name, "on": ["failed"], "command": {"argv": ["page"]}, **settings}
+
+
+def _toml(value):
+    if isinstance(value, dict):
+        return "{ " + ", ".join(f"{key} = {_toml(each)}" for key, each in value.items()) + " }"
+    return json.dumps(value)
+
+
+def toml_file(entries):
+    """Return the schedule file of what `hourly` and `rule` return."""
+    return "".join(
+        f"[[{'notify' if 'on' in entry else 'schedule'}]]\n" + "".join(f"{k} = {_toml(v)}\n" for k, v in entry.items())
+        for entry in entries
+    )
+
+
+def python_module(entries):
+    """Return the module that declares what `hourly` returns."""
+    lines = ["import fencepost"]
+    for entry in entries:
+        settings = {key: value for key, value in entry.items() if key not in {"namespace", "name"}}
+        lines.append(f"fencepost.schedule('{entry['namespace']}/{entry['name']}', **{settings!r})")
+    return "\n".join(lines)
+
+
+class Site(ScheduleDriver):
+    def __init__(self, folder):
+        super().__init__()
+        self.folder, self.confirm = folder, None
+
+    def cli(self, line, status=0):
+        """Run a command, assert its exit status, and return its output and warnings."""
+        output = []
+        shell = Shell(
+            connect=lambda: incident.client(self.owner),
+            write=lambda text, _: output.append(text),
+            write_error=output.append,
+            warn=output.append,
+            now_ms=self.clock.wall_ms,
+            sleep=lambda _: None,
+        )
+        arguments = _parser().parse_words(shlex.split(line))
+        try:
+            code = arguments.do(arguments, replace(shell, confirm=self.confirm))
+        except Failure as error:
+            code = 1
+            output.append(str(error))
+        assert code == status, output
+        return "\n".join(output)
+
+    def deploy(self, *, code=None, file=None, options="--prune --yes", status=0):
+        """Apply these declarations and file entries, and return the output."""
+        words = ["apply", options]
+        if code is not None:
+            module = f"deployed_{next(_modules)}"
+            (self.folder / f"{module}.py").write_text(python_module(code))
+            words.append(f"--tasks {module}")
+        if file is not None:
+            (self.folder / "schedules.toml").write_text(toml_file(file))
+            words.append(f"-f {self.folder / 'schedules.toml'}")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(declared_schedules, "_declarations", [])
+            patch.setattr("fencepost.worker.task._tasks", {})
+            patch.syspath_prepend(self.folder)
+            return self.cli(" ".join(words), status)
+
+    def send(self, *entries, **query):
+        """POST an apply, as a program would, and return the response."""
+        body = {"schedules": [each for each in entries if "on" not in each]}
+        return asyncio.run(self.post("apply", body | {"notify": [each for each in entries if "on" in each]}, **query))
+
+    def names(self):
+        """Return the live schedules and rules; those of `demo` without their namespace."""
+        rows = [*queries.schedules(self.db), *schedule_lists.page(self.db, rules=True)]
+        return {"/".join(row.spec.full_name).removeprefix("demo/") for row in rows}
+
+    def row(self, name):
+        return queries.schedule_named(self.db, "demo", name)
