@@ -84,7 +84,10 @@ async def changes(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(200, "POST /v1/apply", BODIES["/v1/apply"])
     manual = {"name": "export", "manual": True, "params": {"days": {"default": 7}}, "command": {"argv": ["true"]}}
     await at.ask(200, "POST /v1/apply", {"schedules": [PING | manual]})
-    deploy, kept = "POST /v1/apply?source=code&set=ops&prune=true", PING | manual | {"name": "deployed"}
+    deploy, kept = (
+        "POST /v1/apply?source=code&set=ops&prune=true",
+        PING | manual | {"namespace": "app", "name": "deployed"},
+    )
     await at.ask(200, deploy, {"schedules": [kept, kept | {"name": "dropped"}]})
     for query in ("&dry_run=true", ""):
         await at.ask(200, deploy + query, {"schedules": [kept | {"name": "renamed", "renamed_from": "deployed"}]})
