@@ -37,6 +37,7 @@ def count_memory() -> dict[str, int]:
 
     What has a limit by construction is left out: a deque with `maxlen`, and an `lru_cache`, which is emptied.
     """
+    gc.unfreeze()  # a voter freezes its modules and their caches, which hides them from `get_objects`
     for each in gc.get_objects():
         if type(each) is _CACHED_FUNCTION and (each.cache_info().maxsize or 0) > 1:
             each.cache_clear()
