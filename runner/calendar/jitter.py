@@ -5,18 +5,8 @@ the scheduled time that identifies the occurrence.
 """
 
 import hashlib
-from typing import Final
 
-from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.ids import format_timestamp
-
-MAX_JITTER_MS: Final = 86_400_000
-
-
-def check_jitter(longest_ms: int) -> None:
-    """Raise BadExpression if the jitter is out of range."""
-    if not 0 <= longest_ms <= MAX_JITTER_MS:
-        raise BadExpression("jitter", f"jitter of {longest_ms} ms is out of range; write 0 s to 24 h")
 
 
 def start_ms(schedule_id: str, scheduled_for_ms: int, longest_ms: int, *, next_ms: int | None, window_ms: int) -> int:

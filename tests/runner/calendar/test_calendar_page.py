@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from fencepost.main import main
-from fencepost.runner.calendar import exclusions, jitter, plan, timing, wall
+from fencepost.runner.calendar import exclusions, plan, timing, wall
 from fencepost.runner.calendar.duration import parse_duration_ms
 from fencepost.runner.calendar.expression import ALIASES, MAX_CHARS, parse
+from fencepost.runner.checkpoint.limits import MAX_JITTER_MS
 from fencepost.runner.schedule_spec import CatchUp, Cron
 from fencepost.schedules.schedule_file import load_schedules
 
@@ -82,7 +83,7 @@ def test_a_schedule_file_accepts_extended_expressions(tmp_path: Path, cron: str)
 def test_documented_limits_match_the_code() -> None:
     limits = TEXT.partition("## Limits")[2]
     assert f"at most {MAX_CHARS:,} characters" in limits
-    assert f"at most {jitter.MAX_JITTER_MS // 3_600_000} h" in limits
+    assert f"at most {MAX_JITTER_MS // 3_600_000} h" in limits
     assert f"{exclusions.MAX_ENTRIES:,} entries of at most {exclusions.MAX_CHARS} characters" in limits
     assert f"{exclusions.MAX_DATES:,} dates" in limits
     assert f"years {exclusions.YEARS[0]} to {exclusions.YEARS[-1]}" in limits

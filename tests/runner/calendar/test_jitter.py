@@ -3,12 +3,11 @@
 import hashlib
 from itertools import pairwise
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fencepost.runner.calendar import BadExpression, Timing, next_run
-from fencepost.runner.calendar.jitter import check_jitter, start_ms
+from fencepost.runner.calendar import Timing, next_run
+from fencepost.runner.calendar.jitter import start_ms
 from fencepost.runner.ids import instant_text
 from fencepost.runner.schedule_spec import Cron, Every
 
@@ -77,13 +76,6 @@ def test_occurrences_keep_their_order_when_jitter_exceeds_the_interval() -> None
 
 def test_zero_jitter_adds_no_delay() -> None:
     assert start_ms(ONE, HOUR, 0, next_ms=None, window_ms=HOUR) == HOUR
-
-
-@pytest.mark.parametrize("longest_ms", [-1, 86_400_001])
-def test_jitter_duration_is_bounded(longest_ms: int) -> None:
-    with pytest.raises(BadExpression, match="write 0 s to 24 h") as caught:
-        check_jitter(longest_ms)
-    assert caught.value.key == "jitter"
 
 
 def test_the_example_in_the_released_manual_still_works() -> None:
