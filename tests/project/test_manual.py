@@ -95,3 +95,8 @@ def test_the_python_tutorial_works(tmp_path):
         assert [run(sys.executable, "order.py") for _ in range(2)] == ["Succeeded\n"] * 2
         attempts = json.loads(run(*FENCEPOST, *show, "--json"))["attempts"]
     assert [attempt["state"] for attempt in attempts] == ["Failed", "Succeeded"]
+
+
+def test_the_site_opens_with_the_example_that_the_readme_tests():
+    (example,) = re.findall(r"(?s)```python\n.*?```", (DOCS / "README.md").read_text())
+    assert example in (ROOT / "README.md").read_text()
