@@ -3,22 +3,23 @@ PYTHON ?= python3
 VENV := .venv
 READY := $(VENV)/.ready
 JOBS ?= 3
-PARTS := seeds mutants storms host python lowest
+PARTS := seeds mutants storms model host python lowest
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
 TEST_ENV := PYTHONHASHSEED=0 PYTHONDONTWRITEBYTECODE=
-PYTEST := $(VENV)/bin/python -m pytest -q -rfEs -n $(JOBS)
+PYTEST := $(VENV)/bin/python -m pytest -q -rfEs -n $(JOBS) $(if $(TEST_JOURNAL),--journal=$(TEST_JOURNAL))
 HOST_PYTEST := $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
-.PHONY: help demo test test-dependencies test-integration test-extended test-processes check docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-dependencies test-integration test-extended test-processes release-check check docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
 	@echo "make demo               Run three voters and a worker, kill the owner and check every run (30 s; DEMO_SECONDS=0 runs until Ctrl-C)"
 	@echo "make test               Run the fast tests"
 	@echo "make test-integration   Run the rest of the CI gate: slow tests, real processes, upgrades (.ci/install installs what they need)"
 	@echo "make test-extended      Run the random and long tests (PART=one of: $(PARTS); needs .ci/install --extended)"
+	@echo "make release-check      Run the gate, every extended part and every mutant; resumes (PART=gate or others runs only those)"
 	@echo "make check              Run ruff, mypy and import-linter"
 	@echo "make docs               Build the manual as a site in build/site, which works offline"
 	@echo "make wheel              Build a wheel in dist/"
@@ -63,7 +64,7 @@ test-integration: $(VENV)/host
 
 test-extended: $(addprefix extended-,$(PART))
 
-extended-seeds extended-mutants extended-storms extended-host: extended-%: $(VENV)/host
+extended-seeds extended-mutants extended-storms extended-model extended-host: extended-%: $(VENV)/host
 	$(HOST_PYTEST) --tier $*
 
 extended-python:
@@ -84,6 +85,12 @@ test-processes: $(VENV)/host
 
 extended-%:
 	@echo "make test-extended has no part '$*'; choose from: $(PARTS)" >&2; exit 2
+
+# Uses the same Python as the gate, so that all parts share one environment.
+release-check:
+	@.ci/install --extended
+	@$(MAKE) --no-print-directory test-dependencies PYTHON=/usr/bin/python3
+	@$(VENV)/bin/python -m tests.release.check $(PARTS) $(if $(filter command line,$(origin PART)),--only $(PART))
 
 check: $(READY)
 	$(VENV)/bin/ruff check .

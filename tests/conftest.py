@@ -18,6 +18,8 @@ import fencepost.main
 from tests.support.steady_loop import SteadyLoop
 from tests.support.tiers import EXTENDED, GATE, tier_of
 
+pytest_plugins = ["tests.release.journal"]
+
 settings.register_profile("repeatable", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("repeatable")
 # Hypothesis also draws literals from every imported project module, so examples would depend on test order.
@@ -27,7 +29,7 @@ fencepost.main.parser = cache(fencepost.main.parser)  # building it is most of t
 
 SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ and dist/, or an API server
 CALLER_VARIABLES = (
-    *("FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
+    *("TEST_JOURNAL", "FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
     *("NO_COLOR", "FORCE_COLOR", "PYTHON_COLORS", "COLORTERM", "TTY_COMPATIBLE", "TTY_INTERACTIVE"),
 )
 

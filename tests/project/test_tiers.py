@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.tiers import EXTENDED, GATE, RANDOM_TESTS, tier_of
+from tests.support.tiers import EXTENDED, GATE, TIERS_BY_PATH, tier_of
 
 ROOT = Path(__file__).parents[2]
 
@@ -51,8 +51,8 @@ def test_markers_of_two_tiers_are_an_error(markers):
         tier_of("tests/test_a.py::test_a", markers)
 
 
-@pytest.mark.parametrize("prefix", RANDOM_TESTS)
-def test_the_random_tests_are_where_the_table_says(prefix):
+@pytest.mark.parametrize("prefix", TIERS_BY_PATH)
+def test_the_tiers_by_path_are_where_the_table_says(prefix):
     """After a rename, they would otherwise move into the gate."""
     path, _, name = prefix.partition("::")
     assert (ROOT / path).exists()

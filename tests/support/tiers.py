@@ -4,20 +4,21 @@ from collections.abc import Set as AbstractSet
 
 GATE = ("fast", "integration")
 """The tiers that `.ci/run` runs."""
-EXTENDED = ("seeds", "mutants", "storms", "host")
+EXTENDED = ("seeds", "mutants", "storms", "model", "host")
 """The tiers that `make test-extended` runs, each as a part of the same name."""
 
-RANDOM_TESTS = {
+TIERS_BY_PATH = {
     "tests/explore/simulate/test_fresh_seeds.py::test_fresh_": "seeds",
     "tests/explore/mutants/": "mutants",
     "tests/explore/storms/test_storms.py": "storms",
+    "tests/explore/search/test_full_walks.py": "model",
 }
-"""Tests whose input is not fixed by the commit, by the prefix of their node ID."""
+"""The tiers of random tests and of the model's full configurations, by the prefix of their node ID."""
 
 
 def tier_of(node_id: str, markers: AbstractSet[str]) -> str:
     """Return a test's tier, or raise ValueError if its markers ask for two."""
-    part = next((tier for prefix, tier in RANDOM_TESTS.items() if node_id.startswith(prefix)), None)
+    part = next((tier for prefix, tier in TIERS_BY_PATH.items() if node_id.startswith(prefix)), None)
     extended = part or ("host" if "extended" in markers else None)
     asked = {
         "fast": "smoke" in markers,

@@ -1,4 +1,4 @@
-"""A sample of the mutants is killed. The sample rotates daily; set MUTANT_SLICE to repeat an earlier one."""
+"""A sample of the mutants is killed. The sample rotates daily; set MUTANT_SLICE to an earlier one, or to `all`."""
 
 import os
 import time
@@ -12,6 +12,7 @@ from tests.explore.mutants.run import run_mutant
 pytestmark = [pytest.mark.host, pytest.mark.timeout(600)]
 
 SLICES = 30
+SLICE = os.environ.get("MUTANT_SLICE")
 MUTANTS = [(package, fault) for package in ("cluster", "product") for fault in read_faults(package)]
 HARMLESS = Fault(
     "none",
@@ -22,9 +23,9 @@ HARMLESS = Fault(
 )
 
 
-@pytest.mark.parametrize("row", range(0, len(MUTANTS), SLICES))
+@pytest.mark.parametrize("row", range(0, len(MUTANTS), 1 if SLICE == "all" else SLICES))
 def test_a_sampled_mutant_is_killed(row):
-    offset = int(os.environ.get("MUTANT_SLICE", time.time() // 86_400)) % SLICES
+    offset = 0 if SLICE == "all" else int(SLICE or time.time() // 86_400) % SLICES
     package, fault = MUTANTS[(row + offset) % len(MUTANTS)]
     verdict = run_mutant(package, fault)
     assert verdict.killed, f"MUTANT_SLICE={offset}: {fault.name}: {verdict.detail}"

@@ -1,7 +1,7 @@
 """Search configurations, each covering one part of the protocol within bounds small enough to exhaust.
 
-The short ones run with every `make test`; the number of states of each is written down, since a walk that silently
-lost some of its steps would find nothing wrong either.
+`test_search.py` runs the short ones, mostly in the gate, and pins their state counts, because a walk that lost some of
+its steps would find nothing wrong either. `test_full_walks.py` runs the full ones.
 """
 
 from dataclasses import replace
