@@ -1,0 +1,59 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  IS_RELEASE_CHECK: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    # The tests need root on Debian 12, and create namespaces and mounts.
+    container:
+      image: debian:12
+      options: --privileged --init
+    steps:
+      - name: Install what the checkout and .ci/install need
+        run: |
+          apt-get update -qq
+          apt-get install -y -qq --no-install-recommends bzip2 ca-certificates git make procps zstd
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the upgrade tests build each release from history
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+
+      - name: Gate
+        if: env.IS_RELEASE_CHECK == 'false'
+        timeout-minutes: 45
+        run: .ci/run
+
+      # The check can outlast a job. Rerunning the job resumes it from the saved journals.
+      - uses: actions/cache/restore@v4
+        if: env.IS_RELEASE_CHECK == 'true'
+        with:
+          path: build/release-check
+          key: release-check-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: release-check-${{ github.run_id }}-
+      - name: Release check
+        if: env.IS_RELEASE_CHECK == 'true'
+        timeout-minutes: 340
+        run: make release-check
+      - uses: actions/cache/save@v4
+        if: always() && env.IS_RELEASE_CHECK == 'true'
+        with:
+          path: build/release-check
+          key: release-check-${{ github.run_id }}-${{ github.run_attempt }}
