@@ -30,7 +30,7 @@ class Result:
         self.counts.update(plans=1, effects=scenario.oracle.counts["effects"])
         last = scenario.last_step
         if scenario.violations:
-            taken = [each if isinstance(each, str) else each[last.tried - 1 if last else 0] for each in names]
+            taken = [each if isinstance(each, str) else ", ".join(each[: last and last.tried]) for each in names]
             self.failures.append((f"{state}: {'; '.join(taken)} ({interface})", plan, scenario.violations))
         return last
 
