@@ -68,6 +68,8 @@ TAKES_EFFECT_AFTER = {
 CHANGES_NOTHING = {"submit again"}
 
 VERSION_4_DEFECTS = {
+    ("unknown after a crash", "rename"): "rule 2: launched despite an Unknown hold",
+    ("running and paused", "prune", "roll back"): "rule 2: a pause was changed",
     ("attested, but complete", "rerun", "freeze"): "rule 1: repeated a reported success without its override",
     ("failed, clock behind", "clock rewind", "rerun all"): "rule 3: a run holds its slot until a rewound time",
     ("running, with a dependant, rewound",): "rule 3: a run holds its slot until a rewound time",
@@ -75,6 +77,12 @@ VERSION_4_DEFECTS = {
 }
 
 SAMPLE = [
+    ("unknown after a crash", "rename", "trigger"),
+    ("running and paused", "rename and edit", "roll back"),
+    ("running and paused", "prune", "roll back"),
+    ("succeeded", "rename", "backfill"),
+    ("succeeded", "deploy others", "apply"),
+    ("succeeded", "put_schedule", "prune"),
     ("timed out, but complete", "rerun all", "rerun"),
     ("failed outside retry_on", "rerun all"),
     ("failed permanently", "rerun all"),

@@ -1,8 +1,7 @@
 """The table of operator actions. Each uses the CLI or the Python client as the manual does, and informs the oracle."""
 
 import asyncio
-import json
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
@@ -10,7 +9,6 @@ from tests.explore.simulate.operations.scenario import STATEMENT
 from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.pairs import interfaces
 from tests.explore.simulate.pairs.oracle import (
-    DEPENDANT,
     RESTORED,
     SCHEDULE,
     SUCCEEDED,
@@ -18,31 +16,13 @@ from tests.explore.simulate.pairs.oracle import (
     UNKNOWN,
     work_of,
 )
+from tests.explore.simulate.pairs.project import ALERTS, NAMESPACE, PERIOD_S, Release, file_table
 from tests.explore.simulate.pairs.world import list_runs
 
-NAMESPACE = "shop"
 JOB = "order-1"
-PERIOD_S = 120
 POSTPONE_S = 100
-BACKOFF_S = 20
-ALERTS = {
-    "endpoint": [{"namespace": NAMESPACE, "name": "chat", "url": "https://chat.test/", "sign_with": []}],
-    "notify": [{"namespace": NAMESPACE, "name": "pager", "on": ["failed"], "schedules": "other", "endpoint": "chat"}],
-}
 _STATEMENT = [word for option, text in STATEMENT.items() for word in (f"--{option}", text)]
 _OVERRIDES = {"succeeded": {SUCCEEDED, RESTORED}, "force": {RESTORED}}
-
-
-@dataclass(frozen=True)
-class Release:
-    """What one deployment declares.
-
-    Attributes:
-        name: of the schedule; None if it declares none.
-    """
-
-    name: str | None = SCHEDULE
-    version: int = 1
 
 
 class Operator:
@@ -53,12 +33,10 @@ class Operator:
         listing: taken just before the current action.
     """
 
-    def __init__(self, scenario, *, uses_python, timeout_s=None, has_dependant=False, policies=None):
+    def __init__(self, scenario, project, *, uses_python):
         self._scenario, self._oracle, self._cluster = scenario, scenario.oracle, scenario.cluster
         self._command, self._call = scenario.interfaces.command, scenario.interfaces.call
-        self.uses_python, self._timeout_s, self.has_dependant = uses_python, timeout_s, has_dependant
-        self._releases, self._jobs, self.listing = [Release()], 1, None
-        self._policies = {"cron": f"*/{PERIOD_S // 60} * * * *"} | (policies or {})
+        self.project, self.uses_python, self.listing, self._jobs = project, uses_python, None, 1
 
     @property
     def _schedule(self):
@@ -70,80 +48,80 @@ class Operator:
             return await self._call(method, subject, **options)
         return await self._command(command, subject, *(f"--{each.replace('_', '-')}" for each in options))
 
+    async def _stop_planning(self, **changes):
+        intent, runs = self._oracle.intent, await list_runs(self._cluster)
+        planned = intent.planned if intent.pause or not intent.is_defined else frozenset()
+        self._oracle.ask(**changes, planned=planned | set(map(work_of, runs)))
+
     # Deployments.
-
-    def _settings(self, name, version):
-        """Return the arguments that `submit`, `put_schedule` and `fencepost.schedule` share."""
-        retry = {"attempts": self._oracle.attempts, "backoff": f"{BACKOFF_S}s"}
-        timeout = {"run_timeout": self._timeout_s} if self._timeout_s else {}
-        return {"task": "async", "args": {"name": name, "version": version}, "retry": retry, **timeout}
-
-    def _declarations(self, release):
-        found = {"report": self._settings("report", 1) | {"manual": True}}
-        if release.name is not None:
-            found[release.name] = self._settings(SCHEDULE, release.version) | self._policies
-            if self.has_dependant:
-                found[DEPENDANT] = self._settings(DEPENDANT, release.version) | {"after": release.name}
-        return found
-
-    def _write_file(self, tables):
-        path = self._scenario.home / "schedules.toml"
-        lines = [f"[[{kind}]]\n{_toml_pairs(each, chr(10))}\n" for kind, many in tables.items() for each in many]
-        path.write_text("".join(lines))
-        return path
 
     async def set_up(self):
         """Add a notification rule, the schedule and, in Python, a schedule that is made at run time."""
         kept = {"pager", "report"}
         if self.uses_python:
             await self._call("apply", {"endpoints": ALERTS["endpoint"]})
-            await self._command("apply -f", self._write_file(ALERTS))
-            await self._call("put_schedule", f"{NAMESPACE}/adhoc", **self._settings("adhoc", 1), manual=True)
+            await self._command("apply -f", self.project.write_file(ALERTS))
+            await self._call("put_schedule", f"{NAMESPACE}/adhoc", **self.project.settings("adhoc"), manual=True)
             kept.add("adhoc")
-        await self._deploy(Release(), "apply")
+        await self._deploy(self.project.latest, "apply")
         self._oracle.ask(kept=frozenset(kept))
 
+    async def _apply(self, command, declarations, other_tables):
+        if not self.uses_python:
+            tables = other_tables | {"schedule": [file_table(*each) for each in declarations.items()]}
+            return await self._command(command, "-f", self.project.write_file(tables))
+        with interfaces.declared(declarations):
+            return await self._command(command, "--tasks", interfaces.MODULE)
+
     async def _deploy(self, release, command="apply --prune --yes"):
-        declarations = self._declarations(release)
-        if self.uses_python:
-            with interfaces.declared({f"{NAMESPACE}/{name}": each for name, each in declarations.items()}):
-                outcome = await self._command(command, "--tasks", interfaces.MODULE)
-        else:
-            tables = ALERTS | {"schedule": [_file_table(name, each) for name, each in declarations.items()]}
-            outcome = await self._command(command, "-f", self._write_file(tables))
-        if outcome.succeeded:
-            self._releases += [release] if release != self._releases[-1] else []
-            if release.name is None:
+        """Deploy a release. A new name states the old one unless nothing else changes, or the cluster had it before."""
+        intent = self._oracle.intent
+        is_only_renamed = intent.is_defined and intent.call == release.call and not intent.is_made_at_run_time
+        if release.name not in {None, *intent.names} and not is_only_renamed:
+            release = replace(release, renamed_from=intent.name)
+        if (await self._apply(command, self.project.declarations(release), ALERTS)).succeeded:
+            self.project.deployed(release)
+            if release.name is not None:
+                self._defined(release, is_made_at_run_time=False)
+            elif not (intent.is_made_at_run_time and self.uses_python):
                 await self._stop_planning(is_defined=False)
-            else:
-                self._oracle.ask(name=release.name, version=release.version, is_defined=True)
 
-    async def _stop_planning(self, **changes):
-        intent, runs = self._oracle.intent, await list_runs(self._cluster)
-        planned = intent.planned if intent.pause or not intent.is_defined else frozenset()
-        self._oracle.ask(**changes, planned=planned | set(map(work_of, runs)))
-
-    @property
-    def _latest_with_schedule(self):
-        return next(each for each in reversed(self._releases) if each.name)
+    def _defined(self, release, **changes):
+        names = self._oracle.intent.names | {release.name}
+        self._oracle.ask(name=release.name, names=names, call=release.call, is_defined=True, **changes)
 
     async def apply(self):
         """Deploy the schedule unchanged, which brings it back if it was removed."""
-        await self._deploy(self._latest_with_schedule)
+        await self._deploy(self.project.latest)
 
     async def edit(self):
-        await self._deploy(replace(self._latest_with_schedule, version=len(self._releases) + 1))
+        await self._deploy(self.project.edited())
 
     async def rename(self):
-        """Change only the name. After a removal, that would be another schedule."""
-        if self._oracle.intent.is_defined:
-            await self._deploy(replace(self._latest_with_schedule, name=f"{SCHEDULE}-{len(self._releases) + 1}"))
+        await self._deploy(self.project.renamed())
+
+    async def rename_and_edit(self):
+        await self._deploy(replace(self.project.renamed(), call=self.project.edited().call))
 
     async def prune(self):
         await self._deploy(Release(None))
 
     async def roll_back(self):
-        await self._deploy(self._releases[-2:][0])
+        await self._deploy(self.project.previous)
+
+    async def deploy_others(self):
+        """Deploy and prune another service in the same namespace, and a staging copy."""
+        for command, name in (("--set billing", f"{NAMESPACE}/invoice"), ("", "staging/preview")):
+            declarations = {name: self.project.settings(name) | {"manual": True}}
+            if (await self._apply(f"apply --prune --yes {command}", declarations, {})).succeeded:
+                self._oracle.ask(kept=self._oracle.intent.kept | {name.partition("/")[2]})
+
+    async def put_schedule(self):
+        """Edit the schedule at run time."""
+        release = replace(self.project.edited(), name=self._oracle.intent.name, renamed_from=None)
+        settings = self.project.declarations(release)[self._schedule]
+        if (await self._call("put_schedule", self._schedule, **settings)).succeeded:
+            self._defined(release, is_made_at_run_time=True)
 
     async def delete(self):
         if (await self._change("delete", "delete", self._schedule)).succeeded:
@@ -180,7 +158,9 @@ class Operator:
             self._jobs += 1
             job_id = f"order-{self._jobs}"
         work, sent_s = f"job:{job_id}", self._cluster.clock.mono_s()
-        outcome = await self._call("submit", namespace=NAMESPACE, id=job_id, delay=delay_s, **self._settings(work, 1))
+        outcome = await self._call(
+            "submit", namespace=NAMESPACE, id=job_id, delay=delay_s, **self.project.settings(work)
+        )
         if outcome.succeeded and outcome.value.created:
             self._oracle.requested("submit", work)
             self._oracle.due_s[work] = sent_s + (delay_s or 0)
@@ -293,24 +273,13 @@ class Operator:
             )
 
 
-def _file_table(name, settings):
-    call = {"task": settings["task"], "args": settings["args"]}
-    call |= {"timeout": f"{settings['run_timeout']}s"} if "run_timeout" in settings else {}
-    others = {key: value for key, value in settings.items() if key not in {"task", "args", "run_timeout"}}
-    return {"namespace": NAMESPACE, "name": name, "call": call, **others}
-
-
-def _toml_pairs(table, separator):
-    values = (
-        f"{{{_toml_pairs(each, ', ')}}}" if isinstance(each, dict) else json.dumps(each) for each in table.values()
-    )
-    return separator.join(f"{key} = {value}" for key, value in zip(table, values, strict=True))
-
-
 ACTIONS = {
     "apply": Operator.apply,
     "edit": Operator.edit,
     "rename": Operator.rename,
+    "rename and edit": Operator.rename_and_edit,
+    "deploy others": Operator.deploy_others,
+    "put_schedule": Operator.put_schedule,
     "prune": Operator.prune,
     "roll back": Operator.roll_back,
     "delete": Operator.delete,

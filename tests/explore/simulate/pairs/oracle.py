@@ -5,6 +5,7 @@ A *work* is a one-off job, an occurrence or a manual run. Its name survives a re
 
 from collections import Counter
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 # What the cluster knows about a launch. Each but FAILED is also the override that allows repeating it.
 FAILED = "a reported failure"
@@ -14,6 +15,8 @@ ALIVE = "a live job"
 RESTORED = "a restored result"
 
 SCHEDULE, DEPENDANT = "payout", "receipt"
+TASK = "async"
+"""The only task that workers have."""
 UNFINISHED = ("Scheduled", "Pending", "Active", "Cancelling", "Unknown")
 UNCERTAIN = ("Unknown", "Cancelling")
 MAX_BACKOFF_S = 600
@@ -53,13 +56,23 @@ class Launch:
         return ALIVE if self.is_listed and self.execution.end is None else self.reported
 
 
+class Call(NamedTuple):
+    """A schedule's task, and the argument that each edit changes."""
+
+    task: str
+    version: int
+
+
+FIRST_CALL = Call(TASK, 1)
+
+
 @dataclass(frozen=True)
 class Intent:
     """What operators have asked for. A restore returns it to that of the backup.
 
     Attributes:
         name: the schedule's current or last name.
-        version: the argument that its new runs get.
+        names: all that it has had.
         pause: None, "paused" or "held".
         kept: the other schedules and notification rules.
         cancelled: works that must not launch.
@@ -68,8 +81,10 @@ class Intent:
     """
 
     name: str = SCHEDULE
+    names: frozenset = frozenset({SCHEDULE})
     is_defined: bool = False
-    version: int = 1
+    is_made_at_run_time: bool = False
+    call: Call = FIRST_CALL
     pause: str | None = None
     kept: frozenset = frozenset()
     cancelled: frozenset = frozenset()
@@ -241,7 +256,7 @@ class Oracle:
             self.require(not is_stranded, f"rule 3: a run holds its slot until a rewound time: {work_of(run)}")
 
     def expects_occurrences(self):
-        return self.intent.is_defined and not (self.intent.pause or self._held())
+        return self.intent.is_defined and self.intent.call.task == TASK and not (self.intent.pause or self._held())
 
     def _held(self):
         return [each for each in self.holds.values() if each.startswith(SCHEDULE)]
@@ -252,7 +267,7 @@ class Oracle:
             each.work.startswith(name)
             and each.due_s >= since_s
             and each.due_s <= self._clock.wall_ms() / 1000
-            and each.version == self.intent.version
+            and (name == DEPENDANT or each.version == self.intent.call.version)
             for each in self._launches
         )
 

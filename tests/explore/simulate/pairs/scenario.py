@@ -6,9 +6,10 @@ from typing import NamedTuple
 
 from tests.explore.simulate.jobs.deployment import TIMING, Deployment
 from tests.explore.simulate.loop import INCARNATION
-from tests.explore.simulate.pairs.actions import ACTIONS, JOB, PERIOD_S, POSTPONE_S, Operator
+from tests.explore.simulate.pairs.actions import ACTIONS, JOB, POSTPONE_S, Operator
 from tests.explore.simulate.pairs.interfaces import Interfaces
-from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, UNFINISHED, Launch, Oracle
+from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, TASK, UNFINISHED, Launch, Oracle
+from tests.explore.simulate.pairs.project import PERIOD_S, Project
 from tests.explore.simulate.pairs.world import Listing, PartitionedCluster, Shop
 
 FIRST_DUE_S = 3
@@ -95,13 +96,11 @@ class PairScenario(Deployment):
 
     async def do_set_up(self, interface, settings):
         """Deploy, submit the job, and take the old backup. `script` is the behaviour of the first launches of both."""
-        settings = {"script": [], "attempts": 1, "delay_s": FIRST_DUE_S} | settings
+        settings = {"script": [], "delay_s": FIRST_DUE_S} | settings
         self.application.scripts = dict.fromkeys((SCHEDULE, f"job:{JOB}"), settings.pop("script"))
-        self.oracle.attempts, delay_s = settings.pop("attempts"), settings.pop("delay_s")
-        self.began_s, self.operator = (
-            self.cluster.now_s(),
-            Operator(self, uses_python=interface == "python", **settings),
-        )
+        self.began_s, delay_s = self.cluster.now_s(), settings.pop("delay_s")
+        self.operator = Operator(self, Project(self.home, **settings), uses_python=interface == "python")
+        self.oracle.attempts = self.operator.project.attempts
         await self.operator.set_up()
         await self.operator.submit(JOB, delay_s)
         await self.do_backup("old")
@@ -222,6 +221,8 @@ class PairScenario(Deployment):
         await self._run_next_occurrence()
         if oracle.owed:
             await self._operate(Operator.attest)
+            if oracle.intent.call.task != TASK:
+                await self._operate(Operator.edit)
             if oracle.intent.pause:
                 await self._operate(Operator.resume)
             await self._wait_until(lambda: not oracle.owed, POSTPONE_S + PERIOD_S)
@@ -229,7 +230,7 @@ class PairScenario(Deployment):
         oracle.check_effects()
 
     async def _run_next_occurrence(self):
-        oracle, names = self.oracle, (SCHEDULE, DEPENDANT) if self.operator.has_dependant else (SCHEDULE,)
+        oracle, names = self.oracle, (SCHEDULE, DEPENDANT) if self.operator.project.has_dependant else (SCHEDULE,)
 
         def has_run():
             return all(oracle.has_run(each, since_s) for each in names)

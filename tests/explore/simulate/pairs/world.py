@@ -6,6 +6,7 @@ from fencepost.worker.protocol import Answers, ConfirmStopped, Finish, NotOwner,
 from tests.explore.simulate.jobs.work import Application
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.timetable import seconds, timestamp
+from tests.explore.simulate.pairs.oracle import TASK
 
 
 class PartitionedCluster(Cluster):
@@ -77,7 +78,7 @@ class Shop(Application):
         self.scripts, self.calls, self._script_of = {}, {}, {}
 
     def tasks(self, _release):
-        return ({"async": self.pay},) * 2
+        return ({TASK: self.pay},) * 2
 
     async def pay(self, run, name: str, version: int):
         due_s = run.instant.timestamp()

@@ -1,0 +1,99 @@
+"""The application that pair plans deploy: its releases, as Python declarations and as schedule files."""
+
+import json
+from dataclasses import dataclass, replace
+
+from tests.explore.simulate.pairs.oracle import DEPENDANT, FIRST_CALL, SCHEDULE, TASK, Call
+
+NAMESPACE = "shop"
+PERIOD_S = 120
+BACKOFF_S = 20
+ALERTS = {
+    "endpoint": [{"namespace": NAMESPACE, "name": "chat", "url": "https://chat.test/", "sign_with": []}],
+    "notify": [{"namespace": NAMESPACE, "name": "pager", "on": ["failed"], "schedules": "other", "endpoint": "chat"}],
+}
+
+
+@dataclass(frozen=True)
+class Release:
+    """What one deployment declares.
+
+    Attributes:
+        name: of the schedule; None if it declares none.
+    """
+
+    name: str | None = SCHEDULE
+    call: Call = FIRST_CALL
+    renamed_from: str | None = None
+
+
+class Project:
+    """The history of deployments, and the settings that they share.
+
+    Args:
+        task: the schedule's task until the first edit.
+        policies: further keys of the schedule.
+    """
+
+    def __init__(self, folder, *, attempts=1, timeout_s=None, has_dependant=False, task=TASK, policies=None):
+        self._folder, self.attempts, self._timeout_s, self.has_dependant = folder, attempts, timeout_s, has_dependant
+        self._policies = {"cron": f"*/{PERIOD_S // 60} * * * *"} | (policies or {})
+        self._releases, self._changes = [Release(call=Call(task, 1))], 1
+
+    @property
+    def latest(self):
+        """The last release that has the schedule."""
+        return next(each for each in reversed(self._releases) if each.name)
+
+    @property
+    def previous(self):
+        return self._releases[-2:][0]
+
+    def deployed(self, release):
+        if release != self._releases[-1]:
+            self._releases.append(release)
+
+    def edited(self):
+        self._changes += 1
+        return replace(self.latest, call=Call(TASK, self._changes))
+
+    def renamed(self):
+        self._changes += 1
+        return replace(self.latest, name=f"{SCHEDULE}-{self._changes}", renamed_from=None)
+
+    def settings(self, name, call=FIRST_CALL):
+        """Return the arguments that `submit`, `put_schedule` and `fencepost.schedule` share."""
+        retry = {"attempts": self.attempts, "backoff": f"{BACKOFF_S}s"}
+        timeout = {"run_timeout": self._timeout_s} if self._timeout_s else {}
+        return {"task": call.task, "args": {"name": name, "version": call.version}, "retry": retry, **timeout}
+
+    def declarations(self, release):
+        """Return the arguments of `fencepost.schedule`, by the schedule's full name."""
+        found = {"report": self.settings("report") | {"manual": True}}
+        if release.name is not None:
+            former = {"renamed_from": release.renamed_from} if release.renamed_from else {}
+            found[release.name] = self.settings(SCHEDULE, release.call) | self._policies | former
+            if self.has_dependant:
+                found[DEPENDANT] = self.settings(DEPENDANT) | {"after": release.name}
+        return {f"{NAMESPACE}/{name}": settings for name, settings in found.items()}
+
+    def write_file(self, tables):
+        path = self._folder / "schedules.toml"
+        lines = [[f"[[{kind}]]", *_toml_pairs(each)] for kind, many in tables.items() for each in many]
+        path.write_text("".join(f"{line}\n" for table in lines for line in table))
+        return path
+
+
+def file_table(full_name, settings):
+    """Return a declaration as a `[[schedule]]` table."""
+    namespace, _, name = full_name.partition("/")
+    call = {"task": settings["task"], "args": settings["args"]}
+    call |= {"timeout": f"{settings['run_timeout']}s"} if "run_timeout" in settings else {}
+    others = {key: value for key, value in settings.items() if key not in {"task", "args", "run_timeout"}}
+    return {"namespace": namespace, "name": name, "call": call, **others}
+
+
+def _toml_pairs(table):
+    for key, value in table.items():
+        text = f"{{{', '.join(_toml_pairs(value))}}}" if isinstance(value, dict) else json.dumps(value)
+        yield f"{key} = {text}"
