@@ -31,7 +31,7 @@ class TaskParameters(NamedTuple):
     """How a task is called.
 
     Attributes:
-        arguments: the parameters other than the run.
+        arguments: the parameters other than the run and `**kwargs`, which stays empty.
         ambiguity: if the first parameter could be either, how it is treated and how to say which; otherwise empty.
     """
 
@@ -55,7 +55,7 @@ def task_parameters(name: str, function: Function) -> TaskParameters:
     takes_run, ambiguity = False, ""
     if parameters and parameters[0].kind in _POSITIONAL:
         takes_run, ambiguity = _classify_first(parameters[0], _is_annotated_run(parameters[0], namespace))
-    arguments = parameters[takes_run:]
+    arguments = [each for each in parameters[takes_run:] if each.kind is not each.VAR_KEYWORD]
     for each in arguments:
         if each.kind not in _NAMED:
             raise TypeError(

@@ -7,12 +7,13 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import datetime
 from types import MappingProxyType
 from typing import Any, Final, Literal, TypeVar
 from urllib.parse import unquote
 
-from fencepost.worker.task_policy import build_policy, is_listed, set_policy
+from fencepost.worker.task_policy import Duration, build_policy, is_listed, set_policy, unresolved_names
+from fencepost.worker.task_registrations import module_frame, record_registration
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
 
@@ -126,15 +127,21 @@ def is_last_attempt(run: Run) -> bool | None:
 def may_retry(run: Run, fault: BaseException) -> bool:
     """Return whether the `retry_on` of a run's call or task lists an exception. Of a group, it must list every part.
 
-    Giving up at a stop request needs no listing, or every deployment would fail running jobs for good.
+    Giving up at a stop request needs no listing, whatever the exception, or every deployment would fail running jobs for
+    good.
     """
     from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and only failures need it
 
-    if stop_request(run).is_set and isinstance(fault, CancelledError):
+    if stop_request(run).was_seen or (stop_request(run).is_set and isinstance(fault, CancelledError)):
         return True
     if is_listed(fault, run.task, run._retry_on):  # noqa: SLF001 - hidden from task authors
         return True
     return isinstance(fault, BaseExceptionGroup) and all(may_retry(run, each) for each in fault.exceptions)
+
+
+def unresolved_retry_on(run: Run) -> list[str]:
+    """Return the names in the `retry_on` of a run's call that are no exception class of this process."""
+    return unresolved_names(run._retry_on or ())  # noqa: SLF001 - hidden from task authors
 
 
 Function = Callable[..., object]
@@ -160,7 +167,8 @@ def task(
     isolation: Literal["process"] | None = None,
     retry: Mapping[str, object] | None = None,
     retry_on: type[BaseException] | tuple[type[BaseException], ...] | None = None,
-    timeout: timedelta | float | str | None = None,
+    timeout: Duration | None = None,
+    aliases: str | Collection[str] = (),
 ) -> Callable[[F], F]:
     """Register a function under the name that schedules call it by, and return it unchanged.
 
@@ -173,6 +181,7 @@ def task(
         retry: default keys of the retry policy, such as `{"attempts": 5, "backoff": 30}`.
         retry_on: retry only these exceptions and `RetryLater`; by default any confirmed failure is retried.
         timeout: the default limit on each attempt.
+        aliases: earlier names, by which stored jobs and schedules may still call it.
 
     Raises:
         ValueError: an argument is invalid, or another function has the name.
@@ -180,8 +189,7 @@ def task(
     """
     if not isinstance(name, str):
         raise TypeError('a task needs a name: write @fencepost.task("app.name")')
-    if _NAME.fullmatch(name) is None:
-        raise ValueError(f"invalid task name {name!r}: use up to 64 lower-case letters, digits, '.', '_' and '-'")
+    names = _checked_names(name, aliases)
     if isolation not in {None, "process"}:
         raise ValueError(f'task {name}: invalid isolation {isolation!r}; use "process" or leave it out')
     policy = build_policy(name, retry, retry_on, timeout)
@@ -190,17 +198,34 @@ def task(
         """Register and return the function; reject a generator or a name used elsewhere."""
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"task {name} is a generator, so calling it would run none of its code; remove `yield`")
-        other = _tasks.setdefault(name, function)
-        if _location(other) != _location(function):
-            raise ValueError(f"two tasks are named {name}: {_location(other)} and {_location(function)}; rename one")
-        _tasks[name] = function
-        set_policy(name, policy)
-        _isolated.pop(name, None)
-        if isolation is not None:
-            _isolated[name] = _importing_module()
+        for each in names:
+            other = _tasks.get(each, function)
+            if _location(other) != _location(function):
+                raise ValueError(
+                    f"two tasks are named {each}: {_location(other)} and {_location(function)}; rename one"
+                )
+        for each in names:
+            record_registration(each, function, _tasks.get(each))
+            _tasks[each] = function
+            set_policy(each, policy)
+            _isolated.pop(each, None)
+            if isolation is not None:
+                _isolated[each] = _importing_module()
         return function
 
     return register
+
+
+def _checked_names(name: str, aliases: object) -> list[str]:
+    """Return a task's aliases and then its name: the last one registered is current. Raises TypeError or ValueError."""
+    listed = [aliases] if isinstance(aliases, str) else aliases
+    if not isinstance(listed, Collection) or not all(isinstance(each, str) for each in listed):
+        raise TypeError(f'task {name}: aliases must list names, such as ["app.old_name"], not {aliases!r}')
+    names = [*listed, name]
+    for each in names:
+        if _NAME.fullmatch(each) is None:
+            raise ValueError(f"invalid task name {each!r}: use up to 64 lower-case letters, digits, '.', '_' and '-'")
+    return names
 
 
 def current_run() -> Run:
@@ -315,9 +340,7 @@ def behind_async_to_sync(function: Function) -> Function:
 
 def _importing_module() -> str:
     """Return the module whose top-level code is running; a wrapped function's `__module__` may name another one."""
-    frame = inspect.currentframe()
-    while frame is not None and frame.f_code.co_name != "<module>":
-        frame = frame.f_back
+    frame = module_frame()
     return "__main__" if frame is None else str(frame.f_globals.get("__name__", "__main__"))
 
 

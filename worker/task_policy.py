@@ -5,16 +5,20 @@ the policy that applies. The worker evaluates `retry_on`, unless the call replac
 """
 
 import math
-from collections.abc import Collection, Mapping
+import sys
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Any, Final
+from inspect import getattr_static
+from typing import Any, Final, TypeAlias, cast
 
 MAX_RETRY_IN_MS: Final = 7 * 86_400_000
 _RETRY_DURATIONS: Final = ("backoff", "max", "jitter")
 _RETRY_KEYS: Final = ("attempts", "factor", *_RETRY_DURATIONS)
 
 Exceptions = tuple[type[BaseException], ...]
+Duration: TypeAlias = timedelta | float | str
+"""A timedelta, a number of seconds, or text as in a schedule file, such as "1h30m"."""
 
 
 class RetryLater(Exception):
@@ -26,9 +30,9 @@ class RetryLater(Exception):
 
     after_ms: int | None = None
 
-    def __init__(self, after: timedelta | float) -> None:
-        """`after` is a timedelta or a number of seconds, up to 7 days. A negative one, as for a past time, counts as 0."""
-        seconds = _to_seconds("RetryLater: after", after)
+    def __init__(self, after: Duration) -> None:
+        """`after` is a timedelta, seconds or text such as "2m", up to 7 days. A negative one counts as 0."""
+        seconds = duration_seconds("RetryLater: after", after)
         if seconds * 1000 > MAX_RETRY_IN_MS:
             raise ValueError(f"RetryLater: after is {seconds:g} s, but the maximum is 7 days; submit a new job instead")
         super().__init__(after)
@@ -113,9 +117,42 @@ def is_listed(fault: BaseException, task: str, override: Collection[str] | None)
     if isinstance(fault, RetryLater):
         return True
     if override is not None:
-        return any(name in override for kind in type(fault).__mro__ for name in _names(kind))
+        resolved = [*map(_loaded_exception, override)]
+        return any(kind in resolved or any(name in override for name in _names(kind)) for kind in type(fault).__mro__)
     listed = policy_of(task).retry_on
     return listed is None or isinstance(fault, listed)
+
+
+def unresolved_names(retry_on: Collection[str]) -> list[str]:
+    """Return the names that match no exception class of the modules loaded so far."""
+    missing = [each for each in retry_on if _loaded_exception(each) is None]
+    known = {name for kind in _subclasses(BaseException) for name in _names(kind)} if missing else ()
+    return [each for each in missing if each not in known]
+
+
+def describe_unresolved(names: Collection[str]) -> str:
+    """Return the warning for a result of `unresolved_names`."""
+    return (
+        f"retry_on lists {', '.join(names)}, which no loaded module defines as an exception class; check the spelling"
+    )
+
+
+def _loaded_exception(name: str) -> type[BaseException] | None:
+    """Return the class that a dotted name refers to. It never imports, not even through a module's `__getattr__`."""
+    parts = name.split(".")
+    for split in range(len(parts) - 1, -1, -1):
+        found: object = sys.modules.get(".".join(parts[:split]) or "builtins")
+        for part in parts[split:]:
+            found = getattr_static(found, part, None)
+        if issubclass(type(found), type) and issubclass(cast("type", found), BaseException):
+            return cast("type[BaseException]", found)
+    return None
+
+
+def _subclasses(kind: type) -> Iterator[type]:
+    yield kind
+    for each in cast("list[type]", type.__subclasses__(kind)):
+        yield from _subclasses(each)
 
 
 def _names(kind: type) -> tuple[str, ...]:
@@ -136,15 +173,26 @@ def _exception_classes(label: str, retry_on: object) -> Exceptions:
 def _duration_text(label: str, duration: object) -> str:
     if isinstance(duration, str) and duration:
         return duration
-    if (seconds := _to_seconds(label, duration)) < 0:
+    if (seconds := duration_seconds(label, duration)) < 0:
         raise ValueError(f"{label} must not be negative, but is {seconds:g} seconds")
     return f"{_to_ms(seconds)}ms"
 
 
-def _to_seconds(label: str, duration: object) -> float:
+def duration_seconds(label: str, duration: object, *, allow_infinite: bool = False) -> float:
+    """Convert any `Duration`, which may be negative. Raises ValueError for invalid text, and TypeError for other types."""
+    if isinstance(duration, str):
+        from fencepost.duration import BadDuration, parse_duration_ms  # noqa: PLC0415 - slow to import
+
+        try:
+            return parse_duration_ms(duration, min_ms=0) / 1000
+        except BadDuration as error:
+            raise ValueError(f"{label} is {duration[:100]!r}: {error}") from None
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not math.isfinite(seconds):
-        raise TypeError(f"{label} must be a timedelta or a number of seconds, not {duration!r}")
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        kind = type(duration).__name__
+        raise TypeError(f'{label} must be a timedelta, a number of seconds or text such as "30s", not {kind}')
+    if not (allow_infinite or math.isfinite(seconds)):
+        raise TypeError(f"{label} must be a timedelta or a finite number of seconds, not {seconds}")
     return seconds
 
 

@@ -14,9 +14,9 @@ from fencepost.cli.parser import Commands, Parser, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.config.nearest import quoted
+from fencepost.duration import BadDuration, parse_duration_ms
 from fencepost.errors import Exit, InputError
 from fencepost.models.calls import Mutation, Subject
-from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.calendar.timestamps import parse_utc_ms
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, uuid7_ms
 

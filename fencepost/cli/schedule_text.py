@@ -6,11 +6,11 @@ from typing import Final
 
 from fencepost.cli.change_text import NO_OCCURRENCES
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, state
+from fencepost.duration import format_duration
 from fencepost.models.definitions import TriggerBody
 from fencepost.models.deliveries import EndpointForm, NotifyForm
 from fencepost.models.queries import DeliveryOrRange
 from fencepost.models.schedules import WAITING, ExplainedForm, PlannedForm, ScheduleForm, WhyForm
-from fencepost.runner.calendar.duration import format_duration
 
 _BLOCKED: Final = {"blocked": "blocked", "no_task": "no worker"}
 _PROBLEMS: Final = {"failed": "failing", "unknown": "unknown outcome", "missed": "missed occurrences"}

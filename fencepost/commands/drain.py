@@ -12,10 +12,10 @@ from fencepost.client import api
 from fencepost.client.formatting import cell, plural
 from fencepost.commands.logs import sleep_for_wait
 from fencepost.config.nearest import quoted
+from fencepost.duration import BadDuration, parse_duration_ms
 from fencepost.errors import Exit, Failure, Forbidden, InputError, Unauthenticated, Uncertain
 from fencepost.models.calls import Subject
 from fencepost.models.cluster import DRAIN, UNDRAIN, WorkerBody
-from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.ids import is_worker_listed
 
 POLL_S: Final = 1.0

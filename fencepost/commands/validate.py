@@ -50,7 +50,12 @@ def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: 
 
 def validate_files(arguments: Namespace) -> Exit:
     """Check schedule files offline, print each next occurrence and any warnings; raise InputError if invalid."""
-    report = validate(load_sources(arguments.file, arguments.tasks), time.time_ns() // 1_000_000)
+    body = load_sources(arguments.file, arguments.tasks)
+    report = validate(body, time.time_ns() // 1_000_000)
+    if arguments.tasks:
+        from fencepost.process.code_checks import code_warnings
+
+        report.warnings.extend(code_warnings(body))
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")

@@ -9,7 +9,7 @@ from fencepost import deprecated
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.config.toml_file import TomlFile
-from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
+from fencepost.duration import BadDuration, parse_duration_ms
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.timing import Timing as WorkerTiming
 

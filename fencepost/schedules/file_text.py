@@ -7,8 +7,8 @@ from typing import Any, Final
 
 import msgspec
 
+from fencepost.duration import MS_PER, format_duration
 from fencepost.models.definitions import ApplyBody
-from fencepost.runner.calendar.duration import MS_PER, format_duration
 from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS
 
 LINE_CHARS: Final = 100

@@ -9,9 +9,9 @@ from typing import Any, Final
 
 import msgspec
 
+from fencepost.duration import MS_PER, format_duration
 from fencepost.models.definitions import EndpointBody, NotifyBody, PoolBody, ScheduleBody, ScheduleSettings
 from fencepost.runner.calendar import zones
-from fencepost.runner.calendar.duration import MS_PER, format_duration
 from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS, STRING_MAPS
 from fencepost.schedules.calendar_files import CalendarForm
 from fencepost.schedules.schedule_file import TRIGGER_KEYS

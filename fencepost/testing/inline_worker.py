@@ -1,6 +1,7 @@
 """A worker that follows the admission protocol, and leaves the calling of tasks to the test's thread or event loop."""
 
-from collections.abc import Generator, Mapping
+import warnings
+from collections.abc import Generator, Iterable, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 from itertools import count
@@ -35,6 +36,8 @@ from fencepost.worker.protocol import (
 )
 from fencepost.worker.protocol.targets import method_of, supported_extensions
 from fencepost.worker.task import Function, registered, run_deferred_imports, stop_request
+from fencepost.worker.task_registrations import log_once
+from fencepost.worker.task_warnings import dropped_decorator_warning, task_warnings
 
 _PRINCIPAL: Final = Principal(NAME, "worker")
 _BUSY: Final = Held(NAME, 1, "ended", observable=True)
@@ -55,6 +58,15 @@ class Webhook:
 
 Calls: TypeAlias = Generator[PreparedCall, Result, None]
 """Yields each task to call and receives its result. No lock is held meanwhile, so the task may use the client."""
+
+
+def _warn_about(tasks: Iterable[str]) -> None:
+    """Log what a worker would. A dropped decorator is also a Python warning, which test runners show if all tests pass."""
+    for name in tasks:
+        for each in task_warnings(name):
+            log_once(each)
+        if (dropped := dropped_decorator_warning(name)) is not None:
+            warnings.warn(dropped, RuntimeWarning, stacklevel=1)
 
 
 class InlineWorker:
@@ -95,6 +107,7 @@ class InlineWorker:
         with self.voter.lock:
             if self._functions != (functions := dict(registered())):
                 self._tasks, self._functions = signatures(functions), functions
+                _warn_about(functions)
             message = Poll(
                 version=VERSION,
                 incarnation=NAME,

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
-from fencepost.runner.calendar.duration import MS_PER, BadDuration, format_duration, parse_duration_ms
+from fencepost.duration import MS_PER, BadDuration, format_duration, parse_duration_ms
 from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.fields import (
     DAY,

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
+from fencepost.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.runner.calendar.errors import BadExpression, Key, abbreviate
 from fencepost.runner.calendar.fire_times import LAST_S
 from fencepost.runner.calendar.zones import zone

@@ -19,10 +19,10 @@ from hypothesis import strategies as st
 from fencepost.cluster.snapshot import image, unpacking
 from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.config.toml_file import TomlFile
+from fencepost.duration import BadDuration, format_duration, parse_duration_ms
 from fencepost.errors import InputError
 from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
-from fencepost.runner.calendar.duration import BadDuration, format_duration, parse_duration_ms
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.definitions.spelling import FILE_KEYS, decode_apply

@@ -47,7 +47,7 @@ These are the public names of `fencepost` and `fencepost.testing`; `help()` prin
 encoded](python-tasks.md#how-the-client-encodes-arguments). The clients are typed and import no server or Linux-only \
 code, but are tested on Linux only.
 
-A `Duration` is a `timedelta` or seconds, rounded up to the API's unit, and is also accepted in `retry` and other \
+A `Duration` is a `timedelta`, seconds or text such as `"1h30m"`, rounded up to the API's unit, and is also accepted in `retry` and other \
 settings. A `datetime` needs a time zone. In results, times are RFC 3339 strings, an absent field is \
 `msgspec.UNSET`, and `state` is a `Literal`, so a strict type checker catches a misspelled state.""",
     "reference/timing.md": """\

@@ -17,8 +17,9 @@ from fencepost.worker.task import (
     isolated_modules,
     may_retry,
     stop_request,
+    unresolved_retry_on,
 )
-from fencepost.worker.task_policy import MAX_RETRY_IN_MS, RetryLater
+from fencepost.worker.task_policy import MAX_RETRY_IN_MS, RetryLater, describe_unresolved
 
 if TYPE_CHECKING:
     from fencepost.worker.engine.tracking import Tracker
@@ -133,7 +134,7 @@ def from_exception(fault: BaseException, run: Run, *, called: bool = True) -> Re
     members = _members(fault)
     permanent = any(issubclass(type(each), PermanentError) for each in members)
     if excluded := called and not permanent and not _is_listed(fault, run):
-        permanent, evidence = True, f"{evidence}; not listed in retry_on"
+        permanent, evidence = True, f"{evidence}; not listed in retry_on{_note_unresolved(run)}"
     asks_for_retry = called and not permanent and all(issubclass(type(each), _REQUESTS) for each in members)
     if asks_for_retry and is_last_attempt(run):
         evidence += "; no attempts are left"
@@ -160,6 +161,13 @@ def _is_listed(fault: BaseException, run: Run) -> bool:
     with suppress(BaseException):
         return may_retry(run, fault)
     return False
+
+
+def _note_unresolved(run: Run) -> str:
+    with suppress(BaseException):
+        if names := unresolved_retry_on(run):
+            return f"; {one_line(describe_unresolved(names))}"
+    return ""
 
 
 def _requested_delay_ms(members: list[BaseException]) -> int | None:

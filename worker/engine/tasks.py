@@ -38,6 +38,8 @@ from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget
 from fencepost.worker.task import CURRENT_TRACKER, Run, registered_hooks, stop_request
+from fencepost.worker.task_registrations import log_once
+from fencepost.worker.task_warnings import task_warnings
 
 STOP_GRACE_S: Final = Limits().stop_grace_s
 """How long after a timeout or cancellation leftover asyncio tasks are cancelled; they may have been shielded."""
@@ -71,6 +73,9 @@ class TaskEngine:
         self.calls = RunningCalls[Call](clock)
         loop = asyncio.get_running_loop()
         self._watchdog = LoopWatchdog(loop, self.calls, self._report_blocked)
+        for name in tasks:
+            for warning in task_warnings(name, resolve_celery=False):
+                log_once(warning)
         if tasks:
             instrumentation.install()
             flush_at_exit()

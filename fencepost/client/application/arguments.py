@@ -6,13 +6,13 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, TypeAlias
 
 from fencepost.client.application.task_arguments import encode_arguments
-from fencepost.client.application.task_call import TaskCall
+from fencepost.client.application.task_call import TaskCall, check_current
 from fencepost.client.application.unset_fields import with_unset_fields
 from fencepost.client.application.values import to_json
-from fencepost.worker.task_policy import exception_names
+from fencepost.worker.task_policy import duration_seconds, exception_names
 
-Duration: TypeAlias = timedelta | float
-"""A timedelta or a number of seconds."""
+Duration: TypeAlias = timedelta | float | str
+"""A timedelta, a number of seconds, or text as in a schedule file, such as "1h30m"."""
 RetryOn: TypeAlias = type[BaseException] | Sequence[type[BaseException] | str]
 """Exception classes, or their qualified names."""
 
@@ -29,13 +29,11 @@ _TABLES: Final = frozenset(
 
 
 def to_seconds(name: str, duration: Duration) -> float:
-    """Convert a timedelta or number to seconds; `name` labels the argument in errors.
+    """Convert a duration to seconds; `name` labels the argument in errors.
 
-    Raises TypeError for another type, and ValueError if it is negative or not finite.
+    Raises TypeError for another type, and ValueError if it is invalid text, negative or not finite.
     """
-    seconds: object = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
-        raise TypeError(f"{name} must be a timedelta or a number of seconds, not {type(duration).__name__}")
+    seconds = duration_seconds(name, duration, allow_infinite=True)
     if not 0 <= seconds < math.inf:
         raise ValueError(f"{name} must be finite and not negative, but is {seconds} seconds")
     return float(seconds)
@@ -105,6 +103,7 @@ def to_call(task: object, args: object) -> dict[str, object]:
     if isinstance(task, TaskCall):
         if args is not None:
             raise TypeError("fencepost.call already holds the arguments; remove args")
+        check_current(task)
         return {"task": task.task, "args": encode_arguments(task.task, task.args)}
     if not isinstance(task, str):
         kind = type(task).__name__

@@ -17,7 +17,7 @@ from fencepost.client.application.arguments import (
     without_none,
 )
 from fencepost.client.application.task_arguments import base64_arguments
-from fencepost.client.application.task_call import TaskCall
+from fencepost.client.application.task_call import TaskCall, is_replaced
 from fencepost.client.application.values import to_json
 from fencepost.errors import InputError, InputErrors
 
@@ -40,10 +40,10 @@ def schedule(
     task: TaskCall | str | None = None,
     *,
     args: Mapping[str, object] | None = None,
-    run_timeout: Duration | str | None = None,
+    run_timeout: Duration | None = None,
     retry_on: RetryOn | None = None,
     cron: str | None = None,
-    every: Duration | str | None = None,
+    every: Duration | None = None,
     **settings: object,
 ) -> None:
     """Declare the schedule `NAMESPACE/NAME`. `fencepost apply --tasks MODULE` validates and applies it; no worker does.
@@ -68,7 +68,10 @@ def declared_entries() -> list[tuple[Path, int, dict[str, Any]]]:
         InputError: a value cannot be encoded. It has one line per declaration.
     """
     entries, errors = dict[tuple[Path, int, str], None](), list[InputError]()
+    latest = {(each.path, each.line, str(each.name)): each for each in _declarations}
     for each in _declarations:
+        if is_replaced(each.task) and latest[each.path, each.line, str(each.name)] is not each:
+            continue  # an application factory has declared it again, with its new function
         try:
             entries[each.path, each.line, _encode(_table(each))] = None
         except (TypeError, ValueError) as error:

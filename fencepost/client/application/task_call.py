@@ -7,6 +7,8 @@ from typing import Concatenate, ParamSpec, overload
 
 from fencepost.worker.run_parameter import task_parameters
 from fencepost.worker.task import Function, Run, behind_async_to_sync, registered
+from fencepost.worker.task_registrations import log_once, registration_of
+from fencepost.worker.task_warnings import dropped_decorator_warning, missing_attempts_warning
 
 P = ParamSpec("P")
 
@@ -17,6 +19,7 @@ class TaskCall:
 
     task: str
     args: Mapping[str, object] = field(repr=False)
+    _registration: int | None = field(default=None, repr=False, compare=False)
 
 
 @overload
@@ -26,19 +29,41 @@ def call(task: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> Tas
 def call(task: Function, /, *args: object, **kwargs: object) -> TaskCall:
     """Pair a `@task` function with its arguments, without the run, for a job or schedule. Nothing is called.
 
-    Arguments are sent by name. Defaults are not sent, so those of the worker's version apply.
+    A function with several names is called by that of its outermost `@task`. Arguments are sent by name.
+    Defaults are not sent, so those of the worker's version apply.
 
     Raises:
-        TypeError: the function is not registered under exactly one name, or the arguments do not fit its parameters.
+        TypeError: the function is not registered, or the arguments do not fit its parameters.
     """
     name, function = _find_task(task)
+    for warning in filter(None, (dropped_decorator_warning(name, task), missing_attempts_warning(name))):
+        log_once(warning)
     parameters = task_parameters(name, behind_async_to_sync(function))
     try:
         bound = inspect.Signature(parameters.arguments).bind(*args, **kwargs)
     except TypeError as error:
         reason = "; ".join(filter(None, (str(error), parameters.ambiguity)))
         raise TypeError(f"invalid call of task {name}: {reason}") from None
-    return TaskCall(name, dict(bound.arguments))
+    return TaskCall(name, dict(bound.arguments), _registration_number(name) or None)
+
+
+def is_replaced(task: object) -> bool:
+    """Return whether this is a call of a function whose name another function has taken since."""
+    if not isinstance(task, TaskCall) or (number := task._registration) is None:  # noqa: SLF001 - hidden from users
+        return False
+    current = registration_of(task.task)
+    return current is not None and bool(current.conflict) and number < current.since
+
+
+def check_current(task: TaskCall) -> None:
+    """Raise TypeError if a call would run another function than the one it was made for."""
+    if is_replaced(task) and (current := registration_of(task.task)) is not None:
+        raise TypeError(f"this call would run another function, because {current.conflict}")
+
+
+def _registration_number(name: str) -> int:
+    registration = registration_of(name)
+    return 0 if registration is None else registration.number
 
 
 def _find_task(task: Function) -> tuple[str, Function]:
@@ -50,7 +75,7 @@ def _find_task(task: Function) -> tuple[str, Function]:
     names = [name for name, each in tasks.items() if each == function]
     label = getattr(task, "__qualname__", type(task).__name__)
     if not names:
-        raise TypeError(f"{label} is not a task; decorate it with @fencepost.task(NAME)")
-    if len(names) > 1:
-        raise TypeError(f"{label} is registered as {' and '.join(names)}; pass one of these names and args instead")
-    return names[0], function
+        raise TypeError(
+            f"{label} is not a task; decorate it with @fencepost.task(NAME), and give no other function that name"
+        )
+    return max(names, key=_registration_number), function

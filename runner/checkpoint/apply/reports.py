@@ -164,12 +164,14 @@ def _store_reported(
     if (reported.state, reported.unresolved) == (attempt.state, attempt.unresolved):
         put_attempt(commit, attempt, reported, cause)  # the run's state is unaffected
         return
+    chosen_ms = report.retry_in_ms if isinstance(report, Finish) and report.retry_in_ms is not UNSET else None
+    if chosen_ms is not None and commit.has(Feature.POSTPONED_ATTEMPTS):
+        reported = replace(reported, postponed=True)
     after, status = run_states.step(history, run_states.Settle(reported), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
     is_delivery = run.is_delivery
     honours_retry_after = is_delivery or commit.has(Feature.REMOTE_RETRY_AFTER)  # version 1 ignores it for remote jobs
     retry_after_ms = report.retry_after_ms if isinstance(report, Finish) and honours_retry_after else None
-    chosen_ms = report.retry_in_ms if isinstance(report, Finish) and report.retry_in_ms is not UNSET else None
     write_transition(commit, run, history, after, cause, requested=RequestedDelay(retry_after_ms or 0, chosen_ms))
     if is_delivery and isinstance(report, Finish):
         endpoints.record_delivery_result(commit, run, reported)

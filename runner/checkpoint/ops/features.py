@@ -149,3 +149,5 @@ class Feature(Enum):
     """A call marks the fields of its pydantic models that are unset."""
     DEPLOYMENTS = 5
     """Definitions record their source and set, an apply can rename and prune, and a pruned schedule keeps its pause."""
+    POSTPONED_ATTEMPTS = 5
+    """An attempt that raised `RetryLater` does not lengthen the backoff of later failures."""

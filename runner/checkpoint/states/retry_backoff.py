@@ -49,7 +49,7 @@ def _backoff_ms(run: Run, attempts: Sequence[Attempt]) -> int:
 
     After k launches since the last reopen it is `backoff * factor ** (k - 1)`, capped at `max`, with deterministic
     jitter for deliveries. Attempts that never launched use 1 s instead, doubling up to 1 min. A reopened run has no
-    delay.
+    delay. Launches that chose their own delay do not count.
     """
     recent = [attempt for attempt in attempts if attempt.n > run.reopened_after]
     if not recent:
@@ -62,7 +62,8 @@ def _backoff_ms(run: Run, attempts: Sequence[Attempt]) -> int:
     if unlaunched:
         # The exponent is bounded before it is used: a run that was fenced for an hour has many attempts.
         return min(UNLAUNCHED_DELAY_MS << min(unlaunched - 1, 6), MAX_UNLAUNCHED_DELAY_MS)
-    steps = min(sum(was_launched(attempt) for attempt in recent) - 1, _MAX_STEPS)
+    launches = sum(was_launched(attempt) and not attempt.postponed for attempt in recent)
+    steps = min(max(launches - 1, 0), _MAX_STEPS)
     max_delay_ms = min(run.max_backoff_ms, MAX_BACKOFF_MS)
     grown_ms: int = run.backoff_ms * run.factor_milli**steps // 1_000**steps
     delay_ms = min(grown_ms, max_delay_ms)

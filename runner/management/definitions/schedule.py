@@ -228,7 +228,9 @@ def calendar_warnings(specs: Iterable[ScheduleSpec], now_ms: int) -> list[str]:
 
 
 def target_warning(spec: ScheduleSpec) -> str | None:
-    """Return a warning about a valid target: a risky probe, shell syntax in `argv`, or a login session."""
+    """Return a warning about a valid target: a risky probe, shell syntax in `argv`, a login session or `retry_on`."""
+    if warning := retry_on_warning(spec):
+        return f"{spec.namespace}/{spec.name}: {warning}"
     if isinstance(spec.target, PodTarget) and (warning := probe_warning(spec.target)):
         return f"{spec.namespace}/{spec.name}: {warning}"
     if isinstance(spec.target, CommandTarget) and len(spec.target.argv) == 1 and " " in spec.target.argv[0]:
@@ -239,6 +241,13 @@ def target_warning(spec: ScheduleSpec) -> str | None:
         return f'{spec.namespace}/{spec.name}: command.argv passes "{min(found)}" to the program as an argument; {fix}'
     if isinstance(spec.target, CommandTarget) and (warning := login_session_warning(spec.target.argv)):
         return f"{spec.namespace}/{spec.name}: {warning}"
+    return None
+
+
+def retry_on_warning(spec: ScheduleSpec) -> str | None:
+    """Return a warning if a job or schedule lists exceptions to retry, but has only one attempt."""
+    if isinstance(spec.target, TaskTarget) and spec.target.retry_on and spec.retry.attempts == 1:
+        return "retry_on has no effect with one attempt; set attempts in retry"
     return None
 
 

@@ -13,10 +13,10 @@ from typing import Any, Final, TypeVar, get_args
 import msgspec
 from msgspec import Struct, inspect
 
+from fencepost.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.params import ParamType
-from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS
 from fencepost.runner.calendar.zones import canonical_name

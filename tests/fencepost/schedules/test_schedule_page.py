@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from fencepost.config import toml_file
+from fencepost.duration import parse_duration_ms
 from fencepost.models.common import MAX_CALENDARS, MAX_SCHEDULES
 from fencepost.models.definitions import (
     CatchUpBody,
@@ -17,7 +18,6 @@ from fencepost.models.definitions import (
     ScheduleBody,
     TriggerBody,
 )
-from fencepost.runner.calendar.duration import parse_duration_ms
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES
 from fencepost.runner.calendar.trigger import MAX_TIMESTAMPS, MAX_TRIGGERS
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS

@@ -14,7 +14,7 @@ import pytest
 from anyio.to_thread import run_sync
 from structlog.testing import capture_logs
 
-from fencepost.worker import observation
+from fencepost.worker import observation, task_policy
 from fencepost.worker import task as registry
 from fencepost.worker.engine import tasks
 from fencepost.worker.engine.base import StillRunning, WorkRef
@@ -314,3 +314,24 @@ async def test_a_task_that_does_not_stop_is_reported_with_its_line(
     job.release.touch()
     assert (await call.observe()).reason == reason
     assert not engine.check_liveness(ref).alive
+
+
+@pytest.mark.parametrize(
+    ("looks", "error", "permanent"),
+    [(True, KeyError, False), (False, KeyError, True), (True, registry.PermanentError, True)],
+)
+async def test_retry_on_does_not_filter_a_task_that_saw_the_request(tmp_path, monkeypatch, looks, error, permanent):
+    monkeypatch.setattr(task_policy, "_policies", {"work": task_policy.TaskPolicy(retry_on=(OSError,))})
+    started, asked = threading.Event(), threading.Event()
+
+    def work(run):
+        started.set()
+        asked.wait(30)
+        assert not looks or run.cancelled
+        raise error
+
+    call, outcome = await start(tmp_path, work)
+    await until(started.is_set)
+    call.interrupt()
+    asked.set()
+    assert (await asyncio.wait_for(outcome, 30)).permanent is permanent

@@ -45,6 +45,7 @@ from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.same_job import find_same_job
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, check_reschedule, job_spec
 from fencepost.runner.management.definitions.policies import InvalidDefinition
+from fencepost.runner.management.definitions.schedule import retry_on_warning
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.schedule_spec import ScheduleSpec
@@ -130,7 +131,7 @@ def _submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str,
     missed = (
         None if body.call is None else fleet.describe_missed_defaults(body.call, body.retry, spec.pool, spec.namespace)
     )
-    return [each for each in (waits, missed) if each]
+    return [each for each in (waits, missed, retry_on_warning(spec)) if each]
 
 
 @router.get(LIST_JOBS)

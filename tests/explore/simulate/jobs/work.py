@@ -236,11 +236,12 @@ class Application:
         return job
 
     def _gives_up(self, execution, behaviour):
-        """React to a stop request: return whether the task returns now, or raise CancelledError."""
+        """React to a stop request: return whether the task returns now, or raise."""
         execution.saw_stop = True
         if behaviour.on_stop in {"raise", None}:
             self._end(execution, "stopped")
-            raise asyncio.CancelledError
+            is_own_error = behaviour.on_stop and execution.token % 2  # which `retry_on` does not list
+            raise KeyError("aborted") if is_own_error else asyncio.CancelledError
         if behaviour.on_stop == "return":
             self._end(execution, "returned")
         return behaviour.on_stop == "return"

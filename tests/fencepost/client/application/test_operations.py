@@ -216,7 +216,8 @@ def test_arguments_are_converted_to_their_api_form():
     [
         ({"at": datetime.fromisoformat("2031-01-02")}, "no time zone"),
         ({"delay": -1}, "not negative"),
-        ({"delay": "30m"}, "timedelta"),
+        ({"delay": "30"}, "unit is missing"),
+        ({"delay": b"30m"}, "timedelta"),
         ({"args": ["ab"]}, "parameter names"),
         ({"args": {"x": float("nan")}}, "JSON"),
         ({"args": {"x": object()}}, "unsupported"),

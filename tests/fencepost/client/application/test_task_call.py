@@ -102,7 +102,6 @@ def test_a_decorator_above_the_task_is_looked_through(charge):
         (lambda charge: fencepost.call(charge, 1, cart=2), "task charge: .* keyword argument 'cart'"),
         (lambda _: fencepost.call(print), "print is not a task; decorate it"),
         (lambda _: fencepost.call("charge"), "not str; pass a name to submit"),
-        (lambda charge: fencepost.call(fencepost.task("bill")(charge), 1), "registered as charge and bill"),
         (lambda _: fencepost.call(fencepost.task("all")(lambda _run, *orders: orders)), "use named parameters"),
         (lambda charge: OPERATIONS.submit(charge, JobOptions("a", "b")), r"fencepost\.call\("),
         (lambda charge: OPERATIONS.submit(fencepost.call(charge, 1), JobOptions("a", "b"), args={}), "remove args"),

@@ -2,7 +2,7 @@ from datetime import timedelta
 
 import pytest
 
-from fencepost.runner.calendar.duration import MAX_DURATION_MS, BadDuration, parse_duration_ms
+from fencepost.duration import MAX_DURATION_MS, BadDuration, parse_duration_ms
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,85 @@
+"""Records where each task name was registered, to tell a reload of its module from another function with that name."""
+
+import inspect
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from itertools import count
+from types import CodeType, FrameType
+from typing import Final, NamedTuple
+
+
+class Registration(NamedTuple):
+    """The latest registration of a name.
+
+    Attributes:
+        number: increases with every registration in this process.
+        origin: the file and qualified name of the function behind any decorators.
+        description: that function and the lines that registered it, for messages.
+        load: the top-level code that was running. Each load of a module has another code object.
+        since: the `number` from which the name has stood for this function or a reload of it.
+        conflict: the warning about the function that it replaced then, if any.
+    """
+
+    number: int
+    origin: tuple[str, str]
+    description: str
+    load: CodeType | None
+    since: int
+    conflict: str = ""
+
+
+_numbers: Final = count(1)
+_registrations: Final[dict[str, Registration]] = {}
+
+
+def record_registration(name: str, function: Callable[..., object], previous: Callable[..., object] | None) -> None:
+    """Record a registration, and log a warning if it replaces `previous` other than by a reload."""
+    frame, number, code = module_frame(), next(_numbers), defining_code(function)
+    origin = ("?", repr(function)) if code is None else (code.co_filename, code.co_qualname)
+    place = "" if code is None else f" at {code.co_filename}:{code.co_firstlineno}"
+    if frame is not None and (code is None or code.co_name != code.co_qualname):  # perhaps made by a factory
+        place += f" (registered from {frame.f_code.co_filename}:{frame.f_lineno})"
+    new = Registration(number, origin, origin[1] + place, frame and frame.f_code, number)
+    old = None if previous is None else _registrations.get(name)
+    if old is not None and (previous == function or _is_reload(old, new)):
+        new = new._replace(since=old.since, conflict=old.conflict)
+    elif old is not None:
+        conflict = f"{new.description} replaces {old.description}; give each function its own name, or use an argument"
+        new = new._replace(conflict=f"task {name} is registered twice: {conflict}")
+        log_once(new.conflict)
+    _registrations[name] = new
+
+
+def registration_of(name: str) -> Registration | None:
+    return _registrations.get(name)
+
+
+def _is_reload(old: Registration, new: Registration) -> bool:
+    if old.load is None or new.load is None or old.load is new.load:
+        return False
+    return old.origin == new.origin and old.load.co_filename == new.load.co_filename
+
+
+def defining_code(function: Callable[..., object]) -> CodeType | None:
+    """Return the code of the function behind any decorators."""
+    with suppress(Exception):  # a proxy may raise anything
+        code = inspect.unwrap(function).__code__
+        return code if isinstance(code, CodeType) else None
+    return None
+
+
+def module_frame() -> FrameType | None:
+    """Return the innermost frame of a module's top-level code."""
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code.co_name != "<module>":
+        frame = frame.f_back
+    return frame
+
+
+@cache
+def log_once(warning: str) -> None:
+    """Log a warning about a task's definition, once per process."""
+    import logging  # noqa: PLC0415 - slow to import, and rarely needed
+
+    logging.getLogger("fencepost.tasks").warning("%s", warning)

@@ -1,0 +1,88 @@
+"""Finds definitions of tasks that do not do what they appear to."""
+
+import sys
+from contextlib import suppress
+from inspect import getattr_static
+from types import FunctionType
+from typing import Final
+
+from fencepost.worker.task import Function, registered
+from fencepost.worker.task_policy import policy_of
+from fencepost.worker.task_registrations import defining_code, registration_of
+
+_MAX_VISITED: Final = 100
+
+
+def task_warnings(name: str, *, resolve_celery: bool = True) -> list[str]:
+    """Return the warnings about a registered task.
+
+    Args:
+        resolve_celery: look behind a lazy Celery task, which finalizes its application.
+    """
+    registration = registration_of(name)
+    found = (
+        dropped_decorator_warning(name, resolve_celery=resolve_celery),
+        registration and registration.conflict,
+        missing_attempts_warning(name),
+    )
+    return [each for each in found if each]
+
+
+def missing_attempts_warning(name: str) -> str | None:
+    policy = policy_of(name)
+    if policy.retry_on is None or "attempts" in policy.retry:
+        return None
+    return (
+        f"task {name} has retry_on but no attempts, so it is not retried unless a job or schedule sets them;"
+        ' add retry={"attempts": N}'
+    )
+
+
+def dropped_decorator_warning(name: str, outer: object = None, *, resolve_celery: bool = True) -> str | None:
+    """Return a warning if a decorator wraps a task after its registration, so that workers call it undecorated.
+
+    Args:
+        outer: the decorated function; by default, whatever has the function's name in its module.
+    """
+    function = registered().get(name)
+    if function is None or (code := defining_code(function)) is None:
+        return None
+    with suppress(Exception):  # wrappers are arbitrary objects
+        outer = _published_as(function) if outer is None else outer
+        if (resolve_celery or not _is_celery_task(outer)) and not all(
+            map(_is_celery_task, _wrappers(outer, function, {}))
+        ):
+            return (
+                f"task {name}: workers call it without the decorator above @fencepost.task at"
+                f" {code.co_filename}:{code.co_firstlineno}; move @fencepost.task above that decorator"
+            )
+    return None
+
+
+def _published_as(function: Function) -> object:
+    found: object = sys.modules[function.__module__]
+    for name in function.__qualname__.split("."):
+        found = getattr_static(found, name)
+    return found.__func__ if type(found) is staticmethod else found
+
+
+def _wrappers(outer: object, function: Function, seen: dict[int, object]) -> list[object]:
+    """Return the wrappers that lead from `outer` to the function, also without `functools.wraps`; empty if none do."""
+    if outer is function or id(outer) in seen or len(seen) > _MAX_VISITED:
+        return []
+    seen[id(outer)] = outer
+    inner = [getattr(outer, "__wrapped__", None)]
+    if inner[0] is None and type(outer) is FunctionType:
+        cells = (each.cell_contents for each in outer.__closure__ or ())
+        inner = [each for each in cells if each is function or type(each) is FunctionType]
+    for each in inner:
+        if each == function:
+            return [outer]
+        if each is not None and (below := _wrappers(each, function, seen)):
+            return [outer, *below]
+    return []
+
+
+def _is_celery_task(wrapper: object) -> bool:
+    """Return whether a wrapper only offers the function to Celery, and adds nothing to a direct call."""
+    return any(each.__module__.partition(".")[0] == "celery" for each in type(wrapper).__mro__)
