@@ -94,7 +94,7 @@ def run(
 
         operator = load_client(folder / "operator.toml")
         client = http_client(operator, RetryPolicy(mono_s=time.monotonic, sleep=sleep))
-        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, _now_ms, modules=modules, is_dev=live)
+        follower = ScheduleFollower(file, folder / NAMES_FILE, client, write, _now_ms, modules=modules)
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         if platform.system() != "Linux":
             write(_OFF_LINUX)

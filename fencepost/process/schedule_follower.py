@@ -16,7 +16,7 @@ from fencepost.client.sync import Client
 from fencepost.errors import Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.calls import Change
 from fencepost.models.definitions import Applied, ApplyBody
-from fencepost.models.runs import CANCEL_RUN, CancelBody, RangeForm, RunForm
+from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
 from fencepost.models.wording import abbreviate
 from fencepost.process.definitions import load_in_new_process
@@ -80,19 +80,17 @@ class ScheduleFollower:
         now_ms: Callable[[], int],
         *,
         modules: Sequence[str] = (),
-        is_dev: bool = False,
     ) -> None:
         """Report runs from now on; nothing is applied yet.
 
         Args:
             state_file: records the names that came from `file`, so that schedules applied by others are left alone.
             modules: their declared schedules count as part of the file.
-            is_dev: when a schedule's call is edited, cancel the Pending runs with its previous call.
         """
         self._file, self._state_file, self._client, self._write, self._now_ms = file, state_file, client, write, now_ms
         self._modules, self._label = modules, str(file or ", ".join(modules))
         self._file_versions: dict[Path, tuple[int, ...] | None] | None = None
-        self._is_dev, self._last_error = is_dev, ""
+        self._last_error = ""
         self._replaced_workers: set[str] | None = None
         self._since = self._last_event_at = format_timestamp(now_ms())
         self._reported: set[str] = set()
@@ -165,7 +163,6 @@ class ScheduleFollower:
         names = {f"{each.namespace}/{each.name}" for each in body.schedules}
         names |= {f"{each.storage_namespace}/{each.name}" for each in body.notify}
         before, pending = self._load_names()
-        edited_calls = self._find_edited_calls(body) if self._is_dev else []
         self._save_names(before, pending | names)  # first, so that removals are detected even after a crash
         try:
             done = None if body == ApplyBody(calendars=body.calendars) else self._send_definitions(body, before, source)
@@ -197,7 +194,6 @@ class ScheduleFollower:
         self._write(f"{self._label}: {', '.join(map(cell, summary)) or 'no changes'}")
         for warning in (done and done.warnings) or ():
             self._write(cell(warning))
-        self._cancel_pending_runs(edited_calls)
 
     def _send_definitions(
         self, body: ApplyBody, before: Collection[str], source: Mapping[str, str | int | None]
@@ -210,20 +206,6 @@ class ScheduleFollower:
             if not api.may_lack_ownership(error):
                 raise
         return self._send_change(api.apply(body)).value
-
-    def _find_edited_calls(self, body: ApplyBody) -> list[str]:
-        """Return the schedules whose task or arguments an apply would change."""
-        calls = [f"{each.namespace}/{each.name}" for each in body.schedules if each.call]
-        differences = self._client.read(api.preview_apply(body)).value.differences if calls else {}
-        return [name for name in calls if "target" in differences.get(name, ())]
-
-    def _cancel_pending_runs(self, schedules: Collection[str]) -> None:
-        """Cancel occurrences that are waiting to start. The edited task may reject them, and they would block the next."""
-        for row in self._client.read(api.runs(state="Pending", limit=MAX_RUNS)).value if schedules else ():
-            if isinstance(row, RunForm) and row.scheduled_for and f"{row.namespace}/{row.schedule}" in schedules:
-                with suppress(Failure):  # it has started meanwhile
-                    self._send_change(CANCEL_RUN.call(CancelBody(row.run_id, only_pending=True)))
-                    self._write(cell(f"{row.namespace}/{row.schedule}: cancelled a waiting run with its previous call"))
 
     def _load_names(self) -> tuple[set[str], set[str]]:
         """Read the state file: the definition names of the last completed apply, and of interrupted applies since."""

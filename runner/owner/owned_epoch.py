@@ -223,6 +223,7 @@ class OwnedEpoch:
             case Materialise() if result.kind == "done" and op.schedule_id in fire_times:
                 self._advance_fire_time(op, result, fire_times[op.schedule_id])
             case Apply(schedules=specs):
+                self.stranded.expedite(self.served.served_s)
                 self.fire_times.invalidate(
                     _changed_schedules(result), {each.schedule_id: each.namespace for each in specs}
                 )

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, LoseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, FollowEdit, LoseOp
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     EndPause,
     Materialise,
@@ -27,7 +27,7 @@ def quarantine_key(op: Op) -> QuarantineKey:
             return (kind, op.schedule_id)
         case ClaimOp() | FenceOp() | LoseOp():
             return (kind, op.run_id, str(op.attempt))
-        case CloseOp():
+        case CloseOp() | FollowEdit():
             return (kind, op.run_id)
         case _:
             return (kind,)

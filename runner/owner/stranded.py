@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from fencepost.models.cluster import StrandedCause
+from fencepost.runner.checkpoint.apply.follow_edit import edited_target
+from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.waiting import FAILED_STARTS, START, Position, Waiting, read_waiting
 from fencepost.runner.ids import is_job
@@ -88,8 +90,8 @@ class Survey:
     calendars: Counter[tuple[str, str, str]] = field(default_factory=Counter)
     _subjects: Counter[str] = field(default_factory=Counter)
 
-    def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int) -> None:
-        """Count the next slice."""
+    def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int) -> list[Waiting]:
+        """Count the next slice, and return the work in it."""
         assert self.position is not None, "the survey is complete"
         found, self.position = read_waiting(db, self.position, SLICE_ROWS, now_ms)
         self.slices += 1
@@ -103,6 +105,7 @@ class Survey:
                 self.calendars[last_date, work.namespace, name] += 1
             if (problem := _worker_problem(work, fleet) or _run_problem(work, ready_ms, now_ms)) is not None:
                 self._group(work, problem).add(work, problem, ready_ms)
+        return found
 
     def _ready_ms(self, work: Waiting, now_ms: int) -> int | None:
         if work.run_id is None or work.ready_ms is None or work.ready_ms > now_ms:
@@ -135,14 +138,20 @@ class StrandedWatch:
     next_s: float = 0.0
     _current: Survey | None = None
 
-    def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, served_s: float) -> None:
-        """Survey one slice and schedule the next."""
+    def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, served_s: float) -> list[FollowEdit]:
+        """Survey one slice and schedule the next; return the operations that free its stranded runs."""
         survey = self._current = self._current or self._new_survey()
-        survey.advance(db, fleet, now_ms)
+        found = survey.advance(db, fleet, now_ms)
         self.next_s = served_s + SLICE_INTERVAL_S
         if survey.position is None:
             self.latest, self._current = survey, None
             self.next_s = served_s + max(MIN_REST_S, survey.slices * SLICE_INTERVAL_S)
+        return [op for work in found if (op := _follow_edit(db, work, fleet)) is not None]
+
+    def expedite(self, served_s: float) -> None:
+        """Survey again now, because a schedule was edited, unless that takes more than one slice."""
+        if self._current is None and (self.latest is None or self.latest.slices == 1):
+            self.next_s = min(self.next_s, max(served_s, self.next_s - MIN_REST_S + SLICE_INTERVAL_S))
 
     def wait_s(self, served_s: float) -> float | None:
         """Return the time until the next slice of a survey in progress."""
@@ -168,6 +177,21 @@ class StrandedWatch:
 
     def _new_survey(self) -> Survey:
         return Survey({} if self.latest is None else self.latest.turns)
+
+
+def _follow_edit(db: sqlite3.Connection, work: Waiting, fleet: Fleet) -> FollowEdit | None:
+    """Return the operation for a run that no worker fits, if one fits its schedule's edited definition.
+
+    Until one does, the run keeps its call: the old workers may only be restarting.
+    """
+    if work.run_id is None or is_job(work.name) or _worker_problem(work, fleet) is None:
+        return None
+    run = queries.run(db, work.run_id)
+    schedule = None if run is None else queries.schedule(db, run.schedule_id)
+    if run is None or schedule is None or (target := edited_target(db, run, schedule)) is None:
+        return None
+    problem = fleet.diagnose(target, schedule.spec.pool, run.namespace)
+    return None if problem is not None and problem.waits else FollowEdit(run.run_id, schedule.definition_revision)
 
 
 def _worker_problem(work: Waiting, fleet: Fleet) -> TargetProblem | None:

@@ -380,6 +380,7 @@ def _deadline_ops(
         yield from (CloseOp(run_id) for run_id in view.closing)
         yield from (Overdue(schedule_id) for schedule_id in view.overdue)
         yield from map(EndPause, view.resuming)
+        yield from view.following
 
 
 def _owner_ops(

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.write_run import history_of
-from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit, ReportOp
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
@@ -151,6 +151,7 @@ class TurnView:
         finishing: the attempts whose slots `pools` counts as free, because this turn records their success.
         submitted: the runs that this turn's submissions will create.
         expired_claims: after a takeover, the claims that an outage has made too late.
+        following: frees the stranded runs that the survey found.
         capacities: enough of the available workers for this turn's claims.
     """
 
@@ -178,6 +179,7 @@ class TurnView:
     finishing: Collection[AttemptKey] = ()
     submitted: Sequence[Claimable] = ()
     expired_claims: Sequence[Attempt] = ()
+    following: Sequence[FollowEdit] = ()
 
 
 def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache) -> TurnView:
@@ -193,8 +195,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     found, scan_cursors, delivery_cursor = _find_work(db, query, _NO_WORKERS if head.frozen else workers, pools)
     notifications, notification_cursors = _find_notifications(db, query, with_reserve, pools)
     claimable = _merge_scans(notifications, found)
-    if query.survey is not None:
-        query.survey.advance(db, Fleet(query.connected, queries.drained_workers(db)), query.now_ms, query.served_s)
+    following = _survey(db, query)
     slots = FreeSlots(scopes_with_work(db) if workers.first else (), workers.first, pools, found)
     held_back = {
         schedule_id
@@ -229,8 +230,18 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         paced=tuple(query.paced),
         finishing=finishing.keys(),
         submitted=submitted,
+        following=following,
         expired_claims=_expired_claims(db, query, attempts, head.epoch) if query.awaits_workers else (),
     )
+
+
+def _survey(db: sqlite3.Connection, query: TurnQuery) -> list[FollowEdit]:
+    """Survey the next slice of the waiting work if that is due, and return the operations that free stranded runs."""
+    if query.survey is None:
+        return []
+    fleet = Fleet(query.connected, queries.drained_workers(db))
+    found = query.survey.advance(db, fleet, query.now_ms, query.served_s)
+    return found if Feature.STRANDED_RUNS_FOLLOW.is_in(query.cluster_version) else []
 
 
 def _expired_claims(db: sqlite3.Connection, query: TurnQuery, attempts: Iterable[Attempt], epoch: int) -> list[Attempt]:

@@ -143,6 +143,17 @@ class CloseOp(Struct, frozen=True, tag="close"):
     run_id: str
 
 
+class FollowEdit(Struct, frozen=True, tag="follow_edit"):
+    """Give a Pending run that never had a permit its schedule's current definition.
+
+    Attributes:
+        schedule_revision: of the definition that the owner found a worker for.
+    """
+
+    run_id: str
+    schedule_revision: int
+
+
 class RecordRollback(Struct, frozen=True, tag="record_rollback"):
     """Freeze the cluster until a restore, because a worker proved that committed history is lost.
 

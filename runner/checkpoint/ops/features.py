@@ -151,3 +151,5 @@ class Feature(Enum):
     """Definitions record their source and set, an apply can rename and prune, and a pruned schedule keeps its pause."""
     POSTPONED_ATTEMPTS = 5
     """An attempt that raised `RetryLater` does not lengthen the backoff of later failures."""
+    STRANDED_RUNS_FOLLOW = 5
+    """A run that never had a permit and fits no worker takes its schedule's edited definition."""

@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import (
     AdoptOp,
     ClaimOp,
+    FollowEdit,
     LoseOp,
     RecordRollback,
     RenderedNotification,
@@ -105,6 +106,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Retry, "jitter_ms"): Feature.TASK_RETRIES,
     (ConfirmStopped, "in_flight"): Feature.WORK_IN_FLIGHT,
     (Quiet, "in_flight"): Feature.WORK_IN_FLIGHT,
+    FollowEdit: Feature.STRANDED_RUNS_FOLLOW,
     AdoptOp: Feature.ADOPTION,
     AttestHostOp: Feature.HOSTS,
 }

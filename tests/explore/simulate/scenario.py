@@ -17,6 +17,8 @@ from tests.explore.simulate.actions import ActionRunner
 from tests.explore.simulate.adoption.plans import draw_adoption
 from tests.explore.simulate.backlog.plans import draw_backlog
 from tests.explore.simulate.backlog.scenario import BacklogScenario
+from tests.explore.simulate.edits.plans import draw_edits
+from tests.explore.simulate.edits.scenario import EditScenario
 from tests.explore.simulate.healing import Healing
 from tests.explore.simulate.jobs.plans import draw_jobs
 from tests.explore.simulate.jobs.scenario import JobScenario
@@ -39,6 +41,7 @@ DRAW = {
     "faults": draw,
     "jobs": lambda seed: with_cache_size(draw_jobs(seed)),
     "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
+    "edits": lambda seed: with_cache_size(draw_edits(seed)),
     "reverts": draw_reverts,
     "pairs": lambda seed: with_cache_size(draw_pairs(seed)),
     "adoption": draw_adoption,
@@ -48,6 +51,7 @@ _SCENARIOS = {
     "operations": Scenario,
     "jobs": JobScenario,
     "backlog": BacklogScenario,
+    "edits": EditScenario,
     "reverts": RevertScenario,
     "pairs": PairScenario,
     "overload": OverloadScenario,

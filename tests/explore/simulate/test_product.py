@@ -11,6 +11,7 @@ import pytest
 from tests import promises
 from tests.explore.simulate import overload, simulate
 from tests.explore.simulate.backlog.oracle import Oracle as BacklogOracle
+from tests.explore.simulate.edits.oracle import Oracle as EditOracle
 from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
 from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
 from tests.explore.simulate.plan import Plan, draw
@@ -20,7 +21,13 @@ from tests.explore.simulate.scenario import DRAW, run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (10, 49)))
-PLANTED_IN = {"operations": OperationsOracle, "jobs": JobOracle, "backlog": BacklogOracle, "reverts": RevertOracle}
+PLANTED_IN = {
+    "operations": OperationsOracle,
+    "jobs": JobOracle,
+    "backlog": BacklogOracle,
+    "edits": EditOracle,
+    "reverts": RevertOracle,
+}
 ROOT = Path(__file__).parents[3]
 
 

@@ -12,7 +12,7 @@ from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run, redefine_run
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE, RUNS_AFTER
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
@@ -33,7 +33,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     may_backfill,
 )
 from fencepost.runner.checkpoint.states.run import Reopen
-from fencepost.runner.checkpoint.tables import coverage, payloads, queries, slot_queue
+from fencepost.runner.checkpoint.tables import coverage, queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.schedule_spec import After, Manual
@@ -41,12 +41,6 @@ from fencepost.runner.schedule_spec import After, Manual
 DELETED: Final = "schedule_deleted"
 IN_SHADOW: Final = "in_shadow"
 
-_DEFINITION: Final = (
-    *("schedule_revision", "pool", "digest", "needs", "endpoint", "attempts_allowed", "backoff_ms", "factor_milli"),
-    *("max_backoff_ms", "on_exit_codes", "on_unknown", "retry_jitter_ms"),
-)
-"""The columns that a run copies from its schedule."""
-_REDEFINE: Final = f"UPDATE runs SET {', '.join(f'{name} = ?' for name in _DEFINITION)} WHERE run_id = ?"  # noqa: S608 -- constants
 _COUNT_FORCED: Final = "UPDATE schedules SET forced_backfills = IFNULL(forced_backfills, 0) + 1 WHERE schedule_id = ?"
 
 
@@ -191,11 +185,9 @@ def _update_skipped_definitions(commit: Commit, schedule: Schedule, chosen: Mapp
 
     Payloads that this leaves unused are deleted.
     """
-    for at_ms, verdict in chosen.items():
+    for verdict in chosen.values():
         if isinstance(old := verdict.record, Run) and old.schedule_revision != schedule.definition_revision:
-            new = planned_run(commit, schedule, at_ms, NewRunPlacement(skipped=None, holds_slot=False))
-            commit.db.execute(_REDEFINE, (*(getattr(new, name) for name in _DEFINITION), old.run_id))
-            payloads.delete_unused(commit.db, old.digest)
+            redefine_run(commit, old, schedule, schedule.digest)
 
 
 def backfill_unsupported_reason(schedule: Schedule, *, replays: bool = False) -> str | None:

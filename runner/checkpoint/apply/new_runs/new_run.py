@@ -1,13 +1,24 @@
 """Builds a run's row, with a snapshot of its schedule's settings and its start deadline."""
 
+from typing import Final
+
 from msgspec import Struct
+from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Backlog, Run, RunState, Schedule
+from fencepost.runner.checkpoint.tables import payloads
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp, manual_occurrence, notification_occurrence, run_id
 from fencepost.runner.schedule_spec import max_lateness_ms
 from fencepost.worker.protocol.kinds import required_capability
+
+_DEFINITION: Final = (
+    *("schedule_revision", "pool", "digest", "needs", "endpoint", "attempts_allowed", "backoff_ms", "factor_milli"),
+    *("max_backoff_ms", "on_exit_codes", "on_unknown", "retry_jitter_ms"),
+)
+"""The columns that a run copies from its schedule."""
+_REDEFINE: Final = f"UPDATE runs SET {', '.join(f'{name} = ?' for name in _DEFINITION)} WHERE run_id = ?"  # noqa: S608 -- constants
 
 
 class NewRunPlacement(Struct, frozen=True, gc=False):
@@ -49,6 +60,14 @@ def notification_run(commit: Commit, rule: Schedule, notification_id: str, place
     return _build_run(
         commit, rule, notification_occurrence(notification_id), commit.now_ms, placement, trigger_id=notification_id
     )
+
+
+def redefine_run(commit: Commit, run: Run, schedule: Schedule, digest: str) -> None:
+    """Give a stored run its schedule's current settings and a stored target, and delete its old target if unused."""
+    fresh = planned_run(commit, schedule, commit.now_ms, NewRunPlacement(skipped=None, holds_slot=False))
+    fresh = replace(fresh, digest=digest)
+    commit.db.execute(_REDEFINE, (*(getattr(fresh, name) for name in _DEFINITION), run.run_id))
+    payloads.delete_unused(commit.db, run.digest)
 
 
 def retried_exit_codes(run: Run) -> frozenset[int] | None:

@@ -79,8 +79,8 @@ class Deployment:
             if (pending := getattr(self, f"do_{kind}")(*args)) is not None:
                 await pending
 
-    def _add_worker(self, name, slots):
-        self.hosts[name] = WorkerHost(self, name, slots)
+    def _add_worker(self, name, slots, pools=None):
+        self.hosts[name] = WorkerHost(self, name, slots, pools)
 
     async def _post(self, command, body, key=None):
         """Return whether a request was accepted, and the reply."""

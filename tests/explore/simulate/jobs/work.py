@@ -141,6 +141,7 @@ class Application:
         current = {"blocking": self.blocking, "async": self.awaited}
         strict = dict.fromkeys(current, _rejects_every_token)
         releases = {"current": (current, current), "strict": (strict, strict), "unloadable": (current, {})}
+        releases["renamed"] = ({"renamed": self.awaited},) * 2
         return releases.get(release, ({}, {}))
 
     def blocking(self, run, token: int, script: list):

@@ -53,8 +53,8 @@ def deterministic_engines():
 class DirectAdmission:
     """Implements `client.Admission`. Handlers run outside the worker's process, so that they survive its death."""
 
-    def __init__(self, cluster, context, name):
-        self._cluster, self._context, self._principal = cluster, context, Principal(name, "worker")
+    def __init__(self, cluster, context, name, pools=None):
+        self._cluster, self._context, self._principal = cluster, context, Principal(name, "worker", pools=pools)
         self._polling = None
 
     def disconnect(self):
@@ -100,7 +100,8 @@ class WorkerHost:
         release: the application's version in the next process (`Application.tasks`).
     """
 
-    def __init__(self, scenario, name, slots):
+    def __init__(self, scenario, name, slots, pools=None):
+        self._pools = pools and frozenset(pools)
         self._scenario, self._name, self.slots = scenario, name, slots
         self._loop, self._random = asyncio.get_running_loop(), Random(f"{scenario.plan.seed} {name}")
         self.lives, self.release = [], "current"
@@ -133,7 +134,7 @@ class WorkerHost:
         self.lives.append(life)
         self._is_draining, self._started_s = False, self._loop.time()
         self.ledger = Ledger.open(folder, worker=self._name, clock=clock, randomness=self._random)
-        self._admission = DirectAdmission(scenario.cluster, scenario.life.context, self._name)
+        self._admission = DirectAdmission(scenario.cluster, scenario.life.context, self._name, self._pools)
         advertised, loadable = map(signatures, scenario.application.tasks(self.release))
         task_engine = tasks.TaskEngine(loadable, clock, folder)
         webhooks = WebhookEngine(SecretFiles(folder / "secrets"), networks=(), clock=clock)

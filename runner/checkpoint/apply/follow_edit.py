@@ -1,0 +1,80 @@
+"""Gives a run that never had a permit its schedule's current definition.
+
+The owner asks for this when no worker can run the old one (`owner.stranded`). No work of the run has begun and none can,
+so nothing is repeated: it keeps its ID, idempotency key, deadline and overlap slot.
+"""
+
+import sqlite3
+from typing import Final
+
+from fencepost.models.facts import Fact
+from fencepost.models.params import ParamValue
+from fencepost.runner.checkpoint.apply.new_runs.new_run import redefine_run
+from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
+from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import AttemptState, Event, Run, RunState, Schedule
+from fencepost.runner.checkpoint.tables import events, payloads, queries
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.params import ParamError, bind_values, default_target, has_required_params, resolve_values
+from fencepost.worker.protocol import Target
+from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
+
+_TRIGGER_EVENT: Final = f"{events.SELECT_EVENTS} WHERE run_id = ? AND op = 'trigger' ORDER BY revision, ordinal LIMIT 1"
+
+
+def follow_edit(commit: Commit, op: FollowEdit) -> OpResult:
+    """Redefine and audit the run; refuse if it was claimed or its schedule changed since the owner looked."""
+    run = commit.cache.run(op.run_id)
+    schedule = None if run is None else commit.cache.schedule(run.schedule_id)
+    if run is None or schedule is None or schedule.definition_revision != op.schedule_revision:
+        return OpResult("refused", "stale_plan")
+    if (target := edited_target(commit.tables, run, schedule)) is None:
+        return OpResult("refused", "stale_plan")
+    encoded = target_bytes(target)
+    payloads.store(commit.tables, digest_of(encoded), encoded)
+    redefine_run(commit, run, schedule, digest_of(encoded))
+    commit.db.execute("UPDATE runs SET revision = ? WHERE run_id = ?", (commit.revision, run.run_id))
+    commit.mark_changed(f"run:{run.run_id}")
+    fact = Fact("schedule", namespace=schedule.spec.namespace, name=schedule.spec.name)
+    commit.audit(Cause(commit.voter, "follow_edit", fact=fact), run_id=run.run_id)
+    return OpResult("done")
+
+
+def edited_target(db: sqlite3.Connection, run: Run, schedule: Schedule) -> Target | None:
+    """Return the target that a run would have under its schedule's later definition; None if it must keep its own."""
+    spec = schedule.spec
+    if run.schedule_revision == schedule.definition_revision or schedule.deleted_ms is not None:
+        return None
+    # A delivery has other rules for overlap and deadlines than those under which the run was placed.
+    if spec.shadow or spec.is_rule or run.is_notification or run.is_delivery != spec.is_delivery:
+        return None
+    if not _never_had_permit(db, run):
+        return None
+    if run.trigger_id is None:
+        return None if has_required_params(spec) else default_target(spec)
+    given = _trigger_values(db, run)
+    values = None if given is None else resolve_values(spec.params or {}, given)
+    if given is None or values is None or isinstance(values, ParamError):
+        return None
+    target = bind_values(spec.target, values)
+    is_unchanged = given.items() <= values.items()  # a new type may have converted one
+    return target if is_unchanged and len(target_bytes(target)) <= MAX_TARGET_BYTES else None
+
+
+def _never_had_permit(db: sqlite3.Connection, run: Run) -> bool:
+    """Return whether a run is Pending, and every claim that it had was fenced."""
+    if run.state is not RunState.PENDING:
+        return False
+    if run.is_delivery and run.created_ms <= (queries.head(db).restored_ms or -1):
+        return False  # a restore leaves no placeholder for the attempts that a delivery may have had
+    return all(each.state is AttemptState.NOT_LAUNCHED and each.fenced for each in queries.attempts(db, run.run_id))
+
+
+def _trigger_values(db: sqlite3.Connection, run: Run) -> dict[str, ParamValue] | None:
+    """Return the parameter values of a manual run; None if no trigger created it."""
+    row = db.execute(_TRIGGER_EVENT, (run.run_id,)).fetchone()
+    if row is None:
+        return None
+    fact = events.fact_of(Event(*row))
+    return dict((fact and fact.params) or {})

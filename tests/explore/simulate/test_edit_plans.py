@@ -1,0 +1,45 @@
+"""Edit plans: fixed seeds pass, and the oracle notices a run that stays stranded."""
+
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from tests.explore.simulate.edits.plans import draw_edits
+from tests.explore.simulate.plan import Action, Plan
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+
+
+def result_of(plan):
+    with logs_silenced():
+        return run_plan(plan)
+
+
+def plan_of(*steps):
+    return Plan(0, "edits", actions=tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in steps))
+
+
+@pytest.mark.slow
+def test_fixed_seeds():
+    counts = Counter()
+    for seed in range(4):
+        result = result_of(draw_edits(seed))
+        assert not result.violations, result.plan.to_json()
+        counts += result.oracle.counts
+    assert counts.keys() >= {"occurrences that followed an edit", "launched triggers"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("strand", [("deploy_all", "renamed"), ("apply", "current", "unserved", "quick")])
+def test_an_occurrence_stays_stranded_only_under_cluster_version_4(strand):
+    plan = plan_of((0, "schedule", "skip"), (1, *strand), (40, "attest"))
+    result = result_of(plan)
+    assert (result.violations, result.oracle.counts["occurrences that followed an edit"]) == ([], 1)
+    assert "is stranded" in result_of(replace(plan, version=4)).violations[0]
+
+
+@pytest.mark.slow
+def test_a_retry_keeps_its_call():
+    plan = plan_of((0, "schedule", "allow"), (1, "apply", "current", "default", "fails"), (15, "deploy_all", "renamed"))
+    assert result_of(plan).violations == []

@@ -1,0 +1,84 @@
+"""Which runs may take their schedule's edited definition."""
+
+import pytest
+from msgspec import UNSET
+
+from fencepost.models.params import Param
+from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, FollowEdit
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Trigger
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.schedule_spec import PoolSpec, Retry
+from fencepost.worker.protocol import TaskTarget
+from tests.support.checkpoint import SCHEDULE, owned_checkpoint, spec
+
+OLD, NEW = TaskTarget("old"), TaskTarget("new", {"fast": True})
+RETRY = Retry(attempts=3, backoff_ms=0, factor_milli=1_000, max_ms=0)
+
+
+def edit_and_follow(driver, run_id, **changes):
+    """Return the run's target afterwards."""
+    assert driver.apply(spec(**{"target": NEW, **changes}), pools=(PoolSpec("other", 1),)).kind == "done"
+    driver.do(FollowEdit(run_id, queries.schedule(driver.db, SCHEDULE).definition_revision))
+    return queries.verified_target(driver.db, driver.run(run_id).digest)
+
+
+def test_a_run_takes_the_call_pool_and_retries_and_keeps_its_identity():
+    driver = owned_checkpoint(spec(target=OLD))
+    before = driver.run(driver.create_run())
+    assert edit_and_follow(driver, before.run_id, pool="other", retry=RETRY) == NEW
+    after = driver.run(before.run_id)
+    assert (after.needs, after.pool, after.attempts_allowed) == ("new", "other", 3)
+    assert (after.occurrence, after.closes_ms, after.holds_slot) == (before.occurrence, before.closes_ms, True)
+    assert queries.verified_target(driver.db, before.digest) is None
+    assert driver.claim(before.run_id, authorities=("other",)).kind == "claimed"
+
+
+def test_a_claim_must_be_fenced_first_and_then_gets_no_permit():
+    driver = owned_checkpoint(spec(target=OLD))
+    driver.claim(run_id := driver.create_run())
+    assert edit_and_follow(driver, run_id) == OLD
+    driver.do(FenceOp(run_id, 1, "claim_deadline"))
+    assert edit_and_follow(driver, run_id) == NEW
+    assert driver.admit(run_id).kind == "denied"
+
+
+def test_a_run_that_had_a_permit_keeps_its_call():
+    driver = owned_checkpoint(spec(target=OLD, retry=RETRY))
+    driver.finish(run_id := driver.admitted(), succeeded=False)
+    assert (driver.run(run_id).state.value, edit_and_follow(driver, run_id)) == ("Pending", OLD)
+
+
+def test_a_run_does_not_follow_into_shadow_mode_or_a_deletion():
+    driver = owned_checkpoint(spec(target=OLD))
+    run_id = driver.create_run()
+    assert edit_and_follow(driver, run_id, shadow=True) == OLD
+    driver.apply(spec(target=NEW))
+    driver.do(Delete(driver.operation(), "demo", "tick"))
+    assert driver.do(FollowEdit(run_id, queries.schedule(driver.db, SCHEDULE).definition_revision)).kind == "refused"
+
+
+def test_an_operation_for_a_superseded_edit_is_refused():
+    driver = owned_checkpoint(spec(target=OLD))
+    run_id = driver.create_run()
+    driver.apply(spec(target=NEW))
+    revision = queries.schedule(driver.db, SCHEDULE).definition_revision
+    driver.apply(spec(target=TaskTarget("newer")))
+    assert driver.do(FollowEdit(run_id, revision)).kind == "refused"
+
+
+@pytest.mark.parametrize(
+    ("params", "args"),
+    [
+        ({"day": Param(default="1"), "region": Param(default="us")}, {"day": "7", "region": "eu", "fast": True}),
+        ({"day": Param(type="integer"), "region": Param()}, None),
+        ({"day": Param(), "region": Param(choices=("us",))}, None),
+        ({"day": Param(), "region": Param(), "required": Param()}, None),
+        ({"day": Param()}, None),
+        (UNSET, None),
+    ],
+)
+def test_a_trigger_follows_only_with_all_its_values(params, args):
+    driver = owned_checkpoint(spec(target=OLD, params={"day": Param(), "region": Param(default="eu")}))
+    run_id = driver.do(Trigger(driver.operation(), "demo", "tick", False, {"day": "7"})).detail["run_id"]
+    expected = TaskTarget("old", {"day": "7", "region": "eu"}) if args is None else TaskTarget("new", args)
+    assert edit_and_follow(driver, run_id, params=params) == expected
