@@ -5590,6 +5590,16 @@ components:
           type:
           - string
           - 'null'
+        alive:
+          description: the worker last saw the job of a restored run running.
+          type:
+          - boolean
+          - 'null'
+        timeout_ms:
+          description: the timeout that a rerun set.
+          type:
+          - integer
+          - 'null'
     FailingTaskForm:
       description: A task with an unusual number of one-off jobs that failed in the last 24 hours and are still
         Failed.
@@ -7098,6 +7108,14 @@ components:
           description: also rerun runs that failed with `PermanentError`.
           type: boolean
           default: false
+        timeout_ms:
+          description: as in a single rerun.
+          type:
+          - integer
+          - 'null'
+          minimum: 1
+          maximum: 2147483647
+          default: null
     RerunBody:
       description: Body of POST /v1/rerun.
       type: object
@@ -7125,6 +7143,15 @@ components:
           description: rerun it even if its result was restored from a backup, so that it may have been rerun since.
           type: boolean
           default: false
+        timeout_ms:
+          description: how long each later attempt of the run may take, in place of the timeout that it was created
+            with.
+          type:
+          - integer
+          - 'null'
+          minimum: 1
+          maximum: 2147483647
+          default: null
     RescheduleBody:
       description: 'Body of POST /v1/jobs/reschedule: exactly one of `at` and `delay_ms`, not before the job''s
         current due time.'

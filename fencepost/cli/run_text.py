@@ -13,6 +13,7 @@ from fencepost.client.records import (
     AnyRun,
     blocking_run,
     describe_cancelled_work,
+    describe_withdrawal,
     duration_s,
     first_due,
     is_attestable,
@@ -159,6 +160,8 @@ def _attest_command_hint(selector: str, recovery_config: str | None) -> ShellCom
 def _duplicate_warnings(details: ShowForm) -> list[Part]:
     """Return a paragraph for each reason why the work may be done although the run's state does not show it."""
     page: list[Part] = []
+    if withdrawal := describe_withdrawal(details):
+        page += ["", withdrawal]
     if details.restored:
         page += ["", "This result comes from a backup; the job may have run between that backup and the restore."]
     if details.maybe_delivered:

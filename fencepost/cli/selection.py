@@ -2,7 +2,7 @@
 
 from argparse import Namespace
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from fencepost.cli import output, run_text
@@ -13,8 +13,8 @@ from fencepost.client import api, bulk
 from fencepost.client.bulk import BulkResult
 from fencepost.client.formatting import plural
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
-from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BulkAction, MatchesForm, MatchForm
-from fencepost.models.calls import Read
+from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BatchResult, BulkAction, MatchesForm, MatchForm
+from fencepost.models.calls import Change, Read
 
 PROGRESS_INTERVAL_MS: Final = 1_000
 NO_BULK_ROUTES: Final = "no_bulk_routes"
@@ -76,7 +76,12 @@ def is_bulk(arguments: Namespace) -> bool:
 
 
 def run_bulk_action(
-    action: BulkAction, states: Sequence[str] | None, arguments: Namespace, shell: Shell, **options: bool
+    action: BulkAction,
+    states: Sequence[str] | None,
+    arguments: Namespace,
+    shell: Shell,
+    timeout_ms: int | None = None,
+    **options: bool,
 ) -> Exit:
     """List a selection and, unless it is a dry run, change it in batches. Exits with 1 if a safeguard left a match."""
     selection = api.matches(
@@ -94,7 +99,7 @@ def run_bulk_action(
         accepted = [each for each in found.matches if each.refusal is None]
         page = [*_tables(accepted), f"would {action} {plural(len(accepted), 'run')}"]
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
-    is_complete = _send_batches(selection, found, result, arguments, shell)
+    is_complete = _send_batches(bulk.batches(selection, found.matches, timeout_ms), found, result, arguments, shell)
     print_changes(result, action, arguments, shell)
     is_refused = any(refusal.code not in bulk.EXPECTED_REFUSALS for refusal, _ in result.refusals())
     return Exit.DONE if is_complete and not is_refused else Exit.REFUSED
@@ -114,7 +119,7 @@ def _list_matches(selection: Read[MatchesForm], shell: Shell) -> MatchesForm:
 
 
 def _send_batches(
-    selection: Read[MatchesForm], found: MatchesForm, result: BulkResult, arguments: Namespace, shell: Shell
+    batches: Iterable[Change[BatchResult]], found: MatchesForm, result: BulkResult, arguments: Namespace, shell: Shell
 ) -> bool:
     """Send every batch, adding to `result` and printing progress. Return False if an error stopped it partway."""
     resume, shown_ms = f"--key {result.key} --as-of {found.as_of}", shell.now_ms()
@@ -125,7 +130,7 @@ def _send_batches(
     if result.matched > MAX_BATCH:  # the process may be killed before it can print this
         shell.warn(f"{result.matched:,} runs match; if this is interrupted, repeat it with {resume}")
     try:
-        for call in bulk.batches(selection, found.matches):
+        for call in batches:
             if shell.now_ms() - shown_ms >= PROGRESS_INTERVAL_MS:
                 shell.warn(f"{progress()} done")
                 shown_ms = shell.now_ms()

@@ -131,7 +131,9 @@ def preview(match: MatchForm) -> ItemResult:
     return ItemResult(run_id=match.run.run_id, state=match.run.state, refusal=match.refusal)
 
 
-def batches(selection: Read[MatchesForm], matches: Sequence[MatchForm]) -> Iterator[Change[BatchResult]]:
+def batches(
+    selection: Read[MatchesForm], matches: Sequence[MatchForm], timeout_ms: int | None = None
+) -> Iterator[Change[BatchResult]]:
     """Yield the requests that apply a selection's action to its matches. Send all of them under one key."""
     query = selection.query
     only_pending = "Active" not in str(query.get("state") or "Active")
@@ -140,7 +142,7 @@ def batches(selection: Read[MatchesForm], matches: Sequence[MatchForm]) -> Itera
         run_ids = [each.run.run_id for each in batch if each.run is not None]
         if query["action"] == "rerun":
             options = {name: bool(query.get(name)) for name in ("succeeded", "force", "permanent")}
-            yield RERUN_BATCH.call(RerunBatchBody(run_ids, **options))
+            yield RERUN_BATCH.call(RerunBatchBody(run_ids, timeout_ms=timeout_ms, **options))
         else:
             jobs = [JobName(each.job.namespace, each.job.id) for each in batch if each.job is not None]
             yield CANCEL_BATCH.call(CancelBatchBody(run_ids, jobs, only_pending))

@@ -98,6 +98,12 @@ def may_be_complete(run: ShowForm) -> bool:
     return run.may_be_complete is True or was_in_flight or run.reported_result == "succeeded"
 
 
+def describe_withdrawal(run: ShowForm) -> str | None:
+    """Describe why a run's latest rerun was withdrawn; None if it was not."""
+    latest = next((each for each in run.events if each.op in {"rerun", "withdraw"}), None)
+    return f"Its rerun was withdrawn: {latest.why}." if latest is not None and latest.op == "withdraw" else None
+
+
 def describe_cancelled_work(run: AnyRun) -> str | None:
     """Describe whether a Cancelled run's work started and what it reported; None for other runs."""
     if isinstance(run, RangeForm) or run.state != "Cancelled":

@@ -7,8 +7,9 @@ from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.commands.logs import WAIT_HELP, finished_attempts, follow_run, sleep_for_wait
+from fencepost.duration import BadDuration, parse_duration_ms
 from fencepost.errors import Exit, InputError
-from fencepost.models.runs import RERUN, RerunBody
+from fencepost.models.runs import MAX_RUN_TIMEOUT_MS, RERUN, RerunBody
 
 
 def register(commands: Commands) -> None:
@@ -24,6 +25,8 @@ def register(commands: Commands) -> None:
     rerun.add_argument("--wait", action="store_true", help=WAIT_HELP)
     why = "override a last report that the work is still running; the reason goes into the audit log"
     rerun.add_argument("--despite-evidence", dest="despite", metavar="TEXT", type=text_argument, help=why)
+    timeout = "let each later attempt take this long, such as 10m, in place of the run's timeout"
+    rerun.add_argument("--run-timeout", metavar="DURATION", type=text_argument, help=timeout)
     selection.add_bulk_options(rerun, "rerun")
     rerun.add_argument(
         "--permanent", action="store_true", help="with filters, include tasks that raised PermanentError"
@@ -32,14 +35,25 @@ def register(commands: Commands) -> None:
 
 def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     """Request another attempt of a run; with --wait, follow it without repeating earlier attempts' output."""
+    timeout_ms = None if arguments.run_timeout is None else _parse_timeout_ms(arguments.run_timeout)
     if selection.is_bulk(arguments):
         if arguments.wait or arguments.despite is not None:
             raise InputError("--wait and --despite-evidence apply to one run; give RUN in place of the filters")
         options = {name: getattr(arguments, name) for name in ("succeeded", "force", "permanent")}
-        return selection.run_bulk_action("rerun", arguments.state, arguments, shell, **options)
+        return selection.run_bulk_action("rerun", arguments.state, arguments, shell, timeout_ms, **options)
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
-    body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force)
+    body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force, timeout_ms)
     sleep = sleep_for_wait(arguments, shell)
     before = () if sleep is None else finished_attempts(run_id, shell)
     code, _ = shell.submit(arguments, RERUN.call(body), to_stderr=arguments.wait)
     return code if sleep is None else follow_run(run_id, shell, sleep, before)
+
+
+def _parse_timeout_ms(text: str) -> int:
+    try:
+        timeout_ms = parse_duration_ms(text)
+    except BadDuration as error:
+        raise InputError(f"--run-timeout: {error}") from error
+    if not 0 < timeout_ms <= MAX_RUN_TIMEOUT_MS:
+        raise InputError(f"--run-timeout is {text!r}; give a duration between 1ms and 24d")
+    return timeout_ms

@@ -9,6 +9,7 @@ from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
 from fencepost.console import attestation, bulk
+from fencepost.console.bulk import run_timeout_ms
 from fencepost.console.context import PageContext
 from fencepost.console.filters import since_presets, to_utc
 from fencepost.console.param_form import param_input, submitted_values
@@ -221,8 +222,9 @@ def _cancel_body(form: Form) -> CancelBody:
 
 
 def _rerun_body(form: Form) -> RerunBody:
-    """Build a rerun request from the form's `run_id`, `succeeded` and `force`."""
-    return RerunBody(form["run_id"], succeeded=form.get("succeeded") == "true", force=form.get("force") == "true")
+    """Build a rerun request from the form's `run_id`, `succeeded`, `force` and `run_timeout`."""
+    succeeded, force = form.get("succeeded") == "true", form.get("force") == "true"
+    return RerunBody(form["run_id"], succeeded=succeeded, force=force, timeout_ms=run_timeout_ms(form))
 
 
 def _redeliver_all_body(form: Form) -> RedeliverBody:

@@ -9,6 +9,7 @@ from fencepost.client import api, bulk
 from fencepost.console.account import Account
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
+from fencepost.duration import parse_duration_ms
 from fencepost.errors import Failure
 from fencepost.models.bulk import CANCEL_BATCH, RERUN_BATCH, BatchResult, BulkAction, MatchesForm
 from fencepost.models.calls import Change, Read
@@ -20,6 +21,12 @@ MAX_COUNTED_PAGES: Final = 100
 def _selection(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesForm]:
     call = api.matches(action=action, one_off=form.get("one_off") == "true", as_of=form.get("as_of") or None)
     return call.with_query(**selection_filter(form))
+
+
+def run_timeout_ms(form: Mapping[str, str]) -> int | None:
+    """Return the timeout in a rerun's form, or None. Raises ValueError."""
+    text = form.get("run_timeout", "").strip()
+    return parse_duration_ms(text) if text else None
 
 
 async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, object]:
@@ -59,8 +66,8 @@ class BulkRun:
     """
 
     def __init__(self, action: BulkAction, form: Mapping[str, str]) -> None:
-        """Raise ValueError or TypeError if the form's counts are malformed."""
-        self._action, self._form = action, form
+        """Raise ValueError or TypeError if the form's counts or timeout are malformed."""
+        self._action, self._form, self._timeout_ms = action, form, run_timeout_ms(form)
         self._after, self._batch = form.get("after") or None, form.get("batch", "").encode()
         self.states, self.left = _counts(form.get("states", "{}")), _counts(form.get("left", "{}"))
 
@@ -79,7 +86,7 @@ class BulkRun:
                 raise Failure(fetched.error or "No owner is reachable.")
             page = bulk.selected(selection, fetched.value)
             self._after = page.next
-            self._batch = next((call.body for call in bulk.batches(selection, page.matches)), b"")
+            self._batch = next((call.body for call in bulk.batches(selection, page.matches, self._timeout_ms)), b"")
             self.left.update(each.refusal.message for each in page.unselected if each.refusal is not None)
         if self._batch:
             path = (RERUN_BATCH if self._action == "rerun" else CANCEL_BATCH).path

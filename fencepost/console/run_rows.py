@@ -39,6 +39,7 @@ SKIP_REASONS: Final = MappingProxyType(
         "shadow": "shadow mode",
         "superseded": "replaced by a later run",
         "unresolved": "stop requested but not confirmed",
+        "withdrawn": "its rerun was withdrawn",
     }
 )
 

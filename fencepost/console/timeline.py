@@ -28,6 +28,7 @@ _TRANSITIONS: Final = MappingProxyType(
         "redeliver": "Redelivered",
         "rerun": "Rerun",
         "resume": "Contact resumed",
+        "withdraw": "Rerun withdrawn",
     }
 )
 _JOB_REQUESTS: Final = MappingProxyType({"submit_job": "Submitted", "reschedule_job": "Rescheduled"})

@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 from fencepost.models.calls import Mutation
 from fencepost.models.common import JobStateName, RunId
 from fencepost.models.jobs import SCHEDULED, JobForm, JobName
-from fencepost.models.runs import RunForm
+from fencepost.models.runs import RunForm, RunTimeoutMs
 
 BulkAction: TypeAlias = Literal["rerun", "cancel"]
 
@@ -87,12 +87,14 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         succeeded: also rerun work that reported success.
         force: also rerun runs whose result was restored from a backup.
         permanent: also rerun runs that failed with `PermanentError`.
+        timeout_ms: as in a single rerun.
     """
 
     run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
     succeeded: bool = False
     force: bool = False
     permanent: bool = False
+    timeout_ms: RunTimeoutMs | None = None
 
 
 class CancelBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

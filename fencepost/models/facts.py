@@ -33,6 +33,8 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         params: the parameters of a manual run, including defaults.
         in_flight: the task gave up without a result, but work that it had started may have completed.
         renamed_from: the schedule's previous name.
+        alive: the worker last saw the job of a restored run running.
+        timeout_ms: the timeout that a rerun set.
     """
 
     code: str
@@ -83,3 +85,5 @@ class Fact(Struct, frozen=True, omit_defaults=True):
     params: dict[str, ParamValue] | None = None
     in_flight: bool | None = None
     renamed_from: str | None = None
+    alive: bool | None = None
+    timeout_ms: int | None = None

@@ -3,9 +3,9 @@
 Responses omit arguments and environments, which may hold secrets.
 """
 
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import AuditText, Decided, RunId, RunStateName
@@ -295,6 +295,10 @@ class CancelBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=
     only_pending: bool = False
 
 
+MAX_RUN_TIMEOUT_MS: Final = 2**31 - 1
+RunTimeoutMs = Annotated[int, Meta(ge=1, le=MAX_RUN_TIMEOUT_MS)]
+
+
 class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Body of POST /v1/rerun.
 
@@ -302,12 +306,14 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
         succeeded: rerun it even if its work reported success, also after a cancellation, timeout or attestation.
         despite_evidence: why the job has stopped although the last report shows it alive.
         force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
+        timeout_ms: how long each later attempt of the run may take, in place of the timeout that it was created with.
     """
 
     run_id: RunId
     succeeded: bool = False
     despite_evidence: AuditText | None = None
     force: bool = False
+    timeout_ms: RunTimeoutMs | None = None
 
 
 class RunMoved(Decided):

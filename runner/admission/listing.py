@@ -185,7 +185,7 @@ def build_claim(
     assert run is not None, "an attempt without its run"
     at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else run.triggered_ms
     assert at_ms is not None, f"run {run.run_id} is neither planned nor triggered"
-    if (target := target or _target_for_older_worker(db, run, attempt)) is None:
+    if (target := target or _derived_target(db, run, attempt)) is None:
         return None
     name = endpoint_of(target)
     endpoint = None if name is None else queries.endpoint(db, run.namespace, name)
@@ -207,8 +207,10 @@ def build_claim(
     )
 
 
-def _target_for_older_worker(db: sqlite3.Connection, run: Run, attempt: Attempt) -> Target | None:
-    """Return the target of a claim with `without_unset`, which is not stored; None for any other claim."""
-    stored = queries.verified_target(db, run.digest)
-    target = for_older_release(stored) if isinstance(stored, TaskTarget) else None
-    return target if target is not None and target_digest(target) == attempt.digest else None
+def _derived_target(db: sqlite3.Connection, run: Run, attempt: Attempt) -> Target | None:
+    """Return the unstored target of a claim with `without_unset` or a rerun's timeout; None for any other claim."""
+    if (stored := queries.verified_target(db, run.digest)) is None:
+        return None
+    target = run.with_timeout(stored)
+    candidates = (target, for_older_release(target)) if isinstance(target, TaskTarget) else (target,)
+    return next((each for each in candidates if target_digest(each) == attempt.digest), None)

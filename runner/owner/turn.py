@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import structs
 
 from fencepost.runner.checkpoint.ops import Op
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, RecordRollback
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, FenceOp, RecordRollback
 from fencepost.runner.checkpoint.ops.management_ops import (
     ForgetOperations,
     RewindClock,
@@ -81,7 +81,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
     return TurnQuery(
         now_ms=now_ms,
         edited=frozenset().union(*map(edited_schedules, changes)),
-        attested_runs=frozenset().union(*map(liveness.attested_run_ids, changes)),
+        attested_runs=frozenset(run_id for entry in entries for run_id in liveness.attested_run_ids(entry.op)),
         enabled=not owned.fire_times.listed,
         enabled_after=owned.fire_times.listed_until,
         schedules=schedules,
@@ -256,14 +256,14 @@ def plan_turn(
     caught_up: set[str] = set()
     for entry in entries:
         if type(entry.op) in WORKER_OPS:
-            batch.items.append(BatchItem(with_rejection(entry.op, view.rejections), entry))
+            op = _with_signs_of_life(entry.op, view, owned, timing) if type(entry.op) is AdmitOp else entry.op
+            batch.items.append(BatchItem(with_rejection(op, view.rejections), entry))
         elif (batch.put_back or batch.toggles_freeze) and edited_schedules(entry.op):
             batch.put_back.append(entry)  # edits keep their order, and stay on their side of a freeze
         elif _plan_before_edit(batch, entry, view, owned, caught_up, context.now_ms):
             edited = (view.edited.get(name) for name in edited_schedules(entry.op))
             needs = caught_up.intersection(row.schedule_id for row in edited if row is not None)
-            op = liveness.with_signs_of_life(entry.op, view.attested_runs, owned.workers, owned.served.served_s, timing)
-            batch.items.append(BatchItem(op, entry, frozenset(needs)))
+            batch.items.append(BatchItem(_with_signs_of_life(entry.op, view, owned, timing), entry, frozenset(needs)))
             batch.toggles_freeze = batch.toggles_freeze or isinstance(entry.op, SetFrozen | RecordRollback)
         else:
             batch.put_back.append(entry)
@@ -282,6 +282,10 @@ def plan_turn(
     batch.items += _unquarantined(_owner_ops(batch, view, owned, caught_up, context, timing), owned)
     batch.items = with_notifications(batch.items, view.drafts)
     return batch
+
+
+def _with_signs_of_life(op: Op, view: TurnView, owned: OwnedEpoch, timing: Timing) -> Op:
+    return liveness.with_signs_of_life(op, view.head, view.attested_runs, owned.workers, owned.served.served_s, timing)
 
 
 def _rewind_alone(entries: Sequence[QueuedOp], owned: OwnedEpoch) -> TurnBatch | None:

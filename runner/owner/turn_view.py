@@ -80,7 +80,7 @@ class TurnQuery:
         notification_cursors: the same two for notifications.
         retention_after: the retention scan's cursor; None to skip it.
         ended_ms: runs that finished later are not pruned.
-        attested_runs: runs that queued operations attest or rerun.
+        attested_runs: runs that queued operations attest or rerun, or whose rerun they may permit.
         budget: the limit on the owner's own operations, and so on the claimable runs worth reading.
         quarantined_claims: how many of those runs may be unusable.
         connected: latest polls of all workers in contact.

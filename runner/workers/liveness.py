@@ -1,22 +1,32 @@
 """Evidence from recent polls that a job may still be running. It blocks attestations and reruns."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Literal, NamedTuple
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp, Rerun
-from fencepost.runner.checkpoint.records import Attempt
+from fencepost.runner.checkpoint.records import Attempt, Head
 from fencepost.runner.checkpoint.states.attempt import was_attested
+from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL
+from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
+from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.states.former_holders import former_workers
 from fencepost.runner.checkpoint.tables.attestable import incarnations_on_host
 from fencepost.runner.settings import Timing
+from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.registry import WorkerRegistry
+from fencepost.worker.protocol import Held
 
 
 def attested_run_ids(op: Op) -> Iterable[str]:
-    """Return the IDs of the runs that an operation attests or reruns."""
+    """Return the IDs of the runs that an operation attests or reruns, or whose rerun it may permit."""
     match op:
+        case AdmitOp(binding=binding):
+            return (binding.run_id,) if binding.attempt > 1 else ()
         case AttestOp(run_id=run_id) | Rerun(run_id=run_id):
             return (run_id,)
         case AttestIncarnationOp(attempts=rows) | AttestHostOp(attempts=rows):
@@ -26,15 +36,23 @@ def attested_run_ids(op: Op) -> Iterable[str]:
 
 
 def with_signs_of_life(
-    op: Op, attempts_of: Mapping[str, Sequence[Attempt]], workers: WorkerRegistry, served_s: float, timing: Timing
+    op: Op,
+    head: Head,
+    attempts_of: Mapping[str, Sequence[Attempt]],
+    workers: WorkerRegistry,
+    served_s: float,
+    timing: Timing,
 ) -> Op:
-    """Attach to an attestation or rerun any recent worker contact suggesting that the work is still running.
+    """Attach to an attestation, a rerun or its permit any recent worker contact suggesting that the work is still running.
 
     Args:
         attempts_of: the attempts of each run in `attested_run_ids`.
     """
     evidence = None
     match op:
+        case AdmitOp(binding=binding) if binding.attempt > 1:
+            rows = _earlier_rows(workers, head, binding.run_id, attempts_of[binding.run_id])
+            return replace(op, earlier=_status_of_earlier(rows, served_s, timing))
         case AttestOp():
             attempts = [each for each in attempts_of[op.run_id] if each.n == op.attempt]
         case Rerun():
@@ -47,7 +65,95 @@ def with_signs_of_life(
             op = replace(op, contact=_describe_host_contact(workers, attempts, served_s, timing))
         case _:
             return op
+    if isinstance(op, AttestOp | Rerun):
+        evidence = why_lost_attempt_may_be_running(workers, head, op.run_id, attempts_of[op.run_id], served_s, timing)
     return replace(op, heard=evidence or why_any_may_be_running(workers, attempts, served_s, timing))
+
+
+class _ListedRow(NamedTuple):
+    """A row in a worker's poll, and the attempt that keeps the reports on it, if any."""
+
+    contact: Contact
+    row: Held
+    attempt: Attempt | None
+
+    @property
+    def is_running(self) -> bool:
+        return self.row.observable and self.row.phase != "ended"
+
+    @property
+    def is_reported(self) -> bool:
+        """Whether this worker has reported the status of a job that it cannot observe."""
+        if self.attempt is None:
+            return True
+        return any(
+            (each.code in {"quiet", "stopped", "succeeded", "failed"} or each.reason == CANNOT_TELL)
+            and (each.worker or self.attempt.worker, each.attempt or self.attempt.n)
+            == (self.contact.worker, self.row.attempt)
+            for each in reports_of(self.attempt)
+        )
+
+
+def _is_restored(head: Head, attempts: Sequence[Attempt]) -> bool:
+    """Return whether a restore may have lost attempts of a run."""
+    return head.restored_ms is not None and (
+        not attempts or attempts[0].generation < head.generation or attempts[0].n > 1
+    )
+
+
+def _lost_rows(workers: WorkerRegistry, head: Head, run_id: str, attempts: Sequence[Attempt]) -> Iterator[_ListedRow]:
+    """Yield every worker's rows of a restored run, except those of the attempts that the backup or this generation has."""
+    if not _is_restored(head, attempts):
+        return
+    known = {each.n for each in attempts if each.worker}
+    restored = [each for each in attempts if each.generation < head.generation]
+    for contact in workers:
+        for (listed_id, n), row in contact.held.items():
+            if listed_id == run_id and n not in known:
+                yield _ListedRow(contact, row, find_attempt(attempts, n) or (restored[-1] if restored else None))
+
+
+def why_lost_attempt_may_be_running(
+    workers: WorkerRegistry, head: Head, run_id: str, attempts: Sequence[Attempt], served_s: float, timing: Timing
+) -> str | None:
+    """Describe why an attempt that a restore lost may be running, or return None. Any worker may have it."""
+    for listed in _lost_rows(workers, head, run_id, attempts):
+        (contact, row, _), ago_s = listed, served_s - listed.contact.served_s
+        if ago_s < timing.contact_s and row.phase != "ended" and (row.observable or not listed.is_reported):
+            return f"worker {contact.worker} polled {ago_s:.0f} s ago and lists attempt {row.attempt} as {row.phase}"
+    if not _is_restored(head, attempts):
+        return None
+    if (poll_due_in_s := timing.contact_s - served_s) > 0:
+        return f"a worker that ran it after the backup may not have polled yet; it will within {poll_due_in_s:.0f} s"
+    listing = (each for each in workers if not each.complete and served_s - each.served_s < timing.contact_s)
+    return next((f"worker {each.worker} has not listed all of its attempts yet" for each in listing), None)
+
+
+def _earlier_rows(
+    workers: WorkerRegistry, head: Head, run_id: str, attempts: Sequence[Attempt]
+) -> Iterator[_ListedRow]:
+    """Yield the rows of a run's attempts whose stop no worker has confirmed. Webhooks may be sent again regardless."""
+    if not attempts or attempts[-1].is_delivery:
+        return
+    for attempt in filter(was_attested, attempts):
+        for contact in filter(None, map(workers.get, (attempt.worker, *former_workers(attempt)))):
+            if (row := contact.held.get((run_id, attempt.n))) is not None:
+                yield _ListedRow(contact, row, attempt)
+    yield from _lost_rows(workers, head, run_id, attempts)
+
+
+def _status_of_earlier(
+    rows: Iterable[_ListedRow], served_s: float, timing: Timing
+) -> Literal["running", "unreported"] | UnsetType:
+    """Return `AdmitOp.earlier`. A worker lists a finished job until its report is recorded."""
+    current = [each for each in rows if served_s - each.contact.served_s < timing.contact_s]
+    if any(each.is_running for each in current):
+        return "running"
+    is_awaited = any(
+        not each.is_reported and (each.row.phase == "ended" or served_s - each.contact.since_s < timing.contact_s)
+        for each in current
+    )
+    return "unreported" if is_awaited else UNSET
 
 
 def _describe_host_contact(

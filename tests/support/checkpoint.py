@@ -47,6 +47,7 @@ class CheckpointDriver:
     epoch: int = 0
     keys: int = 0
     machine: Checkpoint = field(default_factory=lambda: Checkpoint(CLUSTER))
+    version: int = ops.VERSION
 
     def __post_init__(self) -> None:
         self.machine.create(self.db)
@@ -55,7 +56,7 @@ class CheckpointDriver:
         """Apply and flush one command, by default expecting this driver's epoch and the current revision."""
         head = queries.head(self.db)
         command = ops.Command(
-            version=ops.VERSION,
+            version=self.version,
             expect_epoch=self.epoch if epoch is None else epoch,
             expect_revision=head.revision if revision is None else revision,
             now_ms=self.now_ms,
@@ -69,7 +70,7 @@ class CheckpointDriver:
     def restore(self, generation: int | None = None, *, freeze: bool = False) -> dict[str, int]:
         """Start a new generation as `fencepost restore` does; return counts of unfinished runs by new state."""
         later = queries.head(self.db).generation + 1 if generation is None else generation
-        declared = Restore(later, self.now_ms, "olga", "all voters are gone (their disks are here)")
+        declared = Restore(later, self.now_ms, "olga", "all voters are gone (their disks are here)", self.version)
         runs = restore(self.db, replace(declared, freeze=True) if freeze else declared)
         self.machine.clear_caches()
         return runs

@@ -203,13 +203,21 @@ class AsyncClient(BaseClient[SessionPool]):
         return await self._run(self._operations.cancel(run_id, key=key))
 
     async def rerun(
-        self, run_id: str, *, succeeded: bool = False, force: bool = False, key: str | None = None
+        self,
+        run_id: str,
+        *,
+        succeeded: bool = False,
+        force: bool = False,
+        run_timeout: Duration | None = None,
+        key: str | None = None,
     ) -> RunChange:
         """Start a finished run again under its idempotency key.
 
         See `Client.rerun`.
         """
-        return await self._run(self._operations.rerun(run_id, succeeded=succeeded, force=force, key=key))
+        return await self._run(
+            self._operations.rerun(run_id, succeeded=succeeded, force=force, run_timeout=run_timeout, key=key)
+        )
 
     async def rerun_many(
         self,
@@ -227,6 +235,7 @@ class AsyncClient(BaseClient[SessionPool]):
         succeeded: bool = False,
         force: bool = False,
         permanent: bool = False,
+        run_timeout: Duration | None = None,
         dry_run: bool = False,
         progress: Callable[[BulkResult], object] | None = None,
         key: str | None = None,
@@ -238,7 +247,9 @@ class AsyncClient(BaseClient[SessionPool]):
         filters = Filters(namespace, task, prefix, host, since, until, ended_since)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return await self._run(
-            self._operations.rerun_many(options, succeeded=succeeded, force=force, permanent=permanent)
+            self._operations.rerun_many(
+                options, succeeded=succeeded, force=force, permanent=permanent, run_timeout=run_timeout
+            )
         )
 
     async def cancel_many(

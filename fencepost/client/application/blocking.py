@@ -234,18 +234,29 @@ class Client(BaseClient[ConnectionPool]):
         """Cancel a run. A launched one is Cancelling until its worker reports, and may still succeed."""
         return self._run(self._operations.cancel(run_id, key=key))
 
-    def rerun(self, run_id: str, *, succeeded: bool = False, force: bool = False, key: str | None = None) -> RunChange:
+    def rerun(
+        self,
+        run_id: str,
+        *,
+        succeeded: bool = False,
+        force: bool = False,
+        run_timeout: Duration | None = None,
+        key: str | None = None,
+    ) -> RunChange:
         """Start a finished run again under its idempotency key.
 
         Args:
             run_id: for a one-off job, `job.status().run_id`.
             succeeded: rerun it even if its work reported success.
             force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
+            run_timeout: how long each later attempt may take, in place of the timeout that the run was created with.
 
         Raises:
             Conflict: the run is unfinished, Unknown or a webhook.
         """
-        return self._run(self._operations.rerun(run_id, succeeded=succeeded, force=force, key=key))
+        return self._run(
+            self._operations.rerun(run_id, succeeded=succeeded, force=force, run_timeout=run_timeout, key=key)
+        )
 
     def rerun_many(
         self,
@@ -263,6 +274,7 @@ class Client(BaseClient[ConnectionPool]):
         succeeded: bool = False,
         force: bool = False,
         permanent: bool = False,
+        run_timeout: Duration | None = None,
         dry_run: bool = False,
         progress: Callable[[BulkResult], object] | None = None,
         key: str | None = None,
@@ -283,7 +295,11 @@ class Client(BaseClient[ConnectionPool]):
         """
         filters = Filters(namespace, task, prefix, host, since, until, ended_since)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
-        return self._run(self._operations.rerun_many(options, succeeded=succeeded, force=force, permanent=permanent))
+        return self._run(
+            self._operations.rerun_many(
+                options, succeeded=succeeded, force=force, permanent=permanent, run_timeout=run_timeout
+            )
+        )
 
     def cancel_many(
         self,

@@ -43,7 +43,9 @@ class BulkOptions(NamedTuple):
     key: str | None
 
 
-def bulk_steps(retrier: Retrier, action: BulkAction, options: BulkOptions, **overrides: bool) -> Steps[BulkResult]:
+def bulk_steps(
+    retrier: Retrier, action: BulkAction, options: BulkOptions, timeout_ms: int | None = None, **overrides: bool
+) -> Steps[BulkResult]:
     """List a selection and change it in batches. Raises `NotDone` only if nothing was changed."""
     state = options.state
     query = options.filters.query() | {
@@ -59,7 +61,7 @@ def bulk_steps(retrier: Retrier, action: BulkAction, options: BulkOptions, **ove
     if options.dry_run:
         result.add(map(bulk.preview, matches))
         return result
-    for call in bulk.batches(selection, matches):
+    for call in bulk.batches(selection, matches, timeout_ms):
         try:
             result.add((yield from retrier.change(call, result.key, is_new=not options.key)).results)
         except NotDone as error:

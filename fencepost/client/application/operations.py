@@ -273,12 +273,25 @@ class Operations:
         return self.retrier.change(CANCEL_RUN.call(CancelBody(run_id)), key)
 
     def rerun(
-        self, run_id: str, *, succeeded: bool = False, force: bool = False, key: str | None = None
+        self,
+        run_id: str,
+        *,
+        succeeded: bool = False,
+        force: bool = False,
+        run_timeout: Duration | None = None,
+        key: str | None = None,
     ) -> Steps[RunMoved]:
-        return self.retrier.change(RERUN.call(RerunBody(run_id, succeeded=succeeded, force=force)), key)
+        timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
+        body = RerunBody(run_id, succeeded=succeeded, force=force, timeout_ms=timeout_ms)
+        return self.retrier.change(RERUN.call(body), key)
 
-    def rerun_many(self, options: BulkOptions, *, succeeded: bool, force: bool, permanent: bool) -> Steps[BulkResult]:
-        return bulk_steps(self.retrier, "rerun", options, succeeded=succeeded, force=force, permanent=permanent)
+    def rerun_many(
+        self, options: BulkOptions, *, succeeded: bool, force: bool, permanent: bool, run_timeout: Duration | None
+    ) -> Steps[BulkResult]:
+        timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
+        return bulk_steps(
+            self.retrier, "rerun", options, timeout_ms, succeeded=succeeded, force=force, permanent=permanent
+        )
 
     def cancel_many(self, options: BulkOptions) -> Steps[BulkResult]:
         return bulk_steps(self.retrier, "cancel", options)

@@ -5,7 +5,13 @@ from collections.abc import Mapping
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.records import IN_PROGRESS, parameter_assignments, permitted_attempts, schedule_of
+from fencepost.client.records import (
+    IN_PROGRESS,
+    describe_withdrawal,
+    parameter_assignments,
+    permitted_attempts,
+    schedule_of,
+)
 from fencepost.conditions import health
 from fencepost.console import output
 from fencepost.console.account import Fetched
@@ -44,6 +50,7 @@ async def run(ctx: PageContext) -> Mapping[str, object]:
     return {
         "fetched": fetched,
         "run": details,
+        "withdrawal": describe_withdrawal(details),
         "job": job,
         "steps": timeline(details, stalled),
         "parameters": parameter_assignments(details),

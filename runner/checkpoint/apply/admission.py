@@ -1,10 +1,12 @@
 """Applies claims, permits and fences through the attempt state machine."""
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
+from fencepost.runner.checkpoint.apply.recheck import withdraw_if_refused
 from fencepost.runner.checkpoint.apply.write_run import history_of, put_attempt, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, FenceOp
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -24,6 +26,7 @@ from fencepost.worker.protocol.frozen_target import target_digest
 from fencepost.worker.protocol.unset_fields import for_older_release
 
 NO_SUCH_RUN = "no_such_run"
+AWAITS_REPORT = "awaits_report"
 
 
 def binding_of(head: Head, run: Run, attempt: Attempt) -> Binding:
@@ -109,23 +112,38 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
 
 def _digest_for(commit: Commit, run: Run, op: ClaimOp) -> str:
     """Return the digest of the target that the claim's worker will get."""
-    target = queries.verified_target(commit.tables, run.digest) if op.without_unset else None
-    return target_digest(for_older_release(target)) if isinstance(target, TaskTarget) else run.digest
+    stored = queries.verified_target(commit.tables, run.digest) if op.without_unset or run.timeout_ms else None
+    if stored is None:
+        return run.digest
+    target = run.with_timeout(stored)
+    return target_digest(for_older_release(target) if op.without_unset and isinstance(target, TaskTarget) else target)
 
 
 def admit(commit: Commit, op: AdmitOp) -> OpResult:
     """Grant the one permit of an attempt, or deny it with a reason; a repeated reservation gets the same permit again.
 
-    A new permit takes the next fencing token and is audited.
+    A new permit takes the next fencing token and is audited. A rerun gets none while the polls contradict it.
     """
     admitted = decide_permit(commit, op)
     if isinstance(admitted, OpResult):
         return admitted
+    if op.earlier is not UNSET and (denial := _recheck_rerun(commit, op)) is not None:
+        return denial
     claimed = find_attempt(commit.cache.attempts(admitted.run_id), admitted.n)
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
     fact = None if commit.has(Feature.STORED_FACTS) else Fact("permitted", token=admitted.token)  # see `SELECT_EVENTS`
     put_attempt(commit, claimed, admitted, Cause(op.worker, "admit", fact=fact))  # the run stays Active
     return OpResult("granted", token=admitted.token)
+
+
+def _recheck_rerun(commit: Commit, op: AdmitOp) -> OpResult | None:
+    """Deny a permit until an earlier attempt is reported, or withdraw the rerun if that is running without an override."""
+    if op.earlier == "unreported":
+        return OpResult("denied", AWAITS_REPORT)  # its worker fences the attempt, and the run is claimed again
+    run_id = op.binding.run_id
+    withdraw_if_refused(commit, run_id, commit.cache.attempts(run_id), is_listed=True)
+    decided = decide_permit(commit, op)
+    return decided if isinstance(decided, OpResult) else None
 
 
 def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:

@@ -4,6 +4,7 @@ import dataclasses
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
@@ -15,9 +16,11 @@ from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
-from fencepost.runner.checkpoint.states.completion import may_be_complete
+from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
+from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE, may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail, reason_if_cancelled
-from fencepost.runner.checkpoint.states.occurrence import predates_restore
+from fencepost.runner.checkpoint.states.occurrence import RESTORED, predates_restore
+from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.schedule_spec import max_lateness_ms
@@ -36,13 +39,24 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     run, history = found
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
-    fact = Fact("rerun", "restored" if _is_from_backup(commit, run) else None, despite=op.despite)
+    is_stale = _is_from_backup(commit, run)
+    fact = Fact("rerun", RESTORED if is_stale else None, despite=op.despite, timeout_ms=op.timeout_ms or None)
     closes_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else MAX_TIMESTAMP_MS
     reopen = run_states.Reopen(closes_ms, skipped=commit.has(Feature.RERUN_SKIPPED))
+    is_restored = is_stale or any(each.generation < commit.head.generation for each in history.attempts)
+    if is_restored and commit.has(Feature.DUE_AFTER_REWIND):  # a rewind can date a run after its restore
+        reopen = replace(reopen, after=(commit.head.generation - 1) * PER_GENERATION)
+    if commit.has(Feature.RERUN_RECHECKS):
+        overrides = {HAS_SUCCEEDED: op.succeeded, STILL_ALIVE: op.despite is not None, RESTORED: is_stale}
+        run = replace(run, overrides=",".join(name for name, applies in overrides.items() if applies))
+    if op.timeout_ms is not UNSET:
+        run = replace(run, timeout_ms=op.timeout_ms)
     return reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
 
 
 def _is_from_backup(commit: Commit, run: Run) -> bool:
+    if commit.has(Feature.DUE_AFTER_REWIND):
+        return coverage.is_from_backup(commit.tables, commit.head, run)
     return commit.has(Feature.RERUN_CHECKS_RESTORE) and predates_restore(commit.head, run)
 
 
@@ -68,14 +82,14 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
         "uncertain": run.state in {RunState.UNKNOWN, RunState.CANCELLING},
         "not_ended": run.state in {RunState.PENDING, RunState.ACTIVE},
         "schedule_deleted": schedule.deleted_ms is not None,
-        "has_succeeded": succeeded and not op.succeeded,
-        "still_alive": (bool(alive) or op.heard is not None) and op.despite is None,
+        HAS_SUCCEEDED: succeeded and not op.succeeded,
+        STILL_ALIVE: (bool(alive) or op.heard is not None) and op.despite is None,
         Launch.POSSIBLE.value: is_stale and not (op.force or op.succeeded),
     }
     reason = next((reason for reason, applies in violations.items() if applies), None)
     if reason is not None:
         detail = {"run_id": op.run_id, "state": run.state.value}
-        liveness = liveness_detail(commit.version, op.heard, alive) if reason == "still_alive" else {}
+        liveness = liveness_detail(commit.version, op.heard, alive) if reason == STILL_ALIVE else {}
         return OpResult("refused", reason, detail=detail | liveness)
     return None
 
@@ -105,6 +119,8 @@ def reopen_run(
         return OpResult("refused", "illegal_move", detail={"run_id": run.run_id, "state": run.state.value})
     is_concurrent = run.is_delivery or (run.is_job and commit.has(Feature.CONCURRENT_JOB_RERUNS))
     reopened = replace(run, reopened_after=after.reopened_after, beside=is_concurrent, apart=is_concurrent)
+    if commit.has(Feature.DUE_AFTER_REWIND):
+        reopened = replace(reopened, not_before_ms=min(run.not_before_ms, commit.now_ms))
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
     if schedule.slot_run_id is None and not is_concurrent:

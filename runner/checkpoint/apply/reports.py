@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import endpoints
+from fencepost.runner.checkpoint.apply.recheck import withdraw_if_refused
 from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -103,6 +104,8 @@ def _apply_reports(
     found = run_with_history(commit, run_id)
     first = None if found is None else find_attempt(found[1].attempts, n)
     if found is None or first is None:
+        if found is not None and worker is not None:
+            _keep_report_of_lost_attempt(commit, *found, worker, reports[-1])
         return OpResult("no_such_run")
     (run, history), attempt = found, first
     if worker not in {None, attempt.worker} and attempt.worker and worker not in former_workers(attempt):
@@ -130,7 +133,23 @@ def _apply_reports(
         attempt = replace(attempt, rejected_by=rejected_by)
     if changed_by is not None:
         _store_reported(commit, run, history, attempt, changed_by, _audit_cause(commit, worker, changed_by))
+        if run.reopened_after:
+            withdraw_if_refused(commit, run_id, history.attempts)
     return _result_of(decision, before, attempt)
+
+
+def _keep_report_of_lost_attempt(
+    commit: Commit, run: Run, history: RunHistory, worker: str, report: AttemptReport
+) -> None:
+    """Keep a report on an attempt that a restore lost as evidence of the run's last attempt in the backup."""
+    restored = [each for each in history.attempts if each.generation < commit.head.generation]
+    if not commit.has(Feature.RESTORED_EVIDENCE) or run.is_delivery or not restored or not isinstance(report, Report):
+        return
+    facts = Facts(generation=commit.head.generation, worker=worker, version=commit.version)
+    kept = attempt_states.keep_report(restored[-1], report, facts, commit.now_ms)
+    if kept != restored[-1]:
+        put_attempt(commit, restored[-1], kept, _audit_cause(commit, worker, report))
+        withdraw_if_refused(commit, run.run_id, history.attempts)
 
 
 def _with_node(attempt: Attempt, report: AttemptReport, facts: Facts) -> Attempt:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import RewindClock
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
@@ -23,7 +24,7 @@ from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, is_reproducible
 from fencepost.runner.checkpoint.tables import coverage, time_jumps
 from fencepost.runner.checkpoint.tables.schedule_health import EXPECTED_MS
-from fencepost.runner.checkpoint.tables.schema import NOT_JOB
+from fencepost.runner.checkpoint.tables.schema import NOT_JOB, RUNS_AFTER
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import JOB_PREFIX, MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.schedule_spec import After, max_lateness_ms
@@ -54,13 +55,21 @@ _CLEAR_MISSED: Final = (
 _NEVER_PERMITTED: Final = "NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND (token IS NOT NULL OR ended_ms IS NULL))"
 _IS_TIMED_JOB: Final = f"(runs.schedule GLOB '{JOB_PREFIX}*' AND NOT {time_jumps.IS_RELATIVE})"
 """SQL: the run is a one-off job whose due time and deadline are right, whatever the clocks were."""
+# `:stay_due` is `Feature.DUE_AFTER_REWIND`. Without it, times decide what was due and what predates a restore.
+_STAYS_DUE: Final = (
+    "(:stay_due AND (overrides IS NOT NULL"
+    " OR EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND token IS NOT NULL)"
+    f" OR EXISTS (SELECT 1 FROM schedules WHERE schedules.schedule_id = runs.schedule_id AND {RUNS_AFTER} IS NOT NULL)))"
+)
+"""SQL: the run is a rerun, a retry or a dependant, so its occurrence's time is not what it waits for."""
 _WAITING_OCCURRENCES: Final = (
     f"SELECT run_id FROM runs WHERE state = 'Pending' AND schedule NOT GLOB '{JOB_PREFIX}*' AND scheduled_for_ms > :to"
-    f" AND {_NEVER_PERMITTED} ORDER BY run_id LIMIT :limit"
+    f" AND {_NEVER_PERMITTED} AND NOT {_STAYS_DUE} ORDER BY run_id LIMIT :limit"
 )
 _EXPIRED_JOBS: Final = (
     f"SELECT run_id FROM runs WHERE state = 'Skipped' AND closes_ms > :to AND {_IS_TIMED_JOB}"
-    f" AND created_ms > IFNULL(:restored, 0) AND {_NEVER_PERMITTED} ORDER BY run_id LIMIT :limit"
+    " AND IIF(:stay_due, revision > :restore_revision AND IFNULL(overrides, '') = '', created_ms > IFNULL(:restored, 0))"
+    f" AND {_NEVER_PERMITTED} ORDER BY run_id LIMIT :limit"
 )
 
 
@@ -82,7 +91,7 @@ _MOVE_BACK: Final = (
     f"UPDATE runs SET {_moved('not_before_ms')}, revision = :revision WHERE ended_ms IS NULL",
     (
         "UPDATE runs SET not_before_ms = MAX(not_before_ms, IFNULL(triggered_ms, scheduled_for_ms))"
-        f" WHERE ended_ms IS NULL AND {_IS_TIMED_JOB}"
+        f" WHERE ended_ms IS NULL AND {_IS_TIMED_JOB} AND NOT {_STAYS_DUE}"
     ),
     (
         f"UPDATE attempts SET {_capped('claimed_ms', 'admitted_ms', 'cancelling_ms', 'handed_ms')}, revision = :revision"
@@ -91,7 +100,9 @@ _MOVE_BACK: Final = (
     # A job from before a restore may have run since the backup, if an earlier rewind had moved it.
     (
         f"UPDATE schedules SET {_moved('job_due_ms', 'watermark_ms')}, job_delayed_ms = :to, revision = :revision"
-        " WHERE job_due_ms IS NOT NULL AND job_delayed_ms > MAX(:to, IFNULL(:restored, 0))"
+        " WHERE job_due_ms IS NOT NULL AND IIF(:stay_due,"
+        " IFNULL(job_delayed_ms, IIF(watermark_ms = created_ms, created_ms, 0)) > :to AND revision > :restore_revision,"
+        " job_delayed_ms > MAX(:to, IFNULL(:restored, 0)))"
     ),
     (
         f"UPDATE schedules SET {_capped('defined_ms', 'created_ms', 'retimed_ms', 'served_until_ms', 'paused_ms', 'held_ms')},"
@@ -121,6 +132,8 @@ def rewind(commit: Commit, op: RewindClock) -> OpResult:
     if op.to_ms is None or op.to_ms >= commit.now_ms:
         return OpResult("refused", "clock_not_behind")
     values = {"to": op.to_ms, "now": commit.now_ms, "restored": commit.head.restored_ms, "revision": commit.revision}
+    values["stay_due"] = commit.has(Feature.DUE_AFTER_REWIND)
+    values["restore_revision"] = coverage.restore_revision(commit.tables)
     cause = Cause(op.operation.principal, "rewind_clock")
     waiting, expired = (
         [run_id for (run_id,) in commit.tables.execute(query, values | {"limit": MAX_PER_STEP}).fetchall()]

@@ -109,7 +109,8 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, r
     not_before_ms = run.not_before_ms
     if status.state is _PENDING and run.state is not _PENDING:
         delay_ms = retry_delay_ms(run, history.attempts, requested)
-        not_before_ms = max(not_before_ms, commit.now_ms + delay_ms)
+        has_been_due = commit.has(Feature.DUE_AFTER_REWIND) and any(each.token for each in history.attempts)
+        not_before_ms = max(0 if has_been_due else not_before_ms, commit.now_ms + delay_ms)
     ended = run_states.is_finished_or_released(history, status)
     keeps_end_time = (run.state in run_states.TERMINAL) == (status.state in run_states.TERMINAL)
     after = replace(

@@ -1,5 +1,7 @@
 """Operations on attempts: claims and permits, workers' reports, and deadlines that passed."""
 
+from typing import Literal
+
 from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.worker.protocol import AnyReport, Binding
@@ -46,6 +48,8 @@ class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
     Attributes:
         pools: the credential's current pools, which may have changed since the claim; None for all.
         namespaces: likewise.
+        earlier: what recent polls show of an earlier attempt of a rerun, added by the owner: it is running, or its
+            worker has yet to report it.
     """
 
     worker: str
@@ -53,6 +57,7 @@ class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
     reservation: str
     pools: tuple[str, ...] | None = None
     namespaces: tuple[str, ...] | None = None
+    earlier: Literal["running", "unreported"] | UnsetType = UNSET
 
 
 class FenceOp(Struct, frozen=True, tag="fence"):

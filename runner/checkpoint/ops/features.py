@@ -145,6 +145,14 @@ class Feature(Enum):
     """A failure that `retry_on` excluded is recorded differently from a `PermanentError`."""
     CREATION_REVISIONS = 5
     """A run records the revision that created it."""
+    RERUN_RECHECKS = 5
+    """A rerun records its overrides, and is withdrawn if evidence that would have refused it arrives before its permit."""
+    RESTORED_EVIDENCE = 5
+    """Every worker's report counts for a restored run, also one on an attempt that the backup lacks."""
+    DUE_AFTER_REWIND = 5
+    """Reruns, retries, dependants and immediate jobs stay due after a rewind, and revisions show what predates a restore."""
+    RERUN_TIMEOUTS = 5
+    """A rerun can replace the timeout of its run."""
     UNSET_FIELDS = 5
     """A call marks the fields of its pydantic models that are unset."""
     DEPLOYMENTS = 5

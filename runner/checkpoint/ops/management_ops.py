@@ -176,6 +176,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
         despite: the reason for overriding a report that the job is alive.
         heard: a sign of life from recent polls, added by the owner.
         force: also if it may have been rerun between a backup and its restore.
+        timeout_ms: replaces the timeout of the run's later attempts.
     """
 
     operation: Operation
@@ -184,6 +185,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
     despite: str | None = None
     heard: str | None = None
     force: bool | UnsetType = UNSET
+    timeout_ms: int | UnsetType = UNSET
 
 
 class AcceptClock(Struct, frozen=True, tag="accept_clock"):

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import (
+    AdmitOp,
     AdoptOp,
     ClaimOp,
     FollowEdit,
@@ -79,6 +80,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Backfill, "shifted"): Feature.COVERAGE,
     (Backfill, "slices"): Feature.COVERAGE,
     (Rerun, "force"): Feature.RERUN_CHECKS_RESTORE,
+    (Rerun, "timeout_ms"): Feature.RERUN_TIMEOUTS,
+    (AdmitOp, "earlier"): Feature.RERUN_RECHECKS,
     (Materialise, "deferred"): Feature.DEFERRED_PLANS,
     RenderedNotification: Feature.STORED_FACTS,
     (ClaimOp, "notification"): Feature.STORED_FACTS,
@@ -116,6 +119,7 @@ EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, C
 _DISPENSABLE: Final[Mapping[type[Struct], str]] = {
     ReportOp: "rejected_by",
     ClaimOp: "host",
+    AdmitOp: "earlier",
     SubmitJob: "quota",
     ForgetOperations: "events",
 }

@@ -309,7 +309,7 @@ def _apply_transition(
     """
     denial = first_denial(rule.unless, attempt, command, facts, now_ms)
     if denial is not None and isinstance(command, REPORTS):
-        return _keep_report(attempt, command, facts, now_ms), Kept(denial)
+        return keep_report(attempt, command, facts, now_ms), Kept(denial)
     if denial is not None:
         return attempt, Denied(denial, attempt.state)
     moved = _with_effects(attempt, _next_state(rule, attempt, command, facts), command, now_ms)
@@ -320,7 +320,7 @@ def _apply_transition(
     return with_result(moved, command, facts.version), Moved()
 
 
-def _keep_report(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
+def keep_report(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
     """Return the attempt in the same state, with the report as evidence and, if it is trusted, its result."""
     if is_trusted(attempt, report, facts):
         attempt = with_result(attempt, report, facts.version)
@@ -348,7 +348,7 @@ def _decide_without_transition(
     """Return the attempt in the same state, with evidence added, a fixed answer, or a regrant unless denied."""
     match rule:
         case KeepAsEvidence():
-            return _keep_report(attempt, command, facts, now_ms), Kept()
+            return keep_report(attempt, command, facts, now_ms), Kept()
         case FixedDecision(decision):
             return attempt, decision
         case Regrant(unless):

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED, REFUSED, Command
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER
-from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, reason_if_cancelled, reports_of
+from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, reason_if_cancelled, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.checkpoint.states.stop_result import STOPPED_EARLY
 from fencepost.worker.protocol import (
@@ -27,6 +27,8 @@ from fencepost.worker.protocol import (
 )
 
 FAILED: Final = "failed"
+HAS_SUCCEEDED: Final = "has_succeeded"
+STILL_ALIVE: Final = "still_alive"
 _FAILURES: Final[dict[str | None, str]] = {NOT_STARTED: NOT_STARTED, REFUSED: NOT_STARTED, NO_ANSWER: "unknown"}
 """The result of a failure with each reason, unless that is `failed`."""
 
@@ -39,6 +41,12 @@ def may_be_complete(attempts: Iterable[Attempt]) -> bool:
     return any(
         reported_result(each) == SUCCEEDED or (each.result is None and each.reason == INTERRUPTED) for each in attempts
     )
+
+
+def objections(attempts: Sequence[Attempt]) -> list[str]:
+    """Return the refusals of a rerun that follow from what was reported on a run's attempts."""
+    raised = {HAS_SUCCEEDED: may_be_complete(attempts), STILL_ALIVE: any(each.last_word == ALIVE for each in attempts)}
+    return [reason for reason, applies in raised.items() if applies]
 
 
 def is_declared_permanent(run: Run, attempts: Sequence[Attempt]) -> bool:
@@ -63,7 +71,8 @@ def with_result(attempt: Attempt, report: Command, version: int) -> Attempt:
             pass
         case _:
             return attempt
-    if not Feature.REPORTED_RESULTS.is_in(version):
+    is_partial = attempt.reason == RESTORED or report.attempt != attempt.n  # a lost attempt may have followed it
+    if not Feature.REPORTED_RESULTS.is_in(version) or (is_partial and result != SUCCEEDED):
         return attempt
     return replace(attempt, result=SUCCEEDED if reported_result(attempt) == SUCCEEDED else result)
 

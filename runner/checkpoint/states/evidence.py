@@ -49,11 +49,14 @@ def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) 
     fact = attestation_fact(report) if isinstance(report, Attest) else report_fact(report)
     if isinstance(report, Report):
         same_ledger = (facts.worker, report.ledger) == (attempt.worker, attempt.ledger)
-        if is_trusted(attempt, report, facts):
-            attempt = with_reported_liveness(attempt, report)
         if not same_ledger or report.incarnation != attempt.incarnation:
             # The ledger's id is never shown, because it authenticates reports.
             fact = replace(fact, worker=facts.worker, incarnation=report.incarnation, same_ledger=same_ledger)
+        if attempt.generation < facts.generation and Feature.RESTORED_EVIDENCE.is_in(facts.version):
+            alive, other = isinstance(report, CannotTell) and report.alive, report.attempt != attempt.n
+            fact = replace(fact, alive=alive or None, attempt=report.attempt if other else None)
+        if is_trusted(attempt, report, facts) and not _is_alive_elsewhere(attempt, fact):
+            attempt = with_reported_liveness(attempt, report)
     if Feature.STORED_FACTS.is_in(facts.version):
         fields = msgspec.to_builtins(fact)
         message = fields.pop("message", "")[:MAX_EVIDENCE_CHARS] or None
@@ -67,13 +70,24 @@ def is_trusted(attempt: Attempt, report: Command, facts: Facts) -> bool:
     """Return whether a report counts as the status of the attempt's work, also where it changes no state.
 
     One from the attempt's own ledger does. A former holder's does too, unless it only says that it lost sight of the work.
+    Any worker may have run an attempt that a restore lost.
     """
     if not isinstance(report, Report):
         return False
+    if not attempt.worker or report.attempt != attempt.n:
+        return Feature.RESTORED_EVIDENCE.is_in(facts.version)
     if (facts.worker, report.ledger) == (attempt.worker, attempt.ledger):
         return True
     is_notable = not isinstance(report, CannotTell) or report.alive
     return is_notable and (facts.worker, report.ledger) in former_holders(attempt)
+
+
+def _is_alive_elsewhere(attempt: Attempt, report: Fact) -> bool:
+    """Return whether a restored attempt stands for another worker's or number's job that was last reported alive."""
+    if attempt.last_word != ALIVE:
+        return False
+    latest = {(each.worker, each.attempt): each.alive for each in reports_of(attempt) if each.code != "accepted"}
+    return any(alive for source, alive in latest.items() if source != (report.worker, report.attempt))
 
 
 def _append_line(evidence: str, line: str, time_separator: str) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Schedule, SkipRange
@@ -35,12 +36,14 @@ class Verdict(Struct, frozen=True):
     Attributes:
         record: its run, or the skip range that spans its time.
         forbidden: no backfill may run it, even with `--force`.
+        from_backup: as in `Evidence`.
     """
 
     launch: Launch
     reason: str
     record: Run | SkipRange | None = None
     forbidden: bool = False
+    from_backup: bool = False
 
 
 class Evidence(Struct, frozen=True):
@@ -53,6 +56,7 @@ class Evidence(Struct, frozen=True):
         shifted: a neighbouring record lies at a time that the current calendar does not yield.
         forgotten: a schedule of the same name was deleted after this time, and its row has been pruned.
         upstream_succeeded: whether the run that it depends on succeeded; None if it depends on none.
+        from_backup: its run's result comes from a backup, so that a later rerun may be missing.
     """
 
     record: Run | SkipRange | None = None
@@ -61,6 +65,7 @@ class Evidence(Struct, frozen=True):
     shifted: bool = False
     forgotten: bool = False
     upstream_succeeded: bool | None = None
+    from_backup: bool = False
 
 
 class Coverage(NamedTuple):
@@ -75,7 +80,10 @@ def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> 
     """Return whether a past occurrence never launched, may have launched or was declined, and why."""
     record = evidence.record
     if isinstance(record, Run):
-        return classify_run(head, record, evidence.attempts)
+        verdict = replace(classify_run(head, record, evidence.attempts), from_backup=evidence.from_backup)
+        # A rewind can leave a skip dated after its restore. Rows from before cluster version 5 keep their verdict.
+        is_doubtful = evidence.from_backup and verdict.launch is Launch.NEVER and record.created_revision is not None
+        return replace(verdict, launch=Launch.POSSIBLE, reason=RESTORED) if is_doubtful else verdict
     if record is not None and record.reason in DELIBERATE:
         return Verdict(Launch.DECLINED, record.reason, record, forbidden=True)
     reason = _may_have_run_reason(head, schedule, at_ms, evidence)
@@ -124,7 +132,7 @@ def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:
 
 
 def predates_restore(head: Head, run: Run) -> bool:
-    """Return whether a run's result comes from a backup, so that a later rerun may be missing from it."""
+    """Like `tables.coverage.is_from_backup`, but by times, which a rewind invalidates. Cluster versions 2 to 4 use it."""
     return run.ended_ms is not None and _is_before_restore(head, run.ended_ms)
 
 

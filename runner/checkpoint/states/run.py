@@ -49,7 +49,7 @@ class RunHistory(Struct, frozen=True, gc=False):
         releases: its schedule releases Unknown attempts.
         closes_ms: the start deadline; except for deliveries, it applies only until the first launch.
         cancelled: a cancel was committed.
-        given_up: why no further attempt may follow (`missed_window`, `superseded`, `overlap`), or None.
+        given_up: why no further attempt may follow (`missed_window`, `superseded`, `withdrawn`, `overlap`), or None.
         reopened_after: the attempts up to this launch number came before the last reopen.
         retried_codes: the exit codes after which it is tried again; None for any failure.
         strict_cancel: an attestation from before a rerun also rules out Cancelled. False under cluster version 1.
@@ -90,7 +90,9 @@ class Close(Struct, frozen=True, gc=False):
 
 
 class Displace(Struct, frozen=True, gc=False):
-    """A later occurrence supersedes it, or its schedule changed before it was due."""
+    """A later occurrence supersedes it, its schedule changed before it was due, or its rerun is withdrawn."""
+
+    why: str = SUPERSEDED
 
 
 class Restore(Struct, frozen=True, gc=False):
@@ -116,10 +118,12 @@ class Reopen(Struct, frozen=True, gc=False):
     Attributes:
         closes_ms: its new start deadline.
         skipped: a Skipped command may be reopened too.
+        after: its next attempt gets a higher number than this.
     """
 
     closes_ms: int
     skipped: bool = False
+    after: int = 0
 
 
 Command = Start | Settle | Cancel | Close | Displace | Restore | Reopen
@@ -255,9 +259,8 @@ def _apply_command(history: RunHistory, command: Command, previous_state: RunSta
             return _step_all_attempts(replace(history, cancelled=True), commands.Cancel(), now_ms)
         case Close():
             return replace(history, given_up=MISSED_WINDOW)
-        case Displace():
-            fence = commands.Fence(why=SUPERSEDED, worker=None)
-            return _step_all_attempts(replace(history, given_up=SUPERSEDED), fence, now_ms)
+        case Displace(why):
+            return _step_all_attempts(replace(history, given_up=why), commands.Fence(why=why, worker=None), now_ms)
         case Restore() | Reopen():
             return _restore(history, command, now_ms) if isinstance(command, Restore) else _reopen(history, command)
 
@@ -279,7 +282,7 @@ def _release_or_expire(history: RunHistory, previous_state: RunState, now_ms: in
 
 def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
     """Return the history reset for a rerun: not cancelled or expired, with a new deadline and retry budget."""
-    n = max(last_attempt_number(history.attempts), history.reopened_after)
+    n = max(last_attempt_number(history.attempts), history.reopened_after, command.after)
     return replace(history, cancelled=False, given_up=None, closes_ms=command.closes_ms, reopened_after=n)
 
 

@@ -13,17 +13,19 @@ from fencepost.models.common import Launch
 from fencepost.models.schedules import REPLAYABLE
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import occurrence
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, Evidence, Verdict
+from fencepost.runner.checkpoint.states.attempt import was_launched
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, RESTORED, Evidence, Verdict
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
-from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST
+from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST, RESTORES
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, At, ScheduleSpec
 from fencepost.worker.protocol.frozen_target import target_digest
 
 # The audit event of a deletion outlives the schedule's row, under every cluster version.
 _DELETED: Final = "SELECT 1 FROM events WHERE op = 'delete' AND why = ? AND at_ms >= ? AND at_ms < ? LIMIT 1"
+_RESTORE_REVISION: Final = f"SELECT IFNULL(MAX(revision), 0) FROM events INDEXED BY events_of_restores WHERE {RESTORES}"
 _TARGET_RUNS: Final = "runs INDEXED BY runs_of_target WHERE digest = :digest"
 _ANY_SAME_TARGET: Final = f"SELECT 1 FROM {_TARGET_RUNS} AND run_id >= :low AND run_id < :high LIMIT 1"
 _ID_PREFIX: Final = "printf('%08x-%04x', value >> 16, value & 0xffff)"
@@ -63,7 +65,7 @@ def classify(
     """
     record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
     if isinstance(record, Run):
-        evidence = Evidence(record, queries.attempts(db, record.run_id))
+        evidence = Evidence(record, queries.attempts(db, record.run_id), from_backup=is_from_backup(db, head, record))
     else:
         name, created_ms = (
             f"{schedule.spec.namespace}/{schedule.spec.name}",
@@ -77,6 +79,27 @@ def classify(
             upstream_succeeded=_upstream_succeeded(db, schedule, at_ms, record),
         )
     return occurrence.classify(head, schedule, at_ms, evidence)
+
+
+def restore_revision(db: sqlite3.Connection) -> int:
+    """Return the revision of the latest restore, or 0. Its audit event is never pruned."""
+    revision: int = db.execute(_RESTORE_REVISION).fetchone()[0]
+    return revision
+
+
+def is_from_backup(db: sqlite3.Connection, head: Head, run: Run) -> bool:
+    """Return whether a run's result comes from a backup, so that a later rerun may be missing from it.
+
+    A run returns to such a result if its forced rerun never launches.
+    """
+    if head.restored_ms is None or run.ended_ms is None:
+        return False
+    revision = restore_revision(db)
+    if run.revision <= revision if revision else occurrence.predates_restore(head, run):
+        return True
+    if RESTORED not in (run.overrides or "").split(","):
+        return False
+    return not any(each.n > run.reopened_after and was_launched(each) for each in queries.attempts(db, run.run_id))
 
 
 def upstream_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule | None:

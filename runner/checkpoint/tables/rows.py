@@ -105,7 +105,7 @@ RUNS: Final = TableWriter(
     key=("run_id",),
     mutable=(
         *("state", "reason", "not_before_ms", "closing_ms", "cancelled", "closed", "ended_ms", "revision"),
-        *("digest", "closes_ms", "reopened_after", "beside", "apart", "backlog"),
+        *("digest", "closes_ms", "reopened_after", "beside", "apart", "backlog", "overrides", "timeout_ms"),
     ),
     derived=("holds_slot",),
 )

@@ -188,7 +188,7 @@ def _explain_all(
         decided = _deciding_schedule(
             db, head, chain, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced
         )
-        rows.append((form, None) if decided is None else with_verdict(form, head, *decided))
+        rows.append((form, None) if decided is None else with_verdict(form, *decided))
     return with_backfill_commands(rows)
 
 

@@ -13,8 +13,8 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED
 from fencepost.runner.checkpoint.states.completion import FAILED, reported_result
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, reason_if_cancelled, reports_of
-from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.coverage import is_from_backup
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 
 Form = TypeVar("Form", RunForm, ShowForm, JobForm)
@@ -30,7 +30,7 @@ def with_cancelled_work(form: Form, db: sqlite3.Connection, run: Run) -> Form:
     if run.state is RunState.QUIESCED:
         return replace(form, reported_result=_result_of_run(launched))
     started: bool | None = any(map(_has_started, launched))
-    if not started and (launched or may_have_been_delivered(db, run) or predates_restore(queries.head(db), run)):
+    if not started and (launched or may_have_been_delivered(db, run) or is_from_backup(db, queries.head(db), run)):
         started = None
     return replace(form, started=started, reported_result=_result_of_run(launched))
 

@@ -57,6 +57,8 @@ _WHY: Final = {
     "schedule:pause_expired": "{namespace}/{name}, pause expired",
     "skipped": "{reason} {namespace}/{name} {scheduled_for}[ to {until}][, {count} in all]",
     "superseded": "cancel_previous: [triggered with key {key}][run {run_id} succeeded][{scheduled_for} fell due]",
+    "withdrawn:has_succeeded": "the work of an earlier attempt reported success",
+    "withdrawn:still_alive": "an earlier attempt was still running",
     "worker": "{worker}",
 }
 _EVIDENCE: Final = {
@@ -73,6 +75,7 @@ _EVIDENCE: Final = {
     "lost": "[{message}]",
     "pools": "{limits:, }",
     "quiet:interrupted": "ended {ended_at}[; {message}]",
+    "rerun": "[timeout set to {timeout_ms} ms]",
     "stopped": "[exit code {exit_code}, ]ended {ended_at}[; {message}]",
     "stopped:not_consumed": "permit never consumed[; {message}]",
 }
@@ -127,6 +130,8 @@ def describe_report(report: Fact) -> Fact:
         text = "the worker reported the job's status"
     if (report.code, report.reason) == ("quiet", "interrupted"):
         text = "the worker reported that the job was interrupted and has stopped"
+    if report.attempt is not None and report.run_id is None:
+        text += f" in attempt {report.attempt}, which the backup lacks"
     if report.same_ledger is not None:
         text += f" (from {report.worker}/{report.incarnation}{'' if report.same_ledger else ', with another ledger'})"
     return replace(_without_prefix(_with_poll_message(report)), text=text)

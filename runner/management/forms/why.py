@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from fencepost.models.common import Launch
 from fencepost.models.schedules import BlockedForm, ExplainedForm, WhyForm
 from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
-from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import (
     BEFORE_CREATION,
     DELIBERATE,
@@ -21,7 +21,6 @@ from fencepost.runner.checkpoint.states.occurrence import (
     RESTORED,
     Verdict,
     coverage_of,
-    predates_restore,
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import format_timestamp
@@ -122,7 +121,7 @@ def explain_unplanned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm
     )
 
 
-def with_verdict(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tuple[WhyForm, str | None]:
+def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyForm, str | None]:
     """Add to an explanation whether the occurrence launched. "May have run" replaces any claim that it did not.
 
     Args:
@@ -139,7 +138,7 @@ def with_verdict(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> 
             return replace(form, says=f"it predates this definition, but {message}"), None
         return replace(form, what=verdict.reason, says=message), None
     if isinstance(record, Run) and record.state is not RunState.SKIPPED:
-        if record.state is not RunState.SUCCEEDED and predates_restore(head, record):
+        if record.state is not RunState.SUCCEEDED and verdict.from_backup:
             form = replace(
                 form, says=f"it may have run again before the cluster was restored; in the backup {form.says}"
             )

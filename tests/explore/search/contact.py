@@ -98,7 +98,10 @@ def sign_of_life(world: World, s: State, run_id: str, n: int | None) -> str | No
             held = [each for _, each, _ in listed(world, s, i)]
             record_poll(known, s, i, held, TIMING.contact_s)
     doubtful = [each for each in attempts if each.n == n or (n is None and each.state is AttemptState.QUIESCED)]
-    return liveness.why_any_may_be_running(known, doubtful, TIMING.contact_s, TIMING)
+    lost = liveness.why_lost_attempt_may_be_running(
+        known, world.view(s).head, run_id, attempts, TIMING.contact_s, TIMING
+    )
+    return lost or liveness.why_any_may_be_running(known, doubtful, TIMING.contact_s, TIMING)
 
 
 def last_contact(s: State, who: Incarnation) -> str | None:

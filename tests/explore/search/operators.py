@@ -108,10 +108,10 @@ def _attestation_violation(world: World, s: State, stated: list[int], *, whole: 
     """
     for at in stated:
         attempt, task = world.attempt(s, at), s.tasks[at]
-        i = incarnation_index(s, attempt.incarnation)
-        reported_alive = (
-            i in s.in_contact and s.lives[i].alive and (whole or is_handled_by(world.ledgers, task, s.lives[i]))
-        )
+        # A restore's placeholder has no incarnation, so any connected one may be running it.
+        holders = [incarnation_index(s, attempt.incarnation)] if attempt.incarnation else s.in_contact
+        connected = [s.lives[i] for i in holders if i != NOBODY and i in s.in_contact and s.lives[i].alive]
+        reported_alive = any(whole or is_handled_by(world.ledgers, task, who) for who in connected)
         work: promises.Work = "alive" if whole or task.engine == "a" else "none"
         for found in promises.check_attestation(work, reported_alive=reported_alive, insists=False):
             return found

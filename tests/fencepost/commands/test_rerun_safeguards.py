@@ -6,12 +6,14 @@ import msgspec
 import pytest
 
 from fencepost.client import api, bulk
+from fencepost.errors import InputError
 from fencepost.models.bulk import MatchesForm
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.worker.protocol import Interruption, Quiet
+from fencepost.worker.protocol import Finish, Interruption, Quiet
 from tests.fencepost.commands.test_bulk import Shop
+from tests.fencepost.console.test_bulk_actions import hidden_fields, submit
 from tests.support.console import console
 from tests.support.management import decoded
 
@@ -112,3 +114,43 @@ def test_only_the_latest_failure_decides_whether_it_is_permanent(shop):
     shop.run(run_id, reason="raised", permanent=True)
     assert "--permanent" in shop.cli("rerun --namespace shop")
     assert shop.ids("Failed") == ["a"]
+
+
+def test_show_and_the_console_explain_a_withdrawn_rerun(shop):
+    run_id = interrupt(shop, "shop/a", "unknown")
+    shop.cli(f"rerun {run_id}")
+    late = Finish(run_id=run_id, attempt=1, incarnation="a4", ledger="l1", succeeded=True, ended_ms=1)
+    shop.live.commit(ReportOp("w1", late))
+
+    async def page():
+        async with console((shop.owner, shop.follower)) as site:
+            await site.sign_in()
+            return await site.get(f"runs/{run_id}")
+
+    for text in (shop.cli(f"show {run_id}"), asyncio.run(page())):
+        assert "Its rerun was withdrawn: the work of an earlier attempt reported success." in text
+    shop.cli(f"rerun {run_id} --succeeded")
+    assert "Its rerun was withdrawn" not in shop.cli(f"show {run_id}")
+
+
+def test_every_form_of_rerun_sets_a_timeout(shop):
+    runs = [shop.run(shop.submit(f"{namespace}/a")) for namespace in ("one", "many", "web-one", "web-many")]
+    shop.cli(f"rerun {runs[0]} --run-timeout 1m")
+    shop.cli("rerun --namespace many --run-timeout 1m")
+
+    async def confirm(action, query):
+        async with console((shop.owner, shop.follower)) as site:
+            await site.sign_in()
+            dialog = await site.get(f"act/{action}?{query}")
+            assert 'name="run_timeout"' in dialog
+            await submit(site, action, **hidden_fields(dialog), because="slow", run_timeout="1m")
+
+    asyncio.run(confirm("rerun", f"run_id={runs[2]}"))
+    asyncio.run(confirm("rerun-all", "namespace=web-many"))
+    assert [queries.run(shop.owner.db, each).timeout_ms for each in runs] == [60_000] * 4
+
+
+@pytest.mark.parametrize("text", ["soon", "0s", "30d"])
+def test_an_invalid_timeout_is_refused(shop, text):
+    with pytest.raises(InputError, match="--run-timeout"):
+        shop.cli(f"rerun --namespace shop --run-timeout {text}")

@@ -184,3 +184,19 @@ def test_a_job_or_schedule_replaces_the_retry_on_of_its_task(client, declared, o
     client.put_schedule("shop/work", task="work", retry_on=override, cron="30 0 * * *")
     client.advance(3600)
     assert len(calls) == 2 * count
+
+
+@pytest.mark.parametrize("in_bulk", [False, True])
+def test_a_rerun_replaces_the_timeout_of_its_task(client, in_bulk):
+    allowed = []
+
+    @fencepost.task("work", timeout=1)
+    def work(run):
+        allowed.append((run.deadline - run.instant).total_seconds())
+        raise TimeoutError
+
+    job = client.submit("work", **JOB)
+    run_id = job.wait().run_id
+    client.rerun_many(namespace="shop", run_timeout=60) if in_bulk else client.rerun(run_id, run_timeout=60)
+    job.wait()
+    assert allowed == [1, 60]

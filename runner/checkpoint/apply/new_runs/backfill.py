@@ -12,7 +12,12 @@ from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run, redefine_run
+from fencepost.runner.checkpoint.apply.new_runs.new_run import (
+    NewRunPlacement,
+    planned_run,
+    redefine_run,
+    start_at_once_ms,
+)
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE, RUNS_AFTER
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
@@ -152,6 +157,7 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
         holds_slot=current is not None and current.slot_run_id is None and not is_webhook,
         beside=is_webhook,
         apart=is_webhook,
+        start_ms=start_at_once_ms(commit, at_ms),
         counts_from_ms=commit.now_ms,
         backlog=backlog,
     )

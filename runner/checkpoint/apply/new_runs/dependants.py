@@ -4,7 +4,7 @@ from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs.backfill import enqueue_past_run
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run, start_at_once_ms
 from fencepost.runner.checkpoint.apply.overlap import Displaced, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.records import BACKFILLED, Run, RunState, Schedule
@@ -97,6 +97,7 @@ def _create_or_skip_run(
         holds_slot=decision.holds_slot,
         beside=decision.beside,
         apart=decision.apart,
+        start_ms=start_at_once_ms(commit, at_ms),
         counts_from_ms=commit.now_ms,
         backlog=decision.backlog,
     )

@@ -50,6 +50,11 @@ def planned_run(commit: Commit, schedule: Schedule, at_ms: int, placement: NewRu
     return _build_run(commit, schedule, format_timestamp(at_ms), at_ms, placement, scheduled_for_ms=at_ms)
 
 
+def start_at_once_ms(commit: Commit, at_ms: int) -> int:
+    """Return the start of a run that is due now, although a rewind may have left its occurrence in the future."""
+    return min(at_ms, commit.now_ms) if commit.has(Feature.DUE_AFTER_REWIND) else at_ms
+
+
 def manual_run(commit: Commit, schedule: Schedule, trigger_id: str, placement: NewRunPlacement) -> Run:
     """Build a manually triggered run, without storing it. It never replaces a scheduled occurrence."""
     return _build_run(commit, schedule, manual_occurrence(trigger_id), commit.now_ms, placement, trigger_id=trigger_id)

@@ -60,6 +60,7 @@ def _is_ready(commit: Commit, run: Run) -> bool:
     return (
         run.state is _PENDING
         and not cache.attempts(run.run_id)
+        and run.timeout_ms is None
         and not run.is_delivery
         and not run.is_notification
         and run.not_before_ms <= commit.now_ms < run.closes_ms
@@ -83,7 +84,7 @@ def _may_claim(commit: Commit, run: Run, op: ClaimOp) -> bool:
 def admit(commit: Commit, op: AdmitOp) -> OpResult | None:
     """Store a new permit. The general path's `decide_permit` decides whether there is one."""
     admitted = decide_permit(commit, op)
-    if isinstance(admitted, OpResult):
+    if isinstance(admitted, OpResult) or op.earlier is not UNSET:
         return None
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
     commit.cache.put_attempt(replace(admitted, revision=commit.revision))

@@ -70,7 +70,8 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
 @router.post(RERUN_BATCH)
 def post_rerun_batch(request: Request) -> ParsedRequest:
     body = body_without_query(request, RerunBatchBody)
-    ops = [Rerun(UNSENT, run_id, body.succeeded, force=body.force or UNSET) for run_id in body.run_ids]
+    rerun = partial(Rerun, succeeded=body.succeeded, force=body.force or UNSET, timeout_ms=body.timeout_ms or UNSET)
+    ops = [rerun(UNSENT, run_id) for run_id in body.run_ids]
     return OwnerRequest(partial(submit_batch, request=request, items=ops, permanent=body.permanent), is_change=True)
 
 

@@ -39,9 +39,9 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries, slot_queue
+from fencepost.runner.checkpoint.tables.coverage import is_from_backup
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 from fencepost.runner.checkpoint.tables.history import count_buckets
@@ -143,7 +143,12 @@ def post_rerun(request: Request) -> ParsedRequest:
     check_statement(body)
     return Change(
         lambda operation, _: Rerun(
-            operation, body.run_id, body.succeeded, body.despite_evidence, force=body.force or UNSET
+            operation,
+            body.run_id,
+            body.succeeded,
+            body.despite_evidence,
+            force=body.force or UNSET,
+            timeout_ms=body.timeout_ms or UNSET,
         )
     )
 
@@ -232,7 +237,7 @@ def show_run(
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose, version), zones[run.schedule_id])
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
-    return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
+    return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form
 
 
 def _read_waiting_reason(

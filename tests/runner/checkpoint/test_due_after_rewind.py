@@ -1,0 +1,124 @@
+"""Work that is due stays due after a rewind, and nothing that a rewind left in the future counts as new."""
+
+import pytest
+
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.job_ops import StartJobs, SubmitJob
+from fencepost.runner.checkpoint.ops.management_ops import Rerun, RewindClock, SetFrozen
+from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables.selection import Selection, matching_run_ids
+from fencepost.runner.ids import job_name
+from fencepost.runner.schedule_spec import After, At, Retry
+from fencepost.worker.protocol import TaskTarget
+from tests.support.checkpoint import CLUSTER, HOUR_MS, OTHER_SCHEDULE, owned_checkpoint, spec
+
+RIGHT_MS, WRONG_MS = HOUR_MS, 49 * HOUR_MS
+
+
+def rewind(driver):
+    driver.now_ms = RIGHT_MS
+    while not driver.do(RewindClock(driver.operation(), RIGHT_MS)).detail["finished"]:
+        pass
+
+
+def rerun(driver, run_id, **overrides):
+    return driver.do(Rerun(driver.operation(), run_id, **overrides))
+
+
+def submit(driver, *, delay_ms):
+    """Submit a job at the wrong time, or for that time, and return its run's ID."""
+    driver.now_ms = WRONG_MS
+    job = spec(job_name("a"), trigger=At((WRONG_MS - 1,)), target=TaskTarget("pay"), retry=Retry(attempts=2))
+    assert driver.do(SubmitJob(driver.operation(), job, delay_ms, bounded=False)).kind == "done"
+    driver.do(StartJobs((OTHER_SCHEDULE,)))
+    return jobs.by_name(driver.db, "demo", job.name).run_id(CLUSTER)
+
+
+def waits_ms(driver, run_id):
+    run = driver.run(run_id)
+    assert run.state.value == "Pending"
+    return max(run.not_before_ms - driver.now_ms, 0)
+
+
+@pytest.mark.parametrize("was_launched", [False, True])
+@pytest.mark.parametrize("is_queued_first", [False, True])
+def test_a_rerun_of_an_early_run_is_due(was_launched, is_queued_first):
+    driver = owned_checkpoint()
+    run_id = driver.admitted(WRONG_MS) if was_launched else driver.create_run(WRONG_MS)
+    driver.finish(run_id, succeeded=False) if was_launched else driver.cancel(run_id)
+    steps = [lambda: rewind(driver), lambda: rerun(driver, run_id)]
+    for step in reversed(steps) if is_queued_first else steps:
+        step()
+    assert driver.claimable() == [run_id]
+
+
+@pytest.mark.parametrize("ends_first", [False, True])
+def test_the_dependant_of_an_early_run_is_due(ends_first):
+    driver = owned_checkpoint(spec(), spec("then", trigger=After("tick")))
+    run_id = driver.admitted(WRONG_MS)
+    steps = [lambda: rewind(driver), lambda: driver.finish(run_id)]
+    for step in reversed(steps) if ends_first else steps:
+        step()
+    assert [driver.run(each).schedule for each in driver.claimable()] == ["then"]
+
+
+@pytest.mark.parametrize("fails_first", [False, True])
+def test_the_retry_of_a_job_that_ran_early_waits_only_for_its_backoff(fails_first):
+    driver = owned_checkpoint()
+    run_id = submit(driver, delay_ms=None)
+    driver.claim(run_id)
+    driver.admit(run_id)
+    steps = [lambda: rewind(driver), lambda: driver.finish(run_id, succeeded=False)]
+    for step in reversed(steps) if fails_first else steps:
+        step()
+    assert waits_ms(driver, run_id) == driver.run(run_id).backoff_ms
+
+
+def test_the_retry_of_a_released_run_waits_only_for_its_backoff():
+    driver = owned_checkpoint(spec(on_unknown="release", retry=Retry(attempts=2)))
+    run_id = driver.admitted(WRONG_MS)
+    driver.lose(run_id)
+    rewind(driver)
+    driver.finish(run_id, succeeded=False)
+    assert waits_ms(driver, run_id) == driver.run(run_id).backoff_ms
+
+
+def test_a_job_for_a_fixed_time_that_has_not_run_waits_for_it():
+    driver = owned_checkpoint()
+    run_id = submit(driver, delay_ms=None)
+    rewind(driver)
+    assert waits_ms(driver, run_id) == WRONG_MS - 1 - RIGHT_MS
+
+
+@pytest.mark.parametrize("submitted_under", [4, VERSION])
+def test_an_immediate_job_that_a_freeze_held_is_due(submitted_under):
+    driver = owned_checkpoint()
+    driver.version = submitted_under
+    driver.do(SetFrozen(driver.operation(), frozen=True))
+    run_id = submit(driver, delay_ms=0)
+    driver.version = VERSION
+    rewind(driver)
+    driver.do(SetFrozen(driver.operation(), frozen=False))
+    driver.do(StartJobs((OTHER_SCHEDULE,)))
+    assert waits_ms(driver, run_id) == 0
+
+
+def test_an_early_result_in_a_backup_needs_force_and_gets_an_unused_attempt_number():
+    driver = owned_checkpoint()
+    run_id = driver.admitted(WRONG_MS)
+    driver.finish(run_id, succeeded=False)
+    rewind(driver)
+    driver.restore()
+    assert rerun(driver, run_id).reason == "may_have_run"
+    rerun(driver, run_id, force=True)
+    assert [driver.claim(run_id, n).kind for n in (2, 1_000_001)] == ["denied", "claimed"]
+
+
+def test_a_selection_takes_what_existed_at_its_revision_whatever_its_date():
+    driver = owned_checkpoint(spec(overlap="allow"))
+    early = driver.admitted(WRONG_MS)
+    rewind(driver)
+    as_of = Selection(created_by=(queries.head(driver.db).revision, RIGHT_MS + 1_000))
+    later = driver.create_run(RIGHT_MS + 1_000)
+    driver.lose(early)
+    assert matching_run_ids(driver.db, as_of, [early, later]) == {early}
