@@ -4058,6 +4058,14 @@ components:
             $ref: '#/components/schemas/CalendarBody'
           maxItems: 100
           default: []
+        checked_tasks:
+          description: tasks whose arguments the caller has checked against the code that it is deploying. If the
+            connected workers reject them, that is a warning instead of a refusal.
+          type: array
+          items:
+            type: string
+            pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+          maxItems: 1000
     AttemptForm:
       description: Summary of an attempt.
       type: object

@@ -54,8 +54,9 @@ def validate_files(arguments: Namespace) -> Exit:
     report = validate(body, time.time_ns() // 1_000_000)
     if arguments.tasks:
         from fencepost.process.code_checks import code_warnings
+        from fencepost.process.definitions import compare_second_import
 
-        report.warnings.extend(code_warnings(body))
+        report.warnings.extend([*code_warnings(body), *compare_second_import(arguments.tasks)])
     write_stdout(format_report(report, json=arguments.json))
     for warning in report.warnings:
         warn(f"warning: {warning}")

@@ -240,6 +240,8 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         calendars: date lists, copied into the schedules that exclude them; reapply a schedule to update its copy.
+        checked_tasks: tasks whose arguments the caller has checked against the code that it is deploying. If the
+            connected workers reject them, that is a warning instead of a refusal.
     """
 
     pools: Annotated[tuple[PoolBody, ...], Meta(max_length=MAX_POOLS)] = ()
@@ -247,6 +249,7 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
     endpoints: Annotated[tuple[EndpointBody, ...], Meta(max_length=MAX_ENDPOINTS)] = ()
     notify: Annotated[tuple[NotifyBody, ...], Meta(max_length=MAX_RULES)] = ()
     calendars: Annotated[tuple[CalendarBody, ...], Meta(max_length=MAX_CALENDARS)] = ()
+    checked_tasks: Annotated[tuple[Name, ...], Meta(max_length=MAX_SCHEDULES)] | UnsetType = UNSET
 
 
 class PreviewForm(Struct, frozen=True, kw_only=True):

@@ -3,19 +3,22 @@
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
-from contextlib import redirect_stdout
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import redirect_stdout, suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.errors import InputError, InputErrors
 from fencepost.models.definitions import ApplyBody
+from fencepost.process.code_checks import checked_tasks, unstable_declarations
 from fencepost.process.source_files import imported_folders
 from fencepost.process.task_modules import discover_tasks
 from fencepost.schedules.schedule_set import load_schedule_files
+from fencepost.worker.engine.signature import Signature
 from fencepost.worker.errors import Unfit
 
 IMPORT_TIMEOUT_S: Final = 120
@@ -28,6 +31,7 @@ class _Loaded(msgspec.Struct):
     errors: list[str] = []
     folders: list[str] = []
     declared: int = 0
+    tables: list[dict[str, Any]] = []
 
 
 def load_definitions(files: Sequence[Path], modules: Sequence[str], *, allow_empty: bool = False) -> ApplyBody:
@@ -36,17 +40,31 @@ def load_definitions(files: Sequence[Path], modules: Sequence[str], *, allow_emp
     Raises:
         InputError: a module, task or definition is invalid, or there are no definitions.
     """
-    _import_tasks(modules)
+    tasks = _import_tasks(modules)
     declared = declared_entries()
     if not (declared or files or allow_empty):
         raise InputError("no schedules are declared; call fencepost.schedule(...) at the top level of a task module")
-    return load_schedule_files(files, declared, allow_empty=allow_empty)
+    body = load_schedule_files(files, declared, allow_empty=allow_empty)
+    return msgspec.structs.replace(body, checked_tasks=checked_tasks(body, tasks) or msgspec.UNSET)
 
 
-def _import_tasks(modules: Sequence[str]) -> None:
+def compare_second_import(modules: Sequence[str]) -> list[str]:
+    """Import the modules again in a new process, and return warnings about the declarations that then differ."""
+    if not (declared := declared_entries()):
+        return []
+    time.sleep(1)  # a time that is cut to whole seconds differs too
+    loaded = _ask_new_process(
+        None, modules, allow_empty=True, env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    )
+    if loaded.errors:
+        return [f"the declarations were not compared with a second import: {loaded.errors[0]}"]
+    return list(unstable_declarations(declared, loaded.tables))
+
+
+def _import_tasks(modules: Sequence[str]) -> Mapping[str, Signature]:
     try:
         with redirect_stdout(sys.stderr):  # the command's own output may be JSON
-            discover_tasks(modules)
+            return discover_tasks(modules)
     except Unfit as error:
         raise InputError(str(error)) from error
 
@@ -79,11 +97,15 @@ def try_import(modules: Sequence[str]) -> tuple[list[str], list[str]]:
     return loaded.errors, loaded.folders
 
 
-def _ask_new_process(files: list[str] | None, modules: Sequence[str], *, allow_empty: bool) -> _Loaded:
-    """Run `_main`. If `files` is None, it loads no definitions."""
+def _ask_new_process(
+    files: list[str] | None, modules: Sequence[str], *, allow_empty: bool, env: Mapping[str, str] | None = None
+) -> _Loaded:
+    """Run `_main`. If `files` is None, it only lists the declarations, without checking them."""
     argv, request = [sys.executable, "-m", __name__], msgspec.json.encode([files, modules, allow_empty])
     try:
-        done = subprocess.run(argv, input=request, capture_output=True, check=False, timeout=IMPORT_TIMEOUT_S)  # noqa: S603 - this module
+        done = subprocess.run(  # noqa: S603 - this module
+            argv, input=request, env=env, capture_output=True, check=False, timeout=IMPORT_TIMEOUT_S
+        )
         return msgspec.json.decode(done.stdout, type=_Loaded)
     except subprocess.TimeoutExpired:
         reason = f"the import has not finished after {IMPORT_TIMEOUT_S} s"
@@ -101,6 +123,8 @@ def _main() -> None:
         try:
             if files is None:
                 _import_tasks(modules)
+                with suppress(InputError):
+                    loaded.tables = [table for _, _, table in declared_entries()]
             else:
                 loaded.body = load_definitions([*map(Path, files)], modules, allow_empty=allow_empty)
                 loaded.declared = len(declared_entries())

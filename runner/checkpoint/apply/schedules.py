@@ -340,9 +340,8 @@ def _check_edit(commit: Commit, edit: Edit, ids: Container[str]) -> str | None:
         return "other_kind"
     if stored is None and edit.spec.schedule_id in ids:
         return "schedule_id_taken"
-    return (
-        first_watermark.AT_HAS_PASSED if first_watermark.all_times_passed(edit.spec, edit.stored, commit.head) else None
-    )
+    has_passed = first_watermark.all_times_passed(edit.spec, edit.stored, commit.head, commit.version)
+    return first_watermark.AT_HAS_PASSED if has_passed else None
 
 
 def _is_within_limits(spec: ScheduleSpec) -> bool:

@@ -161,3 +161,5 @@ class Feature(Enum):
     """An attempt that raised `RetryLater` does not lengthen the backoff of later failures."""
     STRANDED_RUNS_FOLLOW = 5
     """A run that never had a permit and fits no worker takes its schedule's edited definition."""
+    ENDED_EDITS = 5
+    """An edit that only removes past times from `at` is accepted."""

@@ -31,6 +31,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.apply_ownership import ownership_warnings, with_ownership
 from fencepost.runner.management.api.apply_preview import preview
 from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.api.ended_schedules import stays_ended
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import TITLES, refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DiagnoseTarget, NewId, Read, Steps
@@ -127,7 +128,8 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
 
     def start(_: sqlite3.Connection, fleet: Fleet, commit: Commit) -> Steps[Read]:
         matched, rows, warnings = _match(commit, op)
-        return _then(_slice_read(matched, rows, 0, [*_check_calls(body, fleet, base64_args), *warnings], finish))
+        warnings = [*_check_calls(body, fleet, base64_args), *warnings]
+        return _then(_slice_read(matched, rows, frozenset(body.checked_tasks or ()), 0, warnings, finish))
 
     return Read(start, needs_fleet=True, needs_commit=True)
 
@@ -206,7 +208,7 @@ def _repeat_warnings(
 ) -> Steps[Change | Read]:
     """Collect the warnings of `SLICE` schedules that an earlier try applied, and lead to the next slice."""
     pairs = [(each, queries.schedule_named(db, each.namespace, each.name)) for each in specs[:SLICE]]
-    found = [*warnings, *_check_targets(pairs, diagnose, may_refuse=False)]
+    found = [*warnings, *_check_targets(pairs, diagnose, lambda *_: False)]
     found += [each for each in calendar_warnings(specs[:SLICE], queries.head(db).now_ms) if each not in warnings]
     for spec, row in pairs:
         if row is not None and (spec.namespace, spec.name) in edited and _is_unchanged(spec, row):
@@ -270,6 +272,7 @@ def _check_slice(
     db: sqlite3.Connection,
     op: Apply,
     rows: Rows,
+    checked: Container[str],
     start: int,
     warnings: Sequence[str],
     finish: Callable[[Apply, list[str]], Change | Read],
@@ -282,7 +285,7 @@ def _check_slice(
     """
     specs, head = op.schedules[start : start + SLICE], queries.head(db)
     pairs = [(each, rows.get(each.full_name)) for each in specs]
-    found = [*warnings, *_check_targets(pairs, diagnose, may_refuse=True)]
+    found = [*warnings, *_check_targets(pairs, diagnose, partial(_must_fit_workers, checked, head))]
     found += [each for each in calendar_warnings(specs, head.now_ms) if each not in warnings]
     if not (op.force or commit.has(Feature.ONE_SHOT_RUNS_ONCE)) and any(
         check_repeated_one_shot(db, commit.head, *each, bounded=op.bounded) for each in pairs
@@ -291,19 +294,24 @@ def _check_slice(
 
     def steps() -> Steps[Change | Read]:
         for spec, row in pairs:
-            _require_future_run(spec, row, head)
+            found.extend(_require_future_run(spec, row, head))
             found.extend(_past_warnings(spec, row, first_watermark.new_past_times(spec, row, commit.head)))
             yield
-        rest = _slice_read(op, rows, start + SLICE, found, finish)
+        rest = _slice_read(op, rows, checked, start + SLICE, found, finish)
         return rest if op.schedules[start + SLICE :] else finish(op, found)
 
     return steps()
 
 
 def _slice_read(
-    op: Apply, rows: Rows, start: int, warnings: Sequence[str], finish: Callable[[Apply, list[str]], Change | Read]
+    op: Apply,
+    rows: Rows,
+    checked: Container[str],
+    start: int,
+    warnings: Sequence[str],
+    finish: Callable[[Apply, list[str]], Change | Read],
 ) -> Read:
-    query = partial(_check_slice, op=op, rows=rows, start=start, warnings=warnings, finish=finish)
+    query = partial(_check_slice, op=op, rows=rows, checked=checked, start=start, warnings=warnings, finish=finish)
     return Read(query, needs_diagnosis=True, needs_commit=True)
 
 
@@ -330,31 +338,39 @@ def _past_warnings(spec: ScheduleSpec, row: Schedule | None, past: Sequence[int]
 
 
 def _check_targets(
-    pairs: Sequence[tuple[ScheduleSpec, Schedule | None]], diagnose: DiagnoseTarget, *, may_refuse: bool
+    pairs: Sequence[tuple[ScheduleSpec, Schedule | None]],
+    diagnose: DiagnoseTarget,
+    must_fit: Callable[[ScheduleSpec, Schedule | None], bool],
 ) -> list[str]:
     """Return warnings about targets that workers cannot run now, and about likely mistakes in them.
 
     Raises:
-        Problem: with `may_refuse`, 422 if every worker with the task rejects a new or changed schedule's arguments.
+        Problem: 422 if every worker with the task rejects the arguments of a schedule that `must_fit`.
     """
     affected = defaultdict[str, list[str]](list)
     for spec, row in pairs:
         problem = diagnose(default_target(spec), spec.pool, spec.namespace)
         if problem is None or (problem.cause == "arguments" and has_required_params(spec)):
             continue
-        if may_refuse and problem.refused and not _is_unchanged(spec, row):
-            message = f"call: {problem.message}; first deploy a worker that accepts these arguments"
+        if problem.refused and must_fit(spec, row):
+            message = f"call: {problem.message}; first deploy a worker that accepts these arguments, or name its code with --tasks"
             raise _invalid(f"schedule {_full_name(spec)}", message)
         affected[describe_problem(problem)].append(_full_name(spec))
     return [*_grouped_warnings(affected), *filter(None, (target_warning(spec) for spec, _ in pairs))]
 
 
-def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) -> None:
-    """Raise a 422 if a new or changed time-based schedule has no occurrence left to run."""
+def _must_fit_workers(checked: Container[str], head: Head, spec: ScheduleSpec, row: Schedule | None) -> bool:
+    """Return whether a schedule is new or changed, may still run, and calls a task that the caller has not checked."""
+    is_checked = isinstance(spec.target, TaskTarget) and spec.target.task in checked
+    return not (is_checked or _is_unchanged(spec, row) or stays_ended(spec, row, head.now_ms))
+
+
+def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) -> list[str]:
+    """Raise a 422 if a new or changed time-based schedule has no occurrence left, or warn if it had ended before."""
     if _is_unchanged(spec, row) or isinstance(spec.trigger, After | Manual | OnNews):
-        return
+        return []
     if row is not None and row.was_pruned and (row.spec.trigger, row.spec.end_ms) == (spec.trigger, spec.end_ms):
-        return  # a rollback may bring back a schedule that has ended
+        return []  # a rollback may bring back a schedule that has ended
     # Past `at` times still run within the catch-up window.
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     after_ms = head.now_ms - (max_lateness_ms(spec) + 1 if any(isinstance(part, At) for part in parts) else 0)
@@ -362,7 +378,10 @@ def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) ->
     try:
         check_timing(timing_of(spec, anchor_ms, head.now_ms), after_ms)
     except BadExpression as error:
-        raise _invalid(f"schedule {_full_name(spec)}", str(error)) from error
+        if not stays_ended(spec, row, head.now_ms):
+            raise _invalid(f"schedule {_full_name(spec)}", str(error)) from error
+        return [f"{_full_name(spec)}: it has ended, so this change runs nothing; remove it, or move its end"]
+    return []
 
 
 def _is_unchanged(spec: ScheduleSpec, row: Schedule | None) -> bool:

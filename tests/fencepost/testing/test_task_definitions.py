@@ -53,6 +53,7 @@ def load(tmp_path, monkeypatch):
     return load
 
 
+@pytest.mark.slow
 def test_a_decorator_above_the_task_is_reported_at_the_call_in_tests_and_by_validate(client, load, caplog, capsys):
     module = load(MODULE.format(decorators=f"@atomic()\n{TASK}") + 'fencepost.schedule("a/b", "book", every=60)')
     warning = "bookings.py:13; move @fencepost.task above that decorator"
@@ -207,6 +208,7 @@ def test_retry_on_resolves_names_among_the_loaded_modules(client, error, name, a
     assert (len(made), f"retry_on lists {name}, which" in made[-1].evidence) == (attempts, is_reported)
 
 
+@pytest.mark.slow
 def test_retry_on_without_attempts_is_reported(client, load, caplog, capsys):
     load(
         'import fencepost\nfencepost.task("work", retry_on=OSError)(lambda: None)\n'

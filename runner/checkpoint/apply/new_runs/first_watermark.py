@@ -72,12 +72,14 @@ def watermark_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int
     return reached_ms if late_ms is None else min(reached_ms, late_ms - 1)
 
 
-def all_times_passed(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> bool:
+def all_times_passed(spec: ScheduleSpec, stored: Schedule | None, head: Head, version: int) -> bool:
     """Return whether a new trigger consists only of `at` times that can no longer be planned.
 
     Such a time is outside the catch-up window, or already planned, pruned or lost to a restore.
     """
     is_new = stored is None or _was_reset(stored) or stored.spec.trigger != spec.trigger
+    if stored is not None and not _was_reset(stored) and Feature.ENDED_EDITS.is_in(version):
+        is_new = not {*at_times(spec.trigger)} <= {*at_times(stored.spec.trigger)}
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     if not is_new or not all(isinstance(part, At) for part in parts):
         return False
