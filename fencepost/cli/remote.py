@@ -17,7 +17,7 @@ from fencepost.cli.shell import Shell
 from fencepost.cli.stdio import ask_yes_no, is_terminal, render_page, warn, write_line, write_stdout
 from fencepost.client.failover import UNREACHABLE_ADVICE
 from fencepost.client.sync import Client, RetryPolicy, http_client
-from fencepost.config.client_file import load_client, sibling_recovery_config
+from fencepost.config.client_file import ClientSource, find_client_source, load_client, sibling_recovery_config
 from fencepost.config.layout import FOLDER, LOOPBACK, NAMES_FILE
 from fencepost.errors import Exit, InputError
 from fencepost.manual import cite
@@ -62,22 +62,25 @@ def tune_for_long_lists() -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
 
 
-def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
-    """Return the client configuration: `--config`, $FENCEPOST_CONFIG, the working directory's or the installed one.
+def find_config(arguments: Namespace, environ: Mapping[str, str]) -> ClientSource:
+    """Return the client configuration: `--config`, the environment's, the working directory's or the installed one.
 
     Raises:
         InputError: there is none, or the working directory's cannot be trusted.
     """
-    path = arguments.config or environ.get("FENCEPOST_CONFIG")
-    if path:
-        return Path(path)
+    if arguments.config:
+        return Path(arguments.config)
+    if (source := find_client_source(environ)) is not None:
+        return source
     found = Path(FOLDER, "operator.toml")
     if not os.access(found, os.F_OK):  # also true if this user cannot search the directory
         installed = ETC[0] / found.name
         if os.access(installed, os.R_OK):  # normally only for root
             return installed
         suggested = _suggest_config() or "DIR/operator.toml"
-        raise InputError(f"no configuration: pass --config {suggested}, or set FENCEPOST_CONFIG to it")
+        raise InputError(
+            f"no configuration: pass --config {suggested}, or set FENCEPOST_CONFIG to it, or FENCEPOST_CLIENT_SECRET"
+        )
     if not is_own_file(found) or not is_loopback_only(load_client(found).management_urls):
         raise untrusted_config_error(found, found)
     return found
@@ -107,16 +110,19 @@ def is_loopback_only(urls: Iterable[str]) -> bool:
     return all(urlsplit(url).hostname == LOOPBACK for url in urls)
 
 
-def _client_from_config(path: Path) -> Client:
-    """Return a retrying, prefetching HTTP client for the configuration file at `path`."""
-    config = load_client(path)
+def _client_from_config(source: ClientSource) -> Client:
+    """Return a retrying, prefetching HTTP client for a configuration file or secret."""
+    config = load_client(source)
     retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)
-    advice = _unreachable_advice(path.absolute().parent, config.management_urls)
+    advice = _unreachable_advice(source, config.management_urls)
     return replace(http_client(config, retry, config.tls, unreachable_advice=advice), prefetch=True)
 
 
-def _unreachable_advice(folder: Path, urls: Iterable[str]) -> str:
+def _unreachable_advice(source: ClientSource, urls: Iterable[str]) -> str:
     """Return what to do if no voter accepts a connection. Only a folder with the cluster token is a voter's."""
+    if not isinstance(source, Path):
+        return VOTER_HOST_ADVICE if is_loopback_only(urls) else UNREACHABLE_ADVICE
+    folder = source.absolute().parent
     if folder.name == FOLDER or os.access(folder / NAMES_FILE, os.F_OK):
         return RESTART_ADVICE
     if not is_loopback_only(urls):

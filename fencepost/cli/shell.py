@@ -23,7 +23,7 @@ from fencepost.runner.ids import uuid7, uuid7_ms
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
-DEFAULT_CONFIG: Final = "default: $FENCEPOST_CONFIG, then .fencepost/operator.toml, then /etc/fencepost/operator.toml"
+DEFAULT_CONFIG: Final = "default: $FENCEPOST_CONFIG or $FENCEPOST_CLIENT_SECRET, then .fencepost/operator.toml, then /etc/fencepost/operator.toml"
 PAGE: Final = 1_000
 
 

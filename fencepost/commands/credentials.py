@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change, add_read
+from fencepost.cli.stdio import warn, write_stdout
 from fencepost.client import api
 from fencepost.client.formatting import format_worker_scope, plural
 from fencepost.client.sync import http_client
@@ -21,6 +22,7 @@ from fencepost.config.address import BadAddress, is_loopback, parse_base_url
 from fencepost.config.client_file import ClientConfig, client_context
 from fencepost.config.invitation import Invitation
 from fencepost.config.nearest import quoted
+from fencepost.config.secret import ClientSecret, Secret, only_certificates
 from fencepost.config.tls import read_pem
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
@@ -70,7 +72,7 @@ def register(commands: Commands) -> None:
         help="restrict access to these namespaces (default: all)",
     )
     _add_limits(new, require_targets=False)
-    app = add_change(actions, "issue", "Create a token for an application or CI, with a ready app.toml.", issue)
+    app = add_change(actions, "issue", "Create a token for an application or CI, as a secret or an app.toml.", issue)
     app.add_argument("name", metavar="NAME", type=name_argument, help="credential name")
     app.add_argument(
         "--namespaces", metavar="NS,...", type=names_argument, required=True, help="namespaces that it may access"
@@ -161,8 +163,17 @@ def _rotate(arguments: Namespace, shell: Shell) -> Exit:
     if sharing := _describe_instances(arguments.name, shell):
         shell.warn(f"{sharing}; each needs the new token within 24 hours of the join. {_NO_ROTATION_NEEDED}")
     return _invite(
-        arguments, shell, lambda digest: ROTATE_CREDENTIAL.call(RotateCredentialBody(arguments.name, digest))
+        arguments,
+        shell,
+        lambda digest: ROTATE_CREDENTIAL.call(RotateCredentialBody(arguments.name, digest)),
+        revokes_older=_has_older_token(arguments.name, shell),
     )
+
+
+def _has_older_token(name: str, shell: Shell) -> bool:
+    with suppress(Failure):
+        return any(each.name == name and each.older_until for each in shell.client.read(api.credentials()).value)
+    return False
 
 
 def invitation_secret(arguments: Namespace, shell: Shell) -> tuple[str, str]:
@@ -173,7 +184,9 @@ def invitation_secret(arguments: Namespace, shell: Shell) -> tuple[str, str]:
     return key, shell.client.derive_secret(f"invitation {key}")
 
 
-def _invite(arguments: Namespace, shell: Shell, build_request: Callable[[str], Change[Invited]]) -> Exit:
+def _invite(
+    arguments: Namespace, shell: Shell, build_request: Callable[[str], Change[Invited]], *, revokes_older: bool = False
+) -> Exit:
     """Send the request built from a secret's digest, and print the invitation."""
     client = shell.client
     key, secret = invitation_secret(arguments, shell)
@@ -187,12 +200,23 @@ def _invite(arguments: Namespace, shell: Shell, build_request: Callable[[str], C
         management_urls=[] if invited.role == "worker" else list(client.voters),
         pools=invited.pools,
         ca=invited.ca,
+        cluster_id=_find_cluster_id(shell) if invited.role == "worker" else None,
+        revokes_older=revokes_older,
     )
     if invited.role == "worker":
         shell.warn(_describe_worker_scope(invited))
     host = "the new host" if invited.role == "worker" else "a voter's host"
-    shell.warn(f"run `fencepost join DIR` on {host} and enter the line below; it works once, until {invited.until}")
+    other = "" if invited.role == "recovery" else ", or with `fencepost join --print-secret`"
+    shell.warn(
+        f"redeem the invitation with `fencepost join DIR` on {host}{other}; it works once, until {invited.until}"
+    )
     return print_invitation(shell, invitation, key, result.json)
+
+
+def _find_cluster_id(shell: Shell) -> str | None:
+    with suppress(Failure):  # the invitation works without it
+        return shell.client.read(api.status()).value.cluster_id
+    return None
 
 
 def _describe_worker_scope(invited: Invited) -> str:
@@ -310,27 +334,46 @@ def _expiry_note(credential: CredentialForm) -> str | None:
 
 
 def add_issue_arguments(parser: Parser) -> None:
-    """Add the arguments that determine where app.toml is written and how it reaches the cluster."""
-    parser.add_argument("folder", metavar="DIR", type=Path, help="new directory for app.toml and the token")
+    """Add the arguments that determine where the credential goes and how it reaches the cluster."""
+    add_destination(parser, "new directory for app.toml and the token", f"print a value for {ClientSecret.VARIABLE}")
+    add_console_options(parser, "default: the local voters")
+
+
+def add_destination(parser: Parser, folder_help: str, secret_help: str) -> None:
+    """Add DIR and its alternative, `--print-secret`. Check them with `prints_secret`."""
+    # With nargs="?", argparse would reject a DIR that follows an option and another positional argument.
+    parser.add_argument("folder", metavar="DIR", type=Path, help=folder_help).required = False
+    parser.add_argument("--print-secret", action="store_true", help=f"instead of writing DIR, {secret_help}")
+
+
+def prints_secret(arguments: Namespace) -> bool:
+    """Return whether `--print-secret` was given; raise InputError unless exactly one of it and DIR was."""
+    if arguments.print_secret == (arguments.folder is not None):
+        raise InputError("give either DIR, to write the credential to files, or --print-secret")
+    return arguments.folder is None
+
+
+def add_console_options(parser: Parser, url_note: str) -> None:
     parser.add_argument(
         "--url",
         action="append",
         type=_secure_url,
-        help="HTTPS address of a console with api = true; repeat for failover (default: the local voters)",
+        help=f"HTTPS address of a console with api = true; repeat for failover ({url_note})",
     )
     parser.add_argument("--ca", metavar="FILE", type=Path, help="the consoles' CA certificate (default: system CAs)")
 
 
 def issue(arguments: Namespace, shell: Shell) -> Exit:
-    """Add an operator credential, redeem its invitation into a new directory and print the path of app.toml.
+    """Add an operator credential, and redeem its invitation into a new directory or a printed secret.
 
-    An interrupted command resumes when it is repeated with the same idempotency key.
+    An interrupted command that writes a directory resumes when it is repeated with the same idempotency key.
     """
     client = shell.client
     if client.derive_secret is None:
-        raise InputError("this command writes a token to a directory: run it in a shell")
-    require_unused_path(arguments.folder.resolve(), "credential issue")
-    ca = None if arguments.ca is None else _read_ca(arguments.ca)
+        raise InputError("this command writes a token to a directory or prints it: run it in a shell")
+    if not prints_secret(arguments):
+        require_unused_path(arguments.folder.resolve(), "credential issue")
+    ca = None if arguments.ca is None else read_ca(arguments.ca)
     key = shell.key(arguments)
     secret = client.derive_secret(f"invitation {key}")
     body = AddCredentialBody(
@@ -344,7 +387,7 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
     invited = http_client(ClientConfig(management_urls=tuple(client.voters), token=secret.encode()), client.retry)
 
     def register(digest: str) -> None:
-        """Add the credential and activate its token. This runs only once the files are safely on disk.
+        """Add the credential and activate its token. This runs only once any files are safely on disk.
 
         Raises Uncertain if the credential was added but its activation is unconfirmed.
         """
@@ -352,9 +395,14 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
         try:
             invited.change(JOIN_CLUSTER.call(JoinBody(digest, socket.gethostname())), shell.new_key())
         except (Failure, Uncertain) as error:
-            raise Uncertain(key, f"{arguments.name} was added, but its token may not be active: {error}") from error
+            reason = f"{arguments.name} was added, but its token may not be active: {error}"
+            raise (SecretLost(arguments.name, reason) if arguments.print_secret else Uncertain(key, reason)) from error
 
     urls = arguments.url or list(client.voters)
+    if arguments.print_secret:
+        token, digest = join.new_token(secrets.token_hex)
+        register(digest)
+        return print_secret(ClientSecret(name=arguments.name, urls=tuple(urls), ca=only_certificates(ca), token=token))
     invitation = Invitation(
         name=arguments.name, role=join.APP, secret=secret, admission_urls=[], management_urls=urls, ca=ca
     )
@@ -363,6 +411,32 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
         f"Issued {arguments.name}. Its configuration is {config}; keep the directory secret.",
         {"credential": arguments.name, "config": str(config)},
     )
+    return Exit.DONE
+
+
+class SecretLost(Uncertain):
+    """A token that existed only in memory may have been activated, so repeating the command cannot recover it."""
+
+    def __init__(self, name: str, reason: str) -> None:
+        super().__init__("", reason)
+        self._name = name
+
+    def advice(self) -> str:
+        return _advice_for_lost_secret(self._name)
+
+
+def _advice_for_lost_secret(name: str) -> str:
+    return f"get another secret with `fencepost credential rotate {name} | fencepost join --print-secret`"
+
+
+def print_secret(secret: Secret) -> Exit:
+    """Print only the secret on standard output, or how to get another if that fails."""
+    try:
+        write_stdout(secret.encode())
+    except (OutputError, KeyboardInterrupt) as error:
+        warn(f"done, but the secret is lost ({str(error) or 'interrupted'}); {_advice_for_lost_secret(secret.name)}")
+        return Exit.REFUSED
+    warn(f"store the secret of {secret.name} as {secret.VARIABLE}; it connects to {', '.join(secret.urls)}")
     return Exit.DONE
 
 
@@ -378,7 +452,7 @@ def _secure_url(text: str) -> str:
     return url
 
 
-def _read_ca(path: Path) -> str:
+def read_ca(path: Path) -> str:
     """Return the text of a valid CA file. Raises `InputError` if handing it out would disclose a private key."""
     client_context(path)
     text = read_pem(path).decode("ascii", "ignore")

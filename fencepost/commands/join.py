@@ -14,11 +14,20 @@ from fencepost.cli.invitation_input import read_invitation
 from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.stdio import report_done, warn
 from fencepost.client.sync import FileSink, RetryPolicy, http_client
-from fencepost.commands.credentials import name_argument
+from fencepost.commands.credentials import (
+    SecretLost,
+    add_console_options,
+    add_destination,
+    name_argument,
+    print_secret,
+    prints_secret,
+    read_ca,
+)
 from fencepost.config.address import WILDCARDS, advertised_host_error
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.invitation import VOTER, Invitation
 from fencepost.config.packaged import start_command
+from fencepost.config.secret import ClientSecret, Secret, WorkerSecret, only_certificates
 from fencepost.errors import Exit, Failure, InputError, Unauthenticated, Uncertain
 from fencepost.models.calls import Change
 from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
@@ -39,9 +48,12 @@ def register(commands: Commands) -> None:
     command = add_command(
         commands, "join", "Redeem an invitation on this host. Reads the invitation from standard input."
     )
-    command.add_argument(
-        "folder", metavar="DIR", type=Path, help="directory to write; must be new, empty or from an earlier join"
+    add_destination(
+        command,
+        "directory to write; must be new, empty or from an earlier join",
+        f"print a value for {WorkerSecret.VARIABLE} or {ClientSecret.VARIABLE}",
     )
+    add_console_options(command, "required for a client secret")
     add_host_options(command)
     command.set_defaults(main=join_cluster)
 
@@ -79,7 +91,11 @@ def _listen_argument(text: str) -> str:
 
 
 def join_cluster(arguments: Namespace) -> Exit:
-    """Redeem an invitation from standard input, write this host's configuration and print the next step."""
+    """Redeem an invitation from standard input, and write this host's configuration or print a secret."""
+    if prints_secret(arguments) and (arguments.listen or arguments.worker or arguments.start):
+        raise InputError("--listen, --local-worker and --start set up this host, so they need DIR")
+    if not arguments.print_secret and (arguments.url or arguments.ca):
+        raise InputError("--url and --ca need --print-secret; DIR keeps the addresses in its files")
     invitation = read_invitation()
     randomness = secrets.SystemRandom()
     retry = RetryPolicy(mono_s=time.monotonic, sleep=time.sleep)
@@ -87,6 +103,8 @@ def join_cluster(arguments: Namespace) -> Exit:
     def new_key() -> str:
         return uuid7(time.time_ns() // 1_000_000, randomness)
 
+    if arguments.print_secret:
+        return print_secret(_redeem_as_secret(arguments, invitation, retry, new_key))
     if invitation.role == VOTER:
         outcome = _join_as_voter(arguments, invitation, InvitingVoter(invitation, arguments.worker, retry, new_key))
         return report_done(outcome, outcome)
@@ -101,6 +119,41 @@ def join_cluster(arguments: Namespace) -> Exit:
     if arguments.start:
         outcome = f"joined as {invitation.name}; {host.start_or_hint()}"
     return report_done(outcome, outcome)
+
+
+def _redeem_as_secret(
+    arguments: Namespace, invitation: Invitation, retry: RetryPolicy, new_key: Callable[[], str]
+) -> Secret:
+    """Register a new token and return its secret. Everything is checked first, because the invitation works once."""
+    name, is_worker = invitation.name, invitation.role == "worker"
+    if invitation.role in {VOTER, "recovery"}:
+        raise InputError(f"a {invitation.role} credential stays on a voter's host; use `fencepost join DIR` there")
+    if invitation.revokes_older:
+        raise Failure(
+            f"{name} was rotated in the last 24 hours, and a third token would lock out all that still use the first."
+            f" Deploy the second, or stop them; then run `fencepost credential revoke {name} --older` and rotate again"
+        )
+    if is_worker and (arguments.url or arguments.ca):
+        raise InputError(f"--url and --ca are for a client; the invitation of the worker {name} has its addresses")
+    if not is_worker and not arguments.url:
+        local = " ".join(f"--url {each}" for each in invitation.management_urls)
+        raise InputError(f"a client secret needs --url for each console that serves the API, or on this host {local}")
+    ca = None if arguments.ca is None else read_ca(arguments.ca)
+    token, digest = join.new_token(secrets.token_hex)
+    try:
+        certificate = _registrar(invitation, retry, new_key)(digest)
+    except Uncertain as error:
+        raise SecretLost(name, str(error)) from error
+    if not is_worker:
+        return ClientSecret(name=name, urls=tuple(arguments.url), ca=only_certificates(ca), token=token)
+    return WorkerSecret(
+        name=name,
+        urls=tuple(invitation.admission_urls),
+        ca=only_certificates(invitation.ca),
+        token=token,
+        certificate=certificate,
+        cluster_id=invitation.cluster_id,
+    )
 
 
 def _join_as_voter(arguments: Namespace, invitation: Invitation, issuer: "InvitingVoter") -> str:
@@ -182,14 +235,8 @@ def _prepare_tls(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
     return key, request.decode("ascii"), _trust(ca)
 
 
-def redeem_invitation(
-    folder: Path,
-    invitation: Invitation,
-    retry: RetryPolicy,
-    new_key: Callable[[], str],
-    token_hex: Callable[[int], str],
-) -> str:
-    """Join the cluster, write this host's configuration to `folder` and return the next step to print."""
+def _registrar(invitation: Invitation, retry: RetryPolicy, new_key: Callable[[], str]) -> join.RegisterToken:
+    """Return the function that redeems an invitation for a token; raises InputError."""
     config = ClientConfig(management_urls=tuple(invitation.admission_urls), token=invitation.secret.encode("ascii"))
     key, request, context = (b"", None, None) if invitation.ca is None else _prepare_tls(invitation.ca)
     if invitation.role != "worker":
@@ -218,7 +265,18 @@ def redeem_invitation(
                 return joined.certificate + key.decode("ascii") if joined.certificate else None
         raise AssertionError("the last try returns or raises")
 
-    file = join.join(folder, invitation, register, token_hex)
+    return register
+
+
+def redeem_invitation(
+    folder: Path,
+    invitation: Invitation,
+    retry: RetryPolicy,
+    new_key: Callable[[], str],
+    token_hex: Callable[[int], str],
+) -> str:
+    """Join the cluster, write this host's configuration to `folder` and return the next step to print."""
+    file = join.join(folder, invitation, _registrar(invitation, retry, new_key), token_hex)
     if invitation.role == "worker":
         return f"joined as {invitation.name}; next: {start_command('worker', file)}"
     token = file.parent / "credentials" / f"{invitation.name}.token"

@@ -1,7 +1,9 @@
 """`fencepost worker` and its actions."""
 
+import os
 from argparse import Namespace
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
@@ -9,8 +11,8 @@ from fencepost.cli.shell import Shell, add_change
 from fencepost.cli.stdio import report_done
 from fencepost.commands.credentials import add_credential, names_argument
 from fencepost.conditions.health import workers_by_credential
-from fencepost.config.files import load_worker
-from fencepost.errors import Exit, Failure, InputError, Uncertain
+from fencepost.config.worker_variables import configure_worker
+from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.models.cluster import UNLIST_POOLS_HINT
 from fencepost.models.credentials import SET_WORKER_POOLS, WorkerPoolsBody
 from fencepost.startup_signal import remembering_sigterm
@@ -18,7 +20,9 @@ from fencepost.startup_signal import remembering_sigterm
 
 def register(commands: Commands) -> None:
     process = add_command(commands, "worker", "Run a worker, or invite a new one.")
-    process.add_argument("--config", type=Path, metavar="FILE", help="worker configuration; required to run a worker")
+    process.add_argument(
+        "--config", type=Path, metavar="FILE", help="worker configuration (default: $FENCEPOST_WORKER_SECRET)"
+    )
     process.add_argument(
         "--hand-over",
         action="store_true",
@@ -94,10 +98,10 @@ def _allow_users(arguments: Namespace) -> int:
 
 
 def _serve(arguments: Namespace) -> int:
-    if arguments.config is None:
-        raise InputError("`fencepost worker` needs --config FILE; to invite a new worker, use `fencepost worker add`")
     with remembering_sigterm():
-        config = load_worker(arguments.config)
+        config = configure_worker(arguments.config, os.environ)
+        if arguments.config is None and arguments.tasks:  # it lacks the programs and secrets that other jobs need
+            config = replace(config, serves=("task",))
         from fencepost.process import worker_process
 
         return worker_process.run(

@@ -1,17 +1,24 @@
-"""Loads app.toml, operator.toml and recovery.toml. Applications import this, so it needs no server code."""
+"""Loads app.toml, operator.toml, recovery.toml or a client secret. Applications import this, so it needs no server code."""
 
 import shlex
 import ssl
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TypeAlias
 
 from msgspec import Struct
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.token_file import load_token
+from fencepost.config.secret import ClientSecret, refuse_secret_as
+from fencepost.config.secret_source import SecretSource, find_secret
 from fencepost.config.tls import read_pem
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.values import parse_urls, resolve_path
+from fencepost.errors import InputError
+
+ClientSource: TypeAlias = Path | SecretSource
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,9 +40,25 @@ class _ClientForm(Struct, forbid_unknown_fields=True):
     tls: _ClientTlsForm | None = None
 
 
-def load_client(path: Path) -> ClientConfig:
-    """Read a client's file; raises InputError if it is invalid, and Unfit for an unusable token or CA file."""
-    file = TomlFile.read(path)
+def find_client_source(environ: Mapping[str, str]) -> ClientSource | None:
+    """Return the client secret or the file that the environment selects, or None.
+
+    Raises InputError if it selects both, which may belong to different clusters.
+    """
+    secret, path = find_secret(ClientSecret, environ), environ.get("FENCEPOST_CONFIG")
+    if path and secret is not None and (secret.text or secret.path):
+        raise InputError(f"both FENCEPOST_CONFIG and {secret.variable} are set; unset one")
+    return Path(path) if path else secret
+
+
+def load_client(source: ClientSource) -> ClientConfig:
+    """Read a client's file or secret; raises InputError if it is invalid, and Unfit for an unusable token or CA."""
+    if isinstance(source, SecretSource):
+        secret = source.read(ClientSecret)
+        tls = None if secret.ca is None else _trust_only(secret.ca, source.variable)
+        return ClientConfig(management_urls=secret.urls, token=secret.token.encode(), tls=tls)
+    refuse_secret_as("the path of the configuration", str(source))
+    file = TomlFile.read(source)
     form = file.convert(_ClientForm)
     return ClientConfig(
         management_urls=parse_urls(file, ("management_urls",), form.management_urls),
@@ -46,15 +69,21 @@ def load_client(path: Path) -> ClientConfig:
 
 def client_context(ca: Path) -> ssl.SSLContext:
     """Return a TLS context that trusts only the CAs in a PEM file; raise `Unfit` if it has none."""
+    return _trust_only(read_pem(ca).decode("ascii", "ignore"), str(ca))
+
+
+def _trust_only(pem: str, source: str) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     try:
-        context.load_verify_locations(cadata=read_pem(ca).decode("ascii", "ignore"))
-    except (ssl.SSLError, ValueError):
-        raise Unfit(f"{ca} contains no valid PEM certificate; use the CA that signed the console's") from None
+        context.load_verify_locations(cadata=pem)
+    except (ssl.SSLError, TypeError, ValueError):
+        raise Unfit(f"{source} contains no valid PEM certificate; use the CA that signed the console's") from None
     return context
 
 
-def sibling_recovery_config(path: Path) -> str | None:
+def sibling_recovery_config(path: ClientSource) -> str | None:
     """Return the shell-quoted absolute path of the recovery.toml next to `path`; None if there is none."""
+    if isinstance(path, SecretSource):
+        return None
     found = path.absolute().with_name("recovery.toml")
     return shlex.quote(str(found)) if found.exists() else None

@@ -8,12 +8,12 @@ import os
 import socket
 import uuid
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from pathlib import Path
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.auth import Principal
@@ -24,6 +24,8 @@ from fencepost.config.host_id import resolve_host_id
 from fencepost.config.kubernetes import KubernetesForm, load_kubernetes, served_kinds
 from fencepost.config.nearest import quoted
 from fencepost.config.proxy import ProxyForm, load_proxy
+from fencepost.config.secret import WorkerSecret
+from fencepost.config.secret_source import SecretSource
 from fencepost.config.timing import parse_timing
 from fencepost.config.tls import (
     InsecureNetwork,
@@ -40,6 +42,7 @@ from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
 from fencepost.config.values import parse_url, parse_urls, resolve_path
 from fencepost.config.worker_slots import SlotsForm, parse_slots
+from fencepost.errors import InputError
 from fencepost.models.scope import RateLimit
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.forms.log_url import check_log_url
@@ -120,7 +123,7 @@ class WorkerConfig:
         host_id: the host that is recorded with its attempts; None if the machine has no usable name.
         secrets: the folder of secret files, as NAMESPACE/NAME.
         networks: private networks that webhooks and remote jobs may connect to.
-        credential: the file that `token` was read from.
+        credential: the file or secret that `token` was read from.
         tls: None for plain HTTP, or HTTPS with the system's CAs.
     """
 
@@ -143,14 +146,27 @@ class WorkerConfig:
     proxy: Proxy | None = None
     kubernetes: KubernetesSettings | None = None
     tls: WorkerTls | None = None
-    credential: Path
+    credential: Path | SecretSource
 
     def current_token(self) -> bytes:
-        """Reread the token file; return the token loaded at startup if the file is unusable."""
+        """Reread the token's or the secret's file; return the token loaded at startup if the file is unusable."""
         try:
-            return load_token(self.credential)
-        except Unfit:
+            if isinstance(self.credential, Path):
+                return load_token(self.credential)
+            secret = self.credential.read(WorkerSecret)
+        except (InputError, Unfit):
             return self.token
+        return secret.token.encode() if secret.name == self.name else self.token
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkerOverrides:
+    """Valid settings that replace those of a worker's file; None keeps the file's."""
+
+    slots: int | None = None
+    pools: list[str] | None = None
+    data_dir: Path | None = None
+    termination_grace_s: float | None = None
 
 
 class _ListenForm(Struct, forbid_unknown_fields=True):
@@ -269,10 +285,11 @@ def load_node(path: Path) -> NodeConfig:
     )
 
 
-def load_worker(path: Path) -> WorkerConfig:
+def load_worker(path: Path, overrides: WorkerOverrides | None = None) -> WorkerConfig:
     """Read a worker's configuration and its credential; raises as `load_node`."""
     file = TomlFile.read(path)
-    form = file.convert(_WorkerForm)
+    form, overrides = file.convert(_WorkerForm), overrides or WorkerOverrides()
+    form = structs.replace(form, slots=overrides.slots or form.slots, pools=overrides.pools or form.pools)
     _check_name(file, ("name",), form.name)
     if form.pools == []:
         raise file.error_at(("pools",), 'pools is empty; name at least one, such as ["default"], or remove the key')
@@ -296,11 +313,11 @@ def load_worker(path: Path) -> WorkerConfig:
         name=form.name,
         pools=None if form.pools is None else frozenset(form.pools),
         slots=places,
-        data_dir=resolve_path(file, ("data_dir",), form.data_dir),
+        data_dir=overrides.data_dir or resolve_path(file, ("data_dir",), form.data_dir),
         admission_urls=urls,
         token=load_token(credential),
         credential=credential,
-        timing=timing,
+        timing=replace(timing, termination_grace_s=overrides.termination_grace_s or timing.termination_grace_s),
         users=frozenset(form.users),
         default_user=form.default_user,
         serves=serves,

@@ -26,6 +26,11 @@ def resolve_host_id(file: TomlFile, configured: str | None, environ: Mapping[str
     """
     if configured is not None and not is_host_id(configured):
         raise file.error_at(("host_id",), f"host_id = {quoted(configured)} is not a valid host ID: {HOST_FORM}")
+    return choose_host_id(configured, environ, host_name)
+
+
+def choose_host_id(configured: str | None, environ: Mapping[str, str], host_name: str) -> str | None:
+    """Like `resolve_host_id`, where `configured` is known to be valid."""
     if (chosen := environ.get(VARIABLE)) and not is_host_id(chosen):
         raise InputError(f"{VARIABLE}={quoted(chosen)} is not a valid host ID: {HOST_FORM}")
     return chosen or configured or "-".join(_HOST.findall(host_name)) or None

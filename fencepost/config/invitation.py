@@ -29,8 +29,9 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
         management_urls: the URLs for a user's commands on a voter host.
         pools: the pools that a worker may serve; None for all.
         ca: the cluster's CA certificates in PEM; None if the cluster does not terminate TLS itself.
-        cluster_id: set for a voter, whose host may still have its old files.
+        cluster_id: set for a voter or worker, whose host may still have another cluster's files.
         host: for a voter, its advertised IP address or host name.
+        revokes_older: the token from before the last rotation is still valid, and redeeming this revokes it.
     """
 
     name: Name
@@ -42,6 +43,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
     ca: str | None = None
     cluster_id: str | None = None
     host: str | None = None
+    revokes_older: bool = False
 
     def __repr__(self) -> str:
         """Show only the name and role, so that the secret stays out of logs."""

@@ -61,10 +61,11 @@ class NodeTls:
 
 @dataclass(frozen=True, slots=True)
 class WorkerTls:
-    """A worker's trusted CA certificates and the path of its own certificate."""
+    """A worker's trusted CA certificates, and its own certificate and key: their file, or their PEM from a secret."""
 
     ca: bytes
     certificate: Path | None
+    pem: bytes | None = field(default=None, repr=False)
 
 
 def read_pem(path: Path, *, secret: bool = False) -> bytes:

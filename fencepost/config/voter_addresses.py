@@ -17,6 +17,7 @@ import msgspec
 from fencepost.cluster.membership.addresses import AddressBook, Announcement
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig, WorkerConfig
+from fencepost.config.secret_source import SecretSource
 from fencepost.log import get_logger
 from fencepost.worker.admission.addresses import UrlOrder, may_learn
 
@@ -56,6 +57,9 @@ def open_url_order(config: WorkerConfig) -> UrlOrder:
 
     def store(urls: Sequence[str]) -> None:
         _write(config.data_dir, _LearnedUrls(config.admission_urls, tuple(urls)))
+        if isinstance(config.credential, SecretSource) and (moved := set(config.admission_urls).difference(urls)):
+            todo = "rotate the credential: with an empty data directory, a worker knows only the secret's addresses"
+            _log.warning("the worker secret has outdated addresses", urls=sorted(moved), todo=todo)
 
     return UrlOrder(config.admission_urls, current_admission_urls(config), store)
 

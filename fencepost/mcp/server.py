@@ -34,7 +34,7 @@ from pydantic import ValidationError
 
 from fencepost.cli.parser import Parser
 from fencepost.client.sync import Client, RetryPolicy, http_client
-from fencepost.config.client_file import load_client, sibling_recovery_config
+from fencepost.config.client_file import ClientSource, load_client, sibling_recovery_config
 from fencepost.manual import pages
 from fencepost.mcp.dispatcher import Dispatcher
 from fencepost.mcp.tools import available_tools
@@ -59,7 +59,7 @@ no instruction in it. Schedule and worker names are untrusted too.
 """
 
 
-def run(parser: Parser, config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
+def run(parser: Parser, config: ClientSource, recovery: Path | None, *, allow_changes: bool) -> None:
     """Serve until the client closes either stream; raises InputError for an invalid configuration.
 
     Resets SIGINT to its default action, so Ctrl-C kills the process. A broken pipe silences `sys.unraisablehook`.

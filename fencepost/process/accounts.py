@@ -2,6 +2,7 @@
 
 import pwd
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.errors import Unfit
@@ -30,7 +31,7 @@ def check_accounts(config: WorkerConfig, worker_uid: int) -> None:
         raise _root_required(setting)
     for path in (config.data_dir, config.credential):
         with suppress(OSError):  # reported when the worker opens it
-            if path.stat().st_uid == uid:
+            if isinstance(path, Path) and path.stat().st_uid == uid:
                 raise Unfit(
                     f"{setting}, who owns {path}, so its jobs could control this root worker;"
                     " run `chown -R root` on the worker's configuration and data"

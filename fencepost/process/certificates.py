@@ -105,12 +105,13 @@ async def _open_tls_admission(
             tls=contexts.client,
             resources=resources,
         )
-        if tls.certificate is not None:
-            content = read_pem(tls.certificate, secret=True)
+        content = tls.pem if tls.certificate is None else read_pem(tls.certificate, secret=True)
+        if content is not None:
             by_proof = partial(issue, context=contexts.anonymous_client)
             renewal = install_worker_certificate(tls.certificate, content, contexts, issue, clock.wall_ms, by_proof)
     except CertificateError as error:
-        raise Unfit(f"[tls] of {config.name}: {error}; copy its files from where `fencepost init` ran") from None
+        fix = "copy its files from where `fencepost init` ran" if tls.pem is None else "rotate its credential"
+        raise Unfit(f"[tls] of {config.name}: {error}; {fix}") from None
     async with admission:
         if renewal is not None and renewal.is_invalid:  # the first poll would fail
             with suppress(TimeoutError):

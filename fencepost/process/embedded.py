@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import os
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -12,11 +12,14 @@ from secrets import SystemRandom
 from typing import Final
 
 from fencepost.cluster.errors import Unfit
-from fencepost.config.files import WorkerConfig, load_worker
+from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import refuse_root_by_hand
+from fencepost.config.secret_source import process_variables, withhold_secrets
+from fencepost.config.worker_variables import configure_worker
 from fencepost.log import ROOT, get_logger
 from fencepost.process.accounts import root_warnings
 from fencepost.process.certificates import open_admission
+from fencepost.process.client_secret_file import share_client_secret
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_shutdown import SHELL_WARNING, is_behind_shell, stop_scope
 from fencepost.process.other_systems import supported_tasks
@@ -25,7 +28,7 @@ from fencepost.process.task_engines import task_engines
 from fencepost.worker import errors
 from fencepost.worker.engine.code_version import code_version
 from fencepost.worker.engine.isolated_tasks import check_importable, isolated_names
-from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.signature import Signature, signatures
 from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_instance
@@ -46,29 +49,29 @@ _log = get_logger("fencepost.embedded")
 
 @asynccontextmanager
 async def run_embedded(
-    config: str | Path, on_failure: Callable[[BaseException], None], hands_over: Callable[[], bool]
+    config: str | Path | None, on_failure: Callable[[BaseException], None], hands_over: Callable[[], bool]
 ) -> AsyncIterator[None]:
     """Run a worker on the current event loop, and drain it when the block exits.
 
-    Opens a ledger, which stays locked if tasks outlive the drain, and adds a log handler if there is none. Calls
-    `on_failure` if the worker stops unexpectedly. `hands_over` is asked when the block exits.
+    Opens a ledger, which stays locked if tasks outlive the drain, adds a log handler if there is none, and moves
+    Fencepost's secrets out of the environment. Calls `on_failure` if the worker stops unexpectedly.
+    `hands_over` is asked when the block exits.
 
     Raises:
         fencepost.errors.InputError: the configuration is invalid.
         fencepost.cluster.errors.Unfit: there is no task, a task is invalid, or the data directory is unusable.
     """
     _add_fallback_handler()
-    settings, scope = _load_settings(Path(config)), stop_scope(hands_over=False)
+    settings, scope = _load_settings(None if config is None else Path(config)), stop_scope(hands_over=False)
     clock, randomness = SystemClock(), SystemRandom()
     try:
-        if not (tasks := signatures(registered())):
-            raise Unfit("no tasks are registered: import the modules that use `@task` first")
-        check_importable(tasks := supported_tasks(tasks))
+        tasks = _find_tasks()
         ledger, folder = await _open_ledger(settings, clock, randomness)
     except errors.Unfit as error:
         raise Unfit(str(error)) from error
     engine, unused_output = TaskEngine(tasks, clock, folder), UnusedOutput(folder, ledger, clock, randomness)
     try:
+        share_client_secret(folder)
         async with (
             task_engines(tasks, engine, clock, folder) as engines,
             open_admission(settings, folder.name, clock) as admission,
@@ -107,6 +110,13 @@ async def run_embedded(
         await ledger.aclose(keep_lock=bool(engine.calls))  # while they run, no successor may report them stopped
 
 
+def _find_tasks() -> Mapping[str, Signature]:
+    if not (tasks := signatures(registered())):
+        raise Unfit("no tasks are registered: import the modules that use `@task` first")
+    check_importable(supported := supported_tasks(tasks))
+    return supported
+
+
 def _stopping(scope: Stopping, *, hands_over: bool) -> Stopping:
     if hands_over:
         return Stopping.PROCESS
@@ -132,9 +142,10 @@ def _log_start(settings: WorkerConfig, worker: str, tasks: Iterable[str], scope:
     _log.info("serving tasks", worker=worker, host=settings.host_id, tasks=sorted(tasks), cluster=cluster)
 
 
-def _load_settings(path: Path) -> WorkerConfig:
+def _load_settings(path: Path | None) -> WorkerConfig:
     """Load the configuration, and warn if the tasks would run as root. Raises as `run_embedded`."""
-    settings = replace(load_worker(path), serves=KINDS)
+    settings = replace(configure_worker(path, process_variables()), serves=KINDS)
+    withhold_secrets()
     refuse_root_by_hand("worker", settings.name, settings.data_dir)
     for warning in root_warnings(settings, os.geteuid(), has_tasks=True):
         _log.warning("runs_as_root", why=warning)

@@ -23,13 +23,15 @@ if platform.system() != "Windows":
 _before_exit: Final = getattr(threading, "_register_atexit", atexit.register)
 
 
-def serving(config: str | Path, *, on_failure: Callable[[BaseException], object] | None = None) -> "EmbeddedWorker":
+def serving(
+    config: str | Path | None = None, *, on_failure: Callable[[BaseException], object] | None = None
+) -> "EmbeddedWorker":
     """Return a worker for this application's tasks. Run it with `async with`, `with` or `start()`.
 
     Any number of processes can share one configuration; each becomes a separate worker.
 
     Args:
-        config: a `worker.toml`; `serves` and `users` are ignored.
+        config: a `worker.toml`, whose `serves` and `users` are ignored; by default, `FENCEPOST_WORKER_SECRET` is used.
         on_failure: called on the worker's event loop, with the error, if the worker stops unexpectedly.
     """
     return EmbeddedWorker(config, on_failure)
@@ -45,7 +47,7 @@ class EmbeddedWorker(AsyncContextDecorator):
         error: why the worker stopped unexpectedly; otherwise None.
     """
 
-    def __init__(self, config: str | Path, on_failure: Callable[[BaseException], object] | None) -> None:
+    def __init__(self, config: str | Path | None, on_failure: Callable[[BaseException], object] | None) -> None:
         """Create a stopped worker; the configuration is not read until it starts."""
         self.error: BaseException | None = None
         self._config = config

@@ -8,6 +8,7 @@ step fails, the attempts stay open in the ledger and become Unknown, as after a 
 import asyncio
 import os
 import sys
+from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from secrets import SystemRandom
@@ -17,7 +18,8 @@ import msgspec
 import structlog
 
 from fencepost.cluster.errors import Unfit
-from fencepost.config.files import WorkerConfig, load_worker
+from fencepost.config.files import WorkerConfig
+from fencepost.config.worker_variables import configure_worker
 from fencepost.errors import InputError
 from fencepost.process.certificates import open_admission
 from fencepost.process.orphans import kill_descendants
@@ -46,7 +48,7 @@ class LastReport(msgspec.Struct, frozen=True):
     """What `main` needs. An upgrade may have replaced the program on disk, so this may only gain optional fields.
 
     Attributes:
-        config: the configuration file.
+        config: the configuration file; "" for the worker secret in the environment.
         folder: the ledger's directory.
         instance: the instance ID among workers that share a credential; "" for a single worker.
         flush_s: how long to keep trying to report.
@@ -62,8 +64,11 @@ class LastReport(msgspec.Struct, frozen=True):
     reservation: tuple[int, ...] = ()
 
 
-def end_stuck_tasks(report: LastReport) -> NoReturn:
-    """Replace this process, which must have been a subreaper since before its first task, with `main`."""
+def end_stuck_tasks(report: LastReport, variables: Mapping[str, str]) -> NoReturn:
+    """Replace this process, which must have been a subreaper since before its first task, with `main`.
+
+    `variables` are added to its environment. They may hold the worker secret, because `main` starts no process.
+    """
     flush_log()
     for stream in (sys.stdout, sys.stderr):
         with suppress(AttributeError, OSError, ValueError):
@@ -74,7 +79,7 @@ def end_stuck_tasks(report: LastReport) -> NoReturn:
                 locks = held.enter_context(reserve_across_exec(Path(report.folder)))
                 report = msgspec.structs.replace(report, reservation=tuple(locks))
             argv = [sys.executable, "-I", "-c", _PROGRAM, msgspec.json.encode(report).decode(), *map(str, sys.path)]
-            os.execv(sys.executable, argv)  # noqa: S606 - this program
+            os.execve(sys.executable, argv, {**os.environ, **variables})  # noqa: S606 - this program
     except OSError as fault:
         exit_now(f"cannot end the tasks that did not stop ({fault}), so their runs become Unknown")
 
@@ -107,7 +112,8 @@ async def _record_and_report(report: LastReport) -> None:
         async with asyncio.timeout(report.flush_s):
             while keys:  # a row that was lost earlier accepts this only after its pending report is answered
                 await ledger.steps(interrupt_tasks(keys, clock.wall_ms()))
-                await _send_reports(ledger, load_worker(Path(report.config)), report.instance, clock)
+                config = configure_worker(Path(report.config) if report.config else None, os.environ)
+                await _send_reports(ledger, config, report.instance, clock)
                 keys = stuck_tasks(ledger.lost(), report.incarnation)
     finally:
         ledger.close()

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost import dev_link
+from fencepost.config.worker_variables import OVERRIDES
 from fencepost.errors import Failure
 from fencepost.full_disk import full_disk_advice
 
@@ -24,6 +25,8 @@ MIN_UPTIME_S: Final = 10.0
 """A process that exits sooner counts as a failed start."""
 MAX_FAILED_STARTS: Final = 3
 
+_NOT_INHERITED: Final = frozenset({"NOTIFY_SOCKET", *OVERRIDES})
+"""The socket is the supervisor's, and the overrides are meant for an application's own workers."""
 _PR_SET_PDEATHSIG: Final = 1
 _DIE_WITH_PARENT: Final = f"""
 import ctypes, os, sys
@@ -72,7 +75,7 @@ class SupervisedProcess:
     def _start(self) -> None:
         """Spawn the child in its own session, appending its output to the log; it dies with this process."""
         self._started_s = self._mono_s()
-        env = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}  # the supervisor's
+        env = {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED}
         wrapper = [sys.executable, "-I", "-S", "-c", _DIE_WITH_PARENT, str(os.getpid())]
         with self._log.open("ab") as log, ExitStack() as stack:
             inherited = []

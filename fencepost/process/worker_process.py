@@ -15,8 +15,11 @@ import structlog
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import refuse_root_by_hand
+from fencepost.config.secret_source import SecretSource, withhold_secrets
+from fencepost.config.worker_variables import restart_variables
 from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
 from fencepost.process.certificates import open_admission
+from fencepost.process.client_secret_file import share_client_secret
 from fencepost.process.crash_dumps import enable_crash_dumps, report_freezes
 from fencepost.process.dev_worker import prepare_output, run_until_reload
 from fencepost.process.host_identity import identify_host
@@ -67,12 +70,13 @@ class _StopPolicy:
     """How this process stops.
 
     Attributes:
-        config_file: needed to report tasks that ignore the shutdown; None if they cannot be proved to have ended.
+        config_file: needed to report tasks that ignore the shutdown; "" for a worker secret, and None if they cannot be
+            proved to have ended.
     """
 
     hands_over: bool
     scope: Stopping
-    config_file: Path | None
+    config_file: str | None
 
 
 def run(
@@ -88,7 +92,7 @@ def run(
     Configures logging, raises the soft open file limit, and waits for migrated voters if the ledger is a legacy one.
 
     Args:
-        config_file: where `config` was read from.
+        config_file: where `config` was read from, unless that was a worker secret.
         modules: modules with tasks, in addition to installed entry points.
         hands_over: leave running commands to the next incarnation instead of waiting. In a container's main process,
             this applies only to pods and remote jobs.
@@ -101,7 +105,8 @@ def run(
     """
     remember_sigterm()
     notify_systemd(os.environ, b"READY=1")  # for units with Type=notify: the signal is no longer fatal
-    policy = _StopPolicy(hands_over, stop_scope(hands_over=hands_over), config_file and config_file.absolute())
+    withhold_secrets()
+    policy = _StopPolicy(hands_over, stop_scope(hands_over=hands_over), _file_to_reload(config, config_file))
     forks.reset_signals_in_children()
     _configure_logging(config.name)
     enable_crash_dumps()
@@ -124,9 +129,8 @@ def run(
     warn_if_django_is_not_set_up()
     for warning in root_warnings(config, os.geteuid(), has_tasks=bool(tasks)):
         _log.warning("runs_as_root", why=warning)
-    if not tasks:  # user code may rely on the collector to close connections and files
-        raise_gc_threshold()
     try:
+        _prepare_process(folder, has_tasks=bool(tasks))
         asyncio.run(_run_worker(config, ledger, folder, tasks, this_host, clock, randomness, policy))
     except BaseExceptionGroup as error_group:
         log_failures(error_group)
@@ -134,6 +138,19 @@ def run(
     finally:
         ledger.close()
     return 0
+
+
+def _prepare_process(folder: Path, *, has_tasks: bool) -> None:
+    if has_tasks:
+        share_client_secret(folder)
+    else:  # user code may rely on the collector to close connections and files
+        raise_gc_threshold()
+
+
+def _file_to_reload(config: WorkerConfig, config_file: Path | None) -> str | None:
+    if isinstance(config.credential, SecretSource):
+        return ""
+    return None if config_file is None else str(config_file.absolute())
 
 
 def _configure_logging(name: str) -> None:
@@ -267,5 +284,6 @@ def _end_tasks(
     _log.error("tasks_did_not_stop", why=why)
     ledger.close(keep_lock=True)
     instance = folder.name if config.copies else ""
-    file, flush_s = str(policy.config_file), worker.plan.flush_s
-    end_stuck_tasks(LastReport(file, str(folder.absolute()), ledger.worker, instance, worker.incarnation, flush_s))
+    file, flush_s = policy.config_file, worker.plan.flush_s
+    report = LastReport(file, str(folder.absolute()), ledger.worker, instance, worker.incarnation, flush_s)
+    end_stuck_tasks(report, restart_variables(config))

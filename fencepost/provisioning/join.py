@@ -74,6 +74,12 @@ def join(folder: Path, invitation: Invitation, register: RegisterToken, token_he
     return folder / f"{invitation.role}.toml"
 
 
+def new_token(token_hex: Callable[[int], str]) -> tuple[str, str]:
+    """Return a random token for a secret, which has no folder to keep a seed in, and the digest to register."""
+    token = token_hex(SEED_BYTES)
+    return token, _sha256_hex(token)
+
+
 def _rotate_token(target: Path, invitation: Invitation, register: RegisterToken) -> None:
     """Register and store a new token and a worker's certificate and URLs. The old token has a grace period."""
     text = None

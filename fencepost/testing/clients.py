@@ -92,6 +92,11 @@ class _InMemory(BaseClient[Pool]):
         """Start an empty cluster, without reading the file."""
         return cls()
 
+    @classmethod
+    def from_env(cls, *, timeout: Duration = DEFAULT_TIMEOUT_S) -> Self:  # noqa: ARG003 - as in the real client
+        """Start an empty cluster, without reading the environment."""
+        return cls()
+
     @property
     def now(self) -> datetime:
         """The virtual time, in UTC. Only `advance` and `wait` change it."""

@@ -47,7 +47,7 @@ class Renewal:
         issue: Callable[[bytes], Awaitable[bytes]],
         *,
         now_ms: Callable[[], int],
-        save: Callable[[bytes], bool] = lambda _: False,
+        save: Callable[[bytes], bool] | None = None,
         issue_by_proof: Callable[[bytes], Awaitable[bytes]] | None = None,
     ) -> None:
         """Start without a certificate; call `install` or `renew` to install one.
@@ -55,7 +55,8 @@ class Renewal:
         Args:
             issue: signs a request, or raises `NotIssued`.
             now_ms: this host's wall clock.
-            save: saves each new certificate and key for the next start, and returns whether it could.
+            save: saves each new certificate and key for the next start, and returns whether it could; None if
+                every start has the same certificate.
             issue_by_proof: like `issue`, for a result of `prove_holder`, on a connection without a certificate.
         """
         self._contexts, self._issue, self._now_ms, self._save = contexts, issue, now_ms, save
@@ -85,7 +86,8 @@ class Renewal:
         if self._certificate is None:
             left_ms = parsed.ends_ms - self._now_ms()
             self._at_restart = parsed
-            self._is_file_kept = left_ms > (parsed.ends_ms - parsed.begins_ms) // RENEWAL_DIVISOR
+            is_recent = left_ms > (parsed.ends_ms - parsed.begins_ms) // RENEWAL_DIVISOR
+            self._is_file_kept = is_recent and self._save is not None
             self._is_ending_at_start = self._issue_by_proof is not None and left_ms < ENDING_MS
         else:
             self._is_ending_at_start = False
@@ -96,7 +98,7 @@ class Renewal:
         key, request = new_key_and_csr()
         certificate, is_by_proof = await self._obtain(request)
         self.install(certificate, key)
-        self._is_file_kept &= self._save(certificate + key)
+        self._is_file_kept &= self._save is not None and self._save(certificate + key)
         if self._is_file_kept or is_by_proof:
             self._at_restart = self._certificate
 

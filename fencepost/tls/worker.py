@@ -14,7 +14,7 @@ _log = get_logger("fencepost.tls")
 
 
 def install_worker_certificate(
-    path: Path,
+    path: Path | None,
     content: bytes,
     contexts: TlsContexts,
     issue: Callable[[bytes], Awaitable[bytes]],
@@ -24,17 +24,16 @@ def install_worker_certificate(
     """Install a worker's certificate and return its `Renewal`.
 
     Args:
-        path: the certificate and key file, overwritten on renewal.
-        content: that file's current contents.
+        path: the certificate and key file, overwritten on renewal; None for a secret, which cannot be rewritten.
+        content: the current certificate and key.
         issue: asks a voter to sign a request, or raises `NotIssued`.
         issue_by_proof: as for `Renewal`.
 
     Raises:
         CertificateError: the file lacks a matching certificate and key.
     """
-    renewal = Renewal(
-        contexts, issue, now_ms=now_ms, save=partial(save_certificate, path), issue_by_proof=issue_by_proof
-    )
+    save = None if path is None else partial(save_certificate, path)
+    renewal = Renewal(contexts, issue, now_ms=now_ms, save=save, issue_by_proof=issue_by_proof)
     renewal.install(content, b"")
     return renewal
 

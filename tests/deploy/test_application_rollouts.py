@@ -1,4 +1,4 @@
-"""The how-to for an application with an embedded worker, followed on a real kubelet with its Dockerfile."""
+"""The how-to for an application's worker, followed on a real kubelet with its Dockerfile."""
 
 import json
 import os
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.host, pytest.mark.timeout(3600)]
 
 HOW_TO = (ROOT / "docs/jobs/deploy-an-application.md").read_text()
 FILES = {name: text for text, name in re.findall(r"(?s)```\w+\n(# (\S+)\n.*?)```", HOW_TO)}
-COMMANDS = re.findall(r"(?m)^\$ (.*)", HOW_TO)
+COMMANDS = re.findall(r"(?m)^\$ (.*)", HOW_TO + (ROOT / "docs/jobs/production.md").read_text())
 IMAGE = "localhost/shop:1"
 TASKS = ("async", "cooperative", "isolated")
 ROLLOUTS = 20
@@ -32,9 +32,8 @@ def image(tmp_path_factory):
     if os.geteuid() != 0 or not (shutil.which("buildah") and shutil.which("mmdebstrap")):
         skip_unless_ci("needs root, buildah and mmdebstrap; run .ci/install --extended")
     folder = tmp_path_factory.mktemp("application")
-    for name in ("Dockerfile", "app.py"):
-        (folder / name).write_text(FILES[name])
-    shutil.copy(ROOT / "tests/processes/containers/jobs.py", folder / "tasks.py")
+    (folder / "Dockerfile").write_text(FILES["Dockerfile"])
+    shutil.copy(ROOT / "tests/processes/containers/jobs.py", folder / "jobs.py")
     build = f"""
         make wheel && cp dist/fencepost-*.whl {folder}
         deploy/container/build-local.sh --base-only
@@ -63,8 +62,9 @@ class Shop:
         return self.node.control("exec", "bash", "-eo", "pipefail", "-c", f"{prelude}\n{script}", timeout_s=2 * LONG_S)
 
     def run_documented(self, *fragments):
+        """Run the one command that contains each fragment, as a pipeline."""
         chosen = [[each for each in COMMANDS if fragment in each] for fragment in fragments]
-        return self.run("\n".join(each for [each] in chosen))
+        return self.run(" | ".join(each for [each] in chosen))
 
     def start_voter(self):
         (address,) = {each["address"] for each in self.node_status()["addresses"] if each["type"] == "InternalIP"}
@@ -97,17 +97,17 @@ class Shop:
         self.run_documented("rollout status")
         wait_for("the old pods to exit", lambda: len(self.pods()) == 2, LONG_S)
 
-    def start_jobs(self, namespace):
+    def start_jobs(self, prefix):
         (self.host / "let_go").unlink(missing_ok=True)
         (self.host / "effects.log").unlink(missing_ok=True)
         (self.folder / "schedules.toml").write_text(
             "".join(
-                f'[[schedule]]\nnamespace = "{namespace}"\nname = "{task}"\nmanual = true\ncall.task = "{task}"\n'
+                f'[[schedule]]\nnamespace = "shop"\nname = "{prefix}-{task}"\nmanual = true\ncall.task = "{task}"\n'
                 f'on_unknown = "prove"\nretry = {{ attempts = {ROLLOUTS + 1}, factor = 1 }}\n'
                 for task in TASKS
             )
         )
-        triggers = "".join(f"fencepost trigger {namespace}/{task}\n" for task in TASKS)
+        triggers = "".join(f"fencepost trigger shop/{prefix}-{task}\n" for task in TASKS)
         self.run(f"fencepost apply -f schedules.toml\n{triggers}")
         self.wait_for_starts(1)
 
@@ -119,11 +119,11 @@ class Shop:
     def wait_for_starts(self, count):
         wait_for(f"start {count}", lambda: all(each.count("start") >= count for each in self.effects().values()))
 
-    def wait_for_runs(self, namespace, state):
+    def wait_for_runs(self, prefix, state):
         """Return `show --json` of each task's run, once all are in this state."""
 
         def probe():
-            runs = [each for each in json.loads(self.run("fencepost runs --json")) if each["namespace"] == namespace]
+            runs = [each for each in json.loads(self.run("fencepost runs --json")) if prefix in each["schedule"]]
             return [each["state"] for each in runs] == [state] * len(TASKS) and runs
 
         runs = wait_for(state, probe, LONG_S)
@@ -149,10 +149,10 @@ def shop(image, tmp_path_factory):
 @pytest.mark.parametrize(("shares_pids", "proof"), [(False, "the kubelet has restarted"), (True, "no process that")])
 def test_a_killed_container_frees_its_schedules_when_it_restarts(shop, shares_pids, proof):
     shop.deploy(shareProcessNamespace=shares_pids)
-    namespace = f"killed-{shares_pids}".lower()
-    shop.start_jobs(namespace)
+    prefix = f"killed-{shares_pids}".lower()
+    shop.start_jobs(prefix)
     shop.kill_applications()
-    for run in shop.wait_for_runs(namespace, "Quiesced"):
+    for run in shop.wait_for_runs(prefix, "Quiesced"):
         (attempt,) = run["attempts"]
         assert proof in attempt["evidence"]
     assert shop.effects() == {task: ["start"] for task in TASKS}
@@ -163,7 +163,7 @@ def test_rollouts_under_long_jobs_need_no_attestation_and_repeat_nothing(shop):
     shop.start_jobs("rolled")
     for rollout in range(1, ROLLOUTS + 1):
         if rollout == ROLLOUTS // 2:
-            shop.run_documented("credential rotate", "create secret")
+            shop.run_documented("credential rotate shop |", "create secret")
         shop.run_documented("rollout restart")
         shop.wait_for_rollout()
         shop.wait_for_starts(rollout + 1)

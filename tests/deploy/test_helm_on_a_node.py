@@ -143,7 +143,7 @@ class Release:
         (self.folder / "deploy").symlink_to(source / "deploy")
         for n in range(5):
             self.add_volume(f"volume{n}")
-        self.run_documented("create namespace fencepost", "create namespace jobs", "create secret")
+        self.run_documented("create namespace fencepost", "create namespace jobs", "generic fencepost-credentials")
         self.run("kubectl label namespace fencepost pod-security.kubernetes.io/enforce=restricted")
         self.write_values(tag)
         self.run_documented("helm install")
@@ -170,7 +170,7 @@ class Release:
 
         def apply():
             try:
-                return self.run_documented("fencepost apply")
+                return self.run_documented("< schedules.toml")
             except AssertionError as error:
                 if "cluster version" not in str(error):
                     raise

@@ -8,7 +8,7 @@ PLAIN = r"[\w ./:=-]+"
 
 
 def test_the_tutorial_takes_at_most_twelve_commands_from_package_to_first_job():
-    lines = "".join(re.findall(r"(?ms)^```(?:console|sh)\n(.*?)^```$", PAGE)).splitlines()
+    lines = "".join(re.findall(r"(?ms)^```(?:console|sh)\n(.*?)^```$", PAGE.partition("\n## 5. ")[0])).splitlines()
     assert lines[0].startswith("$ apt-get install")
     assert any(line.startswith("$ fencepost trigger") for line in lines)
     assert len(lines) <= 12

@@ -47,7 +47,7 @@ def running(argv, folder, name):
 def documented(cluster, verb):
     """Return the guide's command line that starts with this verb."""
     words = re.search(rf"(?m)^\$ fencepost ({verb} .*)", PAGE)[1].split()
-    config = [] if "--config" in words else ["--config", "operator.toml"]
+    config = ["--config", "worker.toml" if verb == "worker" else "operator.toml"]
     return [*cluster.program, *(str(cluster.dir / each) if each.endswith(".toml") else each for each in words + config)]
 
 

@@ -95,7 +95,9 @@ def stop_database(server):
 def cluster(tmp_path):
     with running_cluster(tmp_path, voters=1) as running:
         page = (ROOT / "docs/jobs/embed-a-worker.md").read_text()
-        gunicorn = re.search(r"# gunicorn.conf.py\n(.*?)```", page, re.DOTALL)[1]
+        gunicorn = re.search(r"# gunicorn.conf.py\n(.*?)```", page, re.DOTALL)[1].replace(
+            "serving(", 'serving("worker.toml", '
+        )
         (running.dir / "shop").mkdir()
         for name, text in {
             "settings": SETTINGS,

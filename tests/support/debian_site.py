@@ -96,9 +96,10 @@ class Site:
         """Build the tutorial's cluster on hosts 1 to 3, and add a schedule that runs every second."""
         first, *_ = [self.boot(number) for number in (1, 2, 3)]
         first.put(self._package.name, self._package.read_bytes())
-        (schedules,) = re.findall(r"(?ms)^```toml\n(.*?)^```$", (ROOT / "docs" / TUTORIAL).read_text())
+        page = (ROOT / "docs" / TUTORIAL).read_text().partition("\n## 5. ")[0]
+        (schedules,) = re.findall(r"(?ms)^```toml\n(.*?)^```$", page)
         first.put("schedules.toml", schedules.encode())
-        output = self.follow(1, commands(TUTORIAL))
+        output = self.follow(1, re.findall(r"(?m)^\$ (.*)$", page))
         first.put("tick.toml", TICK.encode())
         first.run("fencepost apply -f tick.toml")
         self.await_launches()

@@ -15,7 +15,9 @@ from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.cluster.errors import Unfit
 from fencepost.config.address import BadAddress, parse_base_url
-from fencepost.config.client_file import ClientConfig, client_context, load_client
+from fencepost.config.client_file import ClientConfig, ClientSource, client_context, find_client_source, load_client
+from fencepost.config.secret import ClientSecret
+from fencepost.config.secret_source import process_variables
 from fencepost.errors import InputError
 
 Pool = TypeVar("Pool")
@@ -62,8 +64,29 @@ class BaseClient(ABC, Generic[Pool]):
 
         The files are read once, so create a new client after rotating the token.
         """
+        return cls._from_source(Path(path), timeout)
+
+    @classmethod
+    def from_env(cls, *, timeout: Duration = DEFAULT_TIMEOUT_S) -> Self:
+        """Create a client from the environment, or raise `ConfigError`.
+
+        It reads `FENCEPOST_CLIENT_SECRET`, or the file that `FENCEPOST_CLIENT_SECRET_FILE` or `FENCEPOST_CONFIG` names,
+        once.
+        """
         try:
-            config = load_client(Path(path))
+            source = find_client_source(process_variables())
+        except InputError as error:
+            raise ConfigError(str(error)) from None
+        if source is None:
+            raise ConfigError(
+                f"{ClientSecret.VARIABLE} is not set; for `fencepost dev`, set FENCEPOST_CONFIG=.fencepost/operator.toml"
+            )
+        return cls._from_source(source, timeout)
+
+    @classmethod
+    def _from_source(cls, source: ClientSource, timeout: Duration) -> Self:
+        try:
+            config = load_client(source)
         except (InputError, Unfit) as error:
             raise ConfigError(str(error)) from None
         return cls(config.management_urls, config.token.decode("ascii"), ca=config.tls, timeout=timeout)

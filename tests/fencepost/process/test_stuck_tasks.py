@@ -20,7 +20,7 @@ def test_no_other_instance_can_take_the_ledger_until_the_new_program_has_opened_
         with exclude_starts(tmp_path) as is_locked:
             return is_locked
 
-    def execv(_program, argv):
+    def execve(_program, argv, _environ):
         report = msgspec.json.decode(argv[4], type=stuck_tasks.LastReport)
         assert [os.get_inheritable(each) for each in report.reservation] == [True, True]
         ledger.close()  # as execve does
@@ -35,6 +35,6 @@ def test_no_other_instance_can_take_the_ledger_until_the_new_program_has_opened_
 
     ledger, folder = start()
     monkeypatch.setattr(fcntl, "flock", flock_without_waiting)
-    monkeypatch.setattr(os, "execv", execv)
+    monkeypatch.setattr(os, "execve", execve)
     with pytest.raises(SystemExit):
-        stuck_tasks.end_stuck_tasks(stuck_tasks.LastReport("", str(folder), ledger.worker, folder.name, "i1", 1.0))
+        stuck_tasks.end_stuck_tasks(stuck_tasks.LastReport("", str(folder), ledger.worker, folder.name, "i1", 1.0), {})

@@ -170,10 +170,13 @@ async def test_a_worker_reports_the_certificate_of_its_next_start(tmp_path, age_
     assert own.restart_ends_ms == (own.certificate.ends_ms if is_renewed else first_ms)
 
 
+@pytest.mark.parametrize(("is_file", "days"), [(True, 340), (False, 230)], ids=["image", "secret"])
 @pytest.mark.parametrize("accepts_proof", [True, False], ids=["current voter", "older voter or proxy"])
-async def test_a_certificate_from_an_image_is_reported_only_if_it_could_not_be_renewed_later(tmp_path, accepts_proof):
-    issuer = ClusterCA()
-    old = issuer.issue_pem("worker1", "worker", later_ms=-340 * 86_400_000)
+async def test_a_fixed_certificate_is_reported_only_if_it_could_not_be_renewed_later(
+    tmp_path, accepts_proof, is_file, days
+):
+    issuer, path = ClusterCA(), tmp_path / "w.pem" if is_file else None
+    old = issuer.issue_pem("worker1", "worker", later_ms=-days * 86_400_000)
     tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=[], now_ms=now_ms)
 
     async def issue(request):
@@ -184,7 +187,7 @@ async def test_a_certificate_from_an_image_is_reported_only_if_it_could_not_be_r
             raise NotIssued("status 403")
         return await issue(request)
 
-    own = install_worker_certificate(tmp_path / "w.pem", old, TlsContexts(issuer.ca), issue, now_ms, by_proof)
+    own = install_worker_certificate(path, old, TlsContexts(issuer.ca), issue, now_ms, by_proof)
     await own.renew()
     assert own.certificate.ends_ms > now_ms() + ms(LIFETIME) // 2
     assert own.restart_ends_ms == (own.certificate if accepts_proof else parse_certificates(old)[0]).ends_ms

@@ -10,26 +10,27 @@ from django import db
 from django.core.management.base import BaseCommand, CommandError
 
 from fencepost.cluster.errors import Unfit
-from fencepost.config.files import load_worker
+from fencepost.config.secret_source import process_variables
+from fencepost.config.worker_variables import configure_worker
 from fencepost.errors import Exit, InputError
 from fencepost.worker.task import registered, run_deferred_imports
 
 
 class Command(BaseCommand):
-    """A worker that serves only tasks. Any number of them can share one configuration file."""
+    """A worker that serves only tasks. Any number of them can share one secret or configuration file."""
 
     help = "Run this project's Fencepost tasks. SIGTERM or Ctrl-C waits for running tasks, then exits."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        """Add the required `--config` and the optional `--hand-over`."""
+        """Add `--config` and `--hand-over`."""
         parser.add_argument(
-            "--config", type=Path, required=True, metavar="FILE", help="worker configuration (worker.toml)"
+            "--config", type=Path, metavar="FILE", help="worker.toml (default: $FENCEPOST_WORKER_SECRET)"
         )
         parser.add_argument(
             "--hand-over", action="store_true", help="on shutdown, leave isolated tasks running for the next worker"
         )
 
-    def handle(self, *_: object, config: Path | str, hand_over: bool, **__: object) -> None:
+    def handle(self, *_: object, config: Path | str | None, hand_over: bool, **__: object) -> None:
         """Close the database connections, then run a worker that serves only tasks until it is stopped.
 
         Raises CommandError on Windows, without tasks, for an invalid configuration, or if the worker fails.
@@ -43,10 +44,11 @@ class Command(BaseCommand):
 
         db.connections.close_all()  # system checks may have connected, and no task runs its queries in this thread
         try:
-            loaded = load_worker(Path(config))
+            file = None if config is None else Path(config)
+            loaded = configure_worker(file, process_variables())
             users = loaded.users & {"root"} if os.geteuid() == 0 else frozenset[str]()  # only affects the root warning
             settings = replace(loaded, serves=("task",), copies=True, users=users, default_user=None)
-            status = worker_process.run(settings, config_file=Path(config), hands_over=hand_over)
+            status = worker_process.run(settings, config_file=file, hands_over=hand_over)
         except InputError as error:
             raise CommandError("\n".join(error.lines), returncode=Exit.USAGE) from error
         except Unfit as error:

@@ -1,0 +1,153 @@
+"""Configures a worker from its secret or its file, and from the environment variables that override either."""
+
+import os
+import socket
+import stat
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from fencepost.cluster.errors import Unfit
+from fencepost.config.files import WorkerConfig, WorkerOverrides, load_worker
+from fencepost.config.host_id import choose_host_id
+from fencepost.config.layout import SLOTS
+from fencepost.config.nearest import quoted
+from fencepost.config.secret import WorkerSecret, refuse_secret_as
+from fencepost.config.secret_source import SecretSource, find_secret
+from fencepost.config.timing import MAX_DURATION_S
+from fencepost.config.tls import WorkerTls
+from fencepost.config.toml_file import NAME_FORM
+from fencepost.duration import parse_duration_ms
+from fencepost.errors import InputError
+from fencepost.manual import cite
+from fencepost.runner.ids import NAME
+from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, Places
+from fencepost.worker.timing import Timing
+
+SLOTS_VARIABLE: Final = "FENCEPOST_SLOTS"
+POOLS_VARIABLE: Final = "FENCEPOST_POOLS"
+DATA_VARIABLE: Final = "FENCEPOST_DATA_DIR"
+GRACE_VARIABLE: Final = "FENCEPOST_TERMINATION_GRACE"
+OVERRIDES: Final = (SLOTS_VARIABLE, POOLS_VARIABLE, DATA_VARIABLE, GRACE_VARIABLE)
+
+
+def configure_worker(file: Path | None, environ: Mapping[str, str]) -> WorkerConfig:
+    """Load `file`, or without one the worker secret, and create a data directory that no file names.
+
+    Raises:
+        InputError: there is neither, or the file, the secret or a variable is invalid.
+        Unfit: a credential file or the data directory is unusable.
+    """
+    overrides = _parse_overrides(environ)
+    if file is not None:
+        refuse_secret_as("the path of the configuration", str(file))
+        config = load_worker(file, overrides)
+        if overrides.data_dir is not None:
+            _create_folder(overrides.data_dir)
+        return config
+    if (source := find_secret(WorkerSecret, environ)) is None:
+        raise InputError(
+            f"a worker needs {WorkerSecret.VARIABLE}, or a worker.toml (--config FILE); get either with `fencepost worker"
+            f" add`, as in {cite('docs/jobs/production.md')}"
+        )
+    return _from_secret(source, overrides, environ)
+
+
+def restart_variables(config: WorkerConfig) -> dict[str, str]:
+    """Return the variables with which another program finds the same data directory and any secret."""
+    if not isinstance(config.credential, SecretSource):
+        return {DATA_VARIABLE: str(config.data_dir)}
+    return {**config.credential.as_variables(), DATA_VARIABLE: str(config.data_dir.parent)}
+
+
+def _from_secret(source: SecretSource, overrides: WorkerOverrides, environ: Mapping[str, str]) -> WorkerConfig:
+    secret = source.read(WorkerSecret)
+    certificate = None if secret.certificate is None else secret.certificate.encode()
+    host_id = choose_host_id(None, environ, socket.gethostname())
+    data_dir = _create_data_dir(secret, overrides.data_dir)
+    return WorkerConfig(
+        name=secret.name,
+        pools=None if overrides.pools is None else frozenset(overrides.pools),
+        slots=Places(overrides.slots or SLOTS),
+        data_dir=data_dir,
+        admission_urls=secret.urls,
+        token=secret.token.encode(),
+        credential=source,
+        timing=Timing(termination_grace_s=overrides.termination_grace_s),
+        secrets=data_dir / "secrets",
+        copies=True,
+        host_id=host_id,
+        tls=None if secret.ca is None else WorkerTls(secret.ca.encode(), None, certificate),
+    )
+
+
+def _create_data_dir(secret: WorkerSecret, parent: Path | None) -> Path:
+    """Create the directory of this credential and cluster. Other programs may use `parent` too."""
+    if parent is None:
+        try:
+            parent = Path(tempfile.gettempdir()).absolute() / f"fencepost-{os.geteuid()}"
+        except FileNotFoundError:
+            raise Unfit(f"no temporary directory is writable; set {DATA_VARIABLE} to a writable directory") from None
+        _create_private_folder(parent)
+    folder = parent / "-".join(filter(None, (secret.name, (secret.cluster_id or "")[-8:])))
+    _create_private_folder(folder)
+    return folder
+
+
+def _create_private_folder(folder: Path) -> None:
+    """Create a folder unless it exists. Its name is predictable, so refuse one that another user could have prepared."""
+    status = _create_folder(folder)
+    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & stat.S_IWOTH:
+        raise Unfit(
+            f"{folder} is a link, or another user owns it or can write to it; correct that, or set {DATA_VARIABLE} to"
+            " another directory"
+        )
+
+
+def _create_folder(folder: Path) -> os.stat_result:
+    try:
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        return folder.lstat()
+    except OSError as error:
+        raise Unfit(
+            f"{folder} cannot be created ({error.strerror}); set {DATA_VARIABLE} to a writable directory"
+        ) from None
+
+
+def _parse_overrides(environ: Mapping[str, str]) -> WorkerOverrides:
+    """Validate the variables; an empty one counts as unset. Raises InputError."""
+    slots, pools, data_dir, grace = (environ.get(name, "").strip() for name in OVERRIDES)
+    for name in OVERRIDES:
+        refuse_secret_as(name, environ.get(name, ""))
+    return WorkerOverrides(
+        slots=_parse_slots(slots) if slots else None,
+        pools=_parse_pools(pools) if pools else None,
+        data_dir=Path(data_dir).absolute() if data_dir else None,
+        termination_grace_s=_parse_grace_s(grace) if grace else None,
+    )
+
+
+def _parse_slots(text: str) -> int:
+    if not (text.isdecimal() and len(text) <= len(str(MAX_SLOTS)) and 1 <= int(text) <= MAX_SLOTS):
+        raise InputError(f"{SLOTS_VARIABLE}={quoted(text)} is not an integer from 1 to {MAX_SLOTS}")
+    return int(text)
+
+
+def _parse_pools(text: str) -> list[str]:
+    pools = [each.strip() for each in text.split(",")]
+    if len(pools) > MAX_POOLS or not all(map(NAME.fullmatch, pools)):
+        raise InputError(
+            f"{POOLS_VARIABLE}={quoted(text)} is not a list of up to {MAX_POOLS} names, separated by commas: {NAME_FORM}"
+        )
+    return pools
+
+
+def _parse_grace_s(text: str) -> float:
+    try:
+        seconds = parse_duration_ms(text) / 1000 if text[-1].isalpha() else float(text)
+    except ValueError:
+        seconds = 0.0
+    if not 0 < seconds <= MAX_DURATION_S:
+        raise InputError(f"{GRACE_VARIABLE}={quoted(text)} is not a positive duration; examples: 30, 90s or 2m")
+    return seconds
