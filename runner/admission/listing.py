@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.apply.write_run import history_of
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run
 from fencepost.runner.checkpoint.states.run import has_attempts_left
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
 from fencepost.runner.ports import CheckpointCache
 from fencepost.runner.workers.contact import AttemptKey
 from fencepost.runner.workers.registry import PollItem
@@ -39,8 +40,6 @@ from fencepost.worker.protocol.unset_fields import for_older_release
 _UNKNOWN_OR_QUIESCED: Final = (
     "run_id IN (SELECT value FROM json_each(?)) AND worker = ? AND state IN ('Unknown', 'Quiesced') ORDER BY run_id, n"
 )
-_CLAIMED: Final = AttemptState.CLAIMED
-_LAUNCHED: Final = (AttemptState.ACCEPTED, AttemptState.ADMITTED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,13 +124,11 @@ def read_listing(
         ledger: must match too, because a claim reveals the ledger ID.
         held: attempts already in the worker's ledger, whose claims are omitted.
     """
-    head, worker_attempts = queries.head(db), memory.open_attempts(db).get(worker, {})
+    head, worker_attempts = queries.head(db), memory.open_attempts(db).get(worker) or WorkerAttempts()
     claims: list[tuple[AttemptKey, Attempt]] = []
     stopping: list[tuple[bool, AttemptKey]] = []
     resumed: list[AttemptKey] = []
-    for key, attempt in worker_attempts.items():
-        if attempt.handed_by is None and (attempt.state in _LAUNCHED or (attempt.state is _CLAIMED and key in held)):
-            continue  # the common case, possibly thousands
+    for key, attempt in worker_attempts.unsettled.items():
         is_same_process = (attempt.incarnation, attempt.ledger) == (incarnation, ledger)
         if attempt.state is AttemptState.CLAIMED and is_same_process and key not in held:
             claims.append((key, attempt))
@@ -165,10 +162,10 @@ def _is_monitored_by_worker(row: Held | None) -> bool:
 
 
 def _held_but_not_open(
-    db: sqlite3.Connection, worker: str, held: Mapping[AttemptKey, Held], open_attempts: Mapping[AttemptKey, Attempt]
+    db: sqlite3.Connection, worker: str, held: Mapping[AttemptKey, Held], open_attempts: WorkerAttempts
 ) -> Iterator[tuple[AttemptKey, Attempt]]:
     """Yield the Unknown and Quiesced attempts that the worker reports as unfinished, in key order."""
-    unfinished = {key for key in set(held).difference(open_attempts) if held[key].phase != "ended"}
+    unfinished = {key for key in open_attempts.differences(held) if key in held and held[key].phase != "ended"}
     if not unfinished:
         return
     run_ids = json.dumps([run_id for run_id, _ in sorted(unfinished)])

@@ -15,7 +15,7 @@ from fencepost.log import get_logger
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import Note, Redeliver, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import Note, Redeliver, Rerun, SetDrained
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, SetEnabled, Trigger
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, await_results
@@ -225,7 +225,8 @@ class Loop:
         if owned.should_transfer and could_commit:
             owned.end()
         self._wake_in(owned.next_turn_in_s(could_commit=could_commit))
-        return could_commit and (again or len(self._queue) > 0 or not owned.fire_times.complete)
+        has_more = len(self._queue) > 0 or not owned.fire_times.complete or owned.set_aside.is_behind
+        return could_commit and (again or has_more)
 
     def _dequeue(self, limit: int, status: Status) -> list[QueuedOp]:
         """Take up to `limit` queued operations. While disk space is low, reject and omit those that would add data."""
@@ -324,7 +325,10 @@ class Loop:
         owned.record_claims(batch.claimed)
         owned.turnover.stop_pacing(batch.unpaced)
         # The claim for a duplicate submission is denied, which leaves its slot to another run.
-        return any(result.changed or (type(op) is SubmitJob and batch.claimed) for op, result in done)
+        # Undraining a worker frees slots too, without marking a row as changed.
+        return any(
+            result.changed or type(op) is SetDrained or (type(op) is SubmitJob and batch.claimed) for op, result in done
+        )
 
     def _record_progress(self) -> None:
         """Increment the step counter that shows the owner loop is not stalled."""

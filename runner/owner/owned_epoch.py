@@ -8,7 +8,7 @@ from fencepost.log import get_logger
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.credential_ops import RevokeCredential, SetWorkerPools
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import (
     AcceptClock,
     AttestHostOp,
@@ -23,6 +23,8 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
+from fencepost.runner.checkpoint.tables.planned import KnownScopes, WorkScope
+from fencepost.runner.checkpoint.tables.set_aside import SetAside
 from fencepost.runner.owner.epoch_history import EpochHistory, RollbackReport
 from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
@@ -42,7 +44,7 @@ from fencepost.runner.workers.output_requests import OutputRequests
 from fencepost.runner.workers.registry import ServedTime, WorkerRegistry
 from fencepost.runner.workers.run_order import Overtakers
 from fencepost.runner.workers.worker_groups import ConnectedWorkers
-from fencepost.worker.protocol.kinds import Kind
+from fencepost.worker.protocol.kinds import Kind, kind_of
 
 DEADLINE_CHECK_INTERVAL_S: Final = 0.2
 MAX_CHECKS_PER_S: Final = 5_000
@@ -52,6 +54,7 @@ KEY_PRUNE_BACKLOG_INTERVAL_S: Final = 2.0
 """Delay after a full batch of idempotency keys was pruned, so that pruning keeps up with job submissions."""
 
 _SCHEDULE: Final = "schedule:"  # prefix of schedule rows in a result's `changed` list
+_MAY_CHANGE_SCOPES: Final = frozenset({Apply, SetEnabled, EndPause, Delete})
 _MAY_ADD_PAST_OCCURRENCES: Final = frozenset({Apply, SetEnabled, EndPause})
 
 _log = get_logger("runner.loop")
@@ -85,6 +88,8 @@ class OwnedEpoch:
         scan_cursors: cursors of the scans for claimable runs.
         delivery_cursor: the same for deliveries.
         notification_cursors: the same two for notifications.
+        set_aside: the work that those scans skip, because it cannot start.
+        scopes: the namespaces that compete for slots.
         overtakers: the schedules that went ahead of waiting jobs.
         last_claims: the sequence number of each namespace's latest claim.
         turnover: the rate of each namespace's claims.
@@ -120,6 +125,8 @@ class OwnedEpoch:
     scan_cursors: Mapping[Kind, ScanCursor] = field(default_factory=dict)
     delivery_cursor: EndpointKey | None = None
     notification_cursors: tuple[ScanCursor, EndpointKey | None] = (ScanCursor(), None)
+    set_aside: SetAside = field(default_factory=SetAside)
+    scopes: KnownScopes = field(default_factory=KnownScopes)
     overtakers: Overtakers = field(default_factory=dict)
     stranded: StrandedWatch = field(default_factory=StrandedWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
@@ -186,6 +193,14 @@ class OwnedEpoch:
                 DEADLINE_CHECK_INTERVAL_S, len(self.attempt_timers) / MAX_CHECKS_PER_S
             )
         return due
+
+    def invalidate_reads(self, op: Op, result: OpResult) -> None:
+        """Drop what turns remember of the rows that an operation has changed."""
+        self.set_aside.record_changes(result.changed)
+        if type(op) is SubmitJob and result.kind == "done":
+            self.scopes.invalidate(unless_known=WorkScope(op.spec.pool, kind_of(op.spec.target), op.spec.namespace))
+        elif type(op) in _MAY_CHANGE_SCOPES:
+            self.scopes.invalidate()
 
     def on_committed(self, op: Op, result: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
         """Update in-memory state and wake polls after an operation has committed.

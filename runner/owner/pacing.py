@@ -10,7 +10,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.planned import WorkScope
+from fencepost.runner.checkpoint.tables.planned import WorkScope, group_namespaces
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.workers.assignment import WorkerCapacity
 
@@ -47,7 +47,7 @@ class Turnover:
 class FreeSlots:
     """The slots of one turn, and the existing runs that are ready to take them."""
 
-    planned: Sequence[WorkScope]
+    planned: frozenset[WorkScope]
     capacities: Sequence[WorkerCapacity]
     pools: Mapping[str, Pool]
     claimable: Sequence[Claimable]
@@ -62,8 +62,8 @@ class FreeSlots:
 
         Other namespaces and lanes are not subtracted, or their backlog would keep this one from competing.
         """
-        used, free = {each.pool for each in self.planned if each.namespace == namespace}, 0
-        for name in used & self.pools.keys() or self.pools:  # `planned` is truncated if there are very many namespaces
+        used, free = {pool for (pool, _), names in group_namespaces(self.planned).items() if namespace in names}, 0
+        for name in used & self.pools.keys() or self.pools:
             at_workers = sum(
                 each.free * each.count for each in self.capacities if each.contact.serves_scope(name, namespace)
             )

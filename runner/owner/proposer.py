@@ -121,6 +121,7 @@ class Proposer:
             if type(item.op) is ClaimOp:
                 owned.workers.polls.wake(item.op.worker)
         for item, op_result in zip(items, result.results, strict=True):
+            owned.invalidate_reads(item.op, op_result)  # here, because a later command of the turn may fail
             if item.entry is not None:
                 item.entry.answer(op_result)
         return [(item.op, op_result) for item, op_result in zip(items, result.results, strict=True)]

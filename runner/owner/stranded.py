@@ -1,20 +1,29 @@
 """Counts the work that cannot start, by cause, for `status`, the metrics and notifications.
 
 Each job has its own arguments, so no index can count those that the workers reject. The owner therefore surveys all
-waiting work in slices, and `status` surveys a small cluster itself.
+waiting work in slices, and `status` surveys a small cluster itself. Jobs that are not yet due can number millions, so
+beyond the first slice they have a survey of their own, which does not hold up the other.
 """
 
 import sqlite3
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from math import inf
 from typing import Final, NamedTuple
 
 from fencepost.models.cluster import StrandedCause
 from fencepost.runner.checkpoint.apply.follow_edit import edited_target
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.waiting import FAILED_STARTS, START, Position, Waiting, read_waiting
+from fencepost.runner.checkpoint.tables.waiting import (
+    FAILED_STARTS,
+    FUTURE_JOBS,
+    START,
+    Position,
+    Waiting,
+    read_waiting,
+)
 from fencepost.runner.ids import is_job
 from fencepost.runner.schedule_spec import LATENESS_MS
 from fencepost.runner.workers.fleet import Fleet
@@ -77,6 +86,7 @@ class Survey:
         earlier_turns: the previous survey's `turns`.
         turns: since when each queued run has had its schedule's overlap slot. The checkpoint does not store this.
         position: where to continue; None once complete.
+        has_more_jobs: it stopped after the first slice of jobs that are not yet due.
         ready_since_ms: by namespace and pool, when the oldest run became ready.
         calendars: the number of schedules by the last date, namespace and name of a calendar that they will outlast.
     """
@@ -86,14 +96,18 @@ class Survey:
     groups: dict[GroupKey, StrandedGroup] = field(default_factory=dict)
     position: Position | None = START
     slices: int = 0
+    has_more_jobs: bool = False
     ready_since_ms: dict[tuple[str, str], int] = field(default_factory=dict)
     calendars: Counter[tuple[str, str, str]] = field(default_factory=Counter)
     _subjects: Counter[str] = field(default_factory=Counter)
 
-    def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int) -> list[Waiting]:
+    def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, *, all_jobs: bool = False) -> list[Waiting]:
         """Count the next slice, and return the work in it."""
         assert self.position is not None, "the survey is complete"
+        is_last = self.position >= FUTURE_JOBS and not all_jobs
         found, self.position = read_waiting(db, self.position, SLICE_ROWS, now_ms)
+        if is_last:
+            self.position, self.has_more_jobs = None, self.position is not None
         self.slices += 1
         frozen = queries.head(db).frozen
         for work in found:
@@ -126,8 +140,8 @@ class Survey:
 
 
 @dataclass(slots=True, eq=False)
-class StrandedWatch:
-    """Paces the owner's surveys and keeps the last result.
+class _Series:
+    """Surveys that follow one another, with rests between them.
 
     Attributes:
         latest: the last complete survey.
@@ -135,27 +149,56 @@ class StrandedWatch:
     """
 
     latest: Survey | None = None
+    current: Survey | None = None
     next_s: float = 0.0
-    _current: Survey | None = None
+
+    def record_slice(self, survey: Survey, served_s: float) -> None:
+        self.current, self.next_s = survey, served_s + SLICE_INTERVAL_S
+        if survey.position is None:
+            self.latest, self.current = survey, None
+            self.next_s = served_s + max(MIN_REST_S, survey.slices * SLICE_INTERVAL_S)
+
+
+@dataclass(slots=True, eq=False)
+class StrandedWatch:
+    """Paces the owner's surveys and keeps the last results."""
+
+    _main: _Series = field(default_factory=_Series)
+    _jobs: _Series | None = None
+
+    @property
+    def latest(self) -> Survey | None:
+        """The last complete survey."""
+        return self._main.latest
+
+    @property
+    def next_s(self) -> float:
+        """The served time of the next slice."""
+        return min(self._main.next_s, inf if self._jobs is None else self._jobs.next_s)
 
     def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, served_s: float) -> list[FollowEdit]:
         """Survey one slice and schedule the next; return the operations that free its stranded runs."""
-        survey = self._current = self._current or self._new_survey()
+        if self._jobs is not None and served_s < self._main.next_s:
+            survey = self._jobs.current or Survey({}, position=FUTURE_JOBS)
+            survey.advance(db, fleet, now_ms, all_jobs=True)
+            self._jobs.record_slice(survey, served_s)
+            return []
+        survey = self._main.current or self._new_survey()
         found = survey.advance(db, fleet, now_ms)
-        self.next_s = served_s + SLICE_INTERVAL_S
+        self._main.record_slice(survey, served_s)
         if survey.position is None:
-            self.latest, self._current = survey, None
-            self.next_s = served_s + max(MIN_REST_S, survey.slices * SLICE_INTERVAL_S)
+            self._jobs = (self._jobs or _Series()) if survey.has_more_jobs else None
         return [op for work in found if (op := _follow_edit(db, work, fleet)) is not None]
 
     def expedite(self, served_s: float) -> None:
         """Survey again now, because a schedule was edited, unless that takes more than one slice."""
-        if self._current is None and (self.latest is None or self.latest.slices == 1):
-            self.next_s = min(self.next_s, max(served_s, self.next_s - MIN_REST_S + SLICE_INTERVAL_S))
+        if self._main.current is None and (self.latest is None or self.latest.slices == 1):
+            self._main.next_s = min(self._main.next_s, max(served_s, self._main.next_s - MIN_REST_S + SLICE_INTERVAL_S))
 
     def wait_s(self, served_s: float) -> float | None:
         """Return the time until the next slice of a survey in progress."""
-        return None if self._current is None else max(self.next_s - served_s, 0.01)
+        is_resting = all(each is None or each.current is None for each in (self._main, self._jobs))
+        return None if is_resting else max(self.next_s - served_s, 0.01)
 
     def groups(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int) -> dict[GroupKey, StrandedGroup]:
         """Return what cannot start now, reading at most one slice; nothing until all workers have had time to poll.
@@ -168,10 +211,13 @@ class StrandedWatch:
         if survey is None or survey.slices == 1:
             fresh = self._new_survey()
             fresh.advance(db, fleet, now_ms)
-            survey = fresh if fresh.position is None else self._current or fresh
+            survey = fresh if fresh.position is None else self._main.current or fresh
+        groups, of_jobs = dict(survey.groups), self._jobs and (self._jobs.latest or self._jobs.current)
+        for key, jobs in of_jobs.groups.items() if of_jobs else ():  # both surveys count the soonest jobs
+            groups[key] = replace(groups[key], counts=groups[key].counts | jobs.counts) if key in groups else jobs
         return {
             key: group
-            for key, group in sorted(survey.groups.items())
+            for key, group in sorted(groups.items())
             if key.cause in _OF_RUNS or _worker_problem(group.example, fleet) is not None
         }
 

@@ -58,7 +58,6 @@ from fencepost.runner.workers.failure_detector import (
     update_timers,
 )
 from fencepost.runner.workers.finishing import successes_among
-from fencepost.runner.workers.sharing import slot_demand
 
 MAX_DRAINED: Final = 1_000
 MAX_CATCH_UP: Final = 1_000
@@ -104,6 +103,9 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         refusals=refusals_among(entry.op for entry in entries),
         successes=successes_among(entry.op for entry in entries),
         submitted=immediate_jobs_among(changes),
+        set_aside=owned.set_aside,
+        scopes=owned.scopes,
+        contact_of=owned.workers.get,
         clocks_ms=owned.time_estimate.median_ms if owned.time_estimate and owned.time_estimate.behind else None,
     )
 
@@ -472,10 +474,8 @@ def _claim_ready(
     if not offered:
         return []
     limit = max(context.budget - len({op.schedule_id for op in planned}), context.budget // 2)
-    remaining = [each for each in view.attempts if (each.run_id, each.n) not in view.finishing]
-    demand = slot_demand(view.planned, remaining, owned.workers.get)
     batch.claimed = assign_runs(
-        offered, view.capacities, view.pools, owned.last_claims, demand, limit=limit, overtakers=owned.overtakers
+        offered, view.capacities, view.pools, owned.last_claims, view.demand(), limit=limit, overtakers=owned.overtakers
     )
     batch.unpaced = with_unusable_slots(view.paced, created, len(batch.claimed))
     if len(batch.claimed) == limit:

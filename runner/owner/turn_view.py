@@ -1,7 +1,7 @@
 """Reads the data for one turn of the owner from the checkpoint."""
 
 import sqlite3
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
 from itertools import chain
@@ -19,16 +19,18 @@ from fencepost.runner.checkpoint.tables import coverage, jobs, queries
 from fencepost.runner.checkpoint.tables.claimable import (
     ONLY_NOTIFICATIONS,
     Claimable,
+    Demand,
+    Scan,
     ScanCursor,
     find_claimable,
     has_pending_notifications,
-    has_pending_runs,
 )
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey, find_deliverable
 from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
-from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
+from fencepost.runner.checkpoint.tables.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
+from fencepost.runner.checkpoint.tables.set_aside import SetAside
 from fencepost.runner.owner.pacing import FreeSlots
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.stranded import StrandedWatch
@@ -41,11 +43,12 @@ from fencepost.runner.workers.assignment import (
 )
 from fencepost.runner.workers.attempt_history import AttemptHistory
 from fencepost.runner.workers.capacity_sample import CapacitySample
-from fencepost.runner.workers.claim_filters import delivery_filter, notification_filters, run_filters
+from fencepost.runner.workers.claim_filters import ClaimFilter, delivery_filter, notification_filters, run_filters
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.finishing import finishing_attempts, pools_without
 from fencepost.runner.workers.fleet import Fleet
-from fencepost.runner.workers.target_support import TargetSupport
+from fencepost.runner.workers.sharing import SlotDemand, representative_attempts, slot_demand
+from fencepost.runner.workers.target_support import Reservations, TargetSupport
 from fencepost.runner.workers.task_versions import TaskVersions
 from fencepost.runner.workers.worker_groups import WorkerGroup
 from fencepost.worker.protocol.kinds import Kind
@@ -91,6 +94,8 @@ class TurnQuery:
         submitted: queued submissions of jobs that can be claimed in the same command.
         clocks_ms: the median clock, if it is behind `now_ms`. Runs that are due later are not claimed.
         survey: set if its next slice is due, which the read then counts.
+        set_aside: the work that cannot start, which the read updates. Likewise `scopes`.
+        contact_of: returns a worker's latest poll.
     """
 
     now_ms: int
@@ -119,6 +124,9 @@ class TurnQuery:
     clocks_ms: int | None = None
     survey: StrandedWatch | None = None
     paced: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    set_aside: SetAside = field(default_factory=SetAside)
+    scopes: KnownScopes = field(default_factory=KnownScopes)
+    contact_of: Callable[[str], Contact | None] = lambda _: None
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +156,7 @@ class TurnView:
     """A turn's data, all from one revision. Parts that were not requested are empty.
 
     Attributes:
-        finishing: the attempts whose slots `pools` counts as free, because this turn records their success.
+        pools: without the attempts whose success this turn records. So is `demand`, which is computed on first use.
         submitted: the runs that this turn's submissions will create.
         expired_claims: after a takeover, the claims that an outage has made too late.
         following: frees the stranded runs that the survey found.
@@ -162,7 +170,7 @@ class TurnView:
     schedules: tuple[Schedule, ...]
     attempts: tuple[Attempt, ...]
     claimable: tuple[Claimable, ...]
-    planned: tuple[WorkScope, ...]
+    demand: Callable[[], SlotDemand]
     scan_cursors: Mapping[Kind, ScanCursor]
     delivery_cursor: EndpointKey | None
     pools: dict[str, Pool]
@@ -176,7 +184,6 @@ class TurnView:
     drafts: Mapping[str, Draft] = field(default_factory=dict)
     rejections: Mapping[AttemptKey, str] = field(default_factory=dict)
     paced: tuple[str, ...] = ()
-    finishing: Collection[AttemptKey] = ()
     submitted: Sequence[Claimable] = ()
     expired_claims: Sequence[Attempt] = ()
     following: Sequence[FollowEdit] = ()
@@ -192,11 +199,15 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     # Claims of notifications precede the reports.
     finishing = finishing_attempts(query.successes, by_worker) if workers.first and not notifying else {}
     pools = pools_without(finishing.values(), memory.pools(db)) if workers.first or notifying else {}
-    found, scan_cursors, delivery_cursor = _find_work(db, query, _NO_WORKERS if head.frozen else workers, pools)
+    query.set_aside.refresh(db, query.now_ms, query.clocks_ms)
+    planned = query.scopes.read(db, query.now_ms) if workers.first else frozenset()
+    running = representative_attempts(by_worker, finishing, query.contact_of)
+    demand = cache(partial(slot_demand, planned, running, query.contact_of))
+    found, scan_cursors, delivery_cursor = _find_work(db, query, _NO_WORKERS if head.frozen else workers, pools, demand)
     notifications, notification_cursors = _find_notifications(db, query, with_reserve, pools)
     claimable = _merge_scans(notifications, found)
     following = _survey(db, query)
-    slots = FreeSlots(scopes_with_work(db) if workers.first else (), workers.first, pools, found)
+    slots = FreeSlots(planned, workers.first, pools, found)
     held_back = {
         schedule_id
         for namespace, due in query.paced.items()
@@ -214,7 +225,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         schedules=_load_schedules(db, (each for each in query.schedules if each not in held_back), memory),
         attempts=attempts,
         claimable=claimable,
-        planned=tuple(slots.planned),
+        demand=demand,
         scan_cursors=scan_cursors,
         delivery_cursor=delivery_cursor,
         notification_cursors=notification_cursors,
@@ -228,7 +239,6 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         expired=_scan_retention(db, query),
         rejections=_history(db, query).rejections(query.refusals) if query.refusals else {},
         paced=tuple(query.paced),
-        finishing=finishing.keys(),
         submitted=submitted,
         following=following,
         expired_claims=_expired_claims(db, query, attempts, head.epoch) if query.awaits_workers else (),
@@ -256,7 +266,9 @@ def _expired_claims(db: sqlite3.Connection, query: TurnQuery, attempts: Iterable
 
 
 def _history(db: sqlite3.Connection, query: TurnQuery) -> AttemptHistory:
-    return AttemptHistory(db, query.connected, awaits_workers=query.awaits_workers, overdue_ms=query.retry_overdue_ms)
+    return AttemptHistory(
+        db, query.connected, query.now_ms, awaits_workers=query.awaits_workers, overdue_ms=query.retry_overdue_ms
+    )
 
 
 def _versions(db: sqlite3.Connection, query: TurnQuery) -> TaskVersions:
@@ -269,32 +281,41 @@ def _support(db: sqlite3.Connection, query: TurnQuery, workers: CapacitySample) 
 
 
 def _find_work(
-    db: sqlite3.Connection, query: TurnQuery, workers: CapacitySample, pools: Mapping[str, Pool]
+    db: sqlite3.Connection,
+    query: TurnQuery,
+    workers: CapacitySample,
+    pools: Mapping[str, Pool],
+    demand: Callable[[], SlotDemand],
 ) -> tuple[list[Claimable], Mapping[Kind, ScanCursor], EndpointKey | None]:
     """Return the ready runs of schedules and jobs for which these workers have a slot, and the next cursors."""
-    if not (capacities := workers.first) or not has_pending_runs(db):
+    if not (capacities := workers.first) or not (waiting := queries.waiting_pools(db)):
         return [], query.scan_cursors, query.delivery_cursor
-    support = _support(db, query, workers)
+    scan, support = Scan(db, query.now_ms, query.set_aside), _support(db, query, workers)
+    pools = {name: pools[name] for name in waiting}
+    wanted = partial(_demand, query, support, lanes=_WORK, reservations=Reservations(demand, pools, capacities))
     found: list[Claimable] = []
     scan_cursors = dict(query.scan_cursors)  # kinds without a free slot keep their position
     for kind, runs in run_filters(capacities, pools).items():
-        ready, scan_cursors[kind] = find_claimable(
-            db,
-            runs.served,
-            query.now_ms,
-            query.scan_cursors.get(kind, ScanCursor()),
-            min(runs.free_slots, query.budget + 1),  # one more shows that the budget was the limit
-            spare=query.quarantined_claims,
-            capabilities=runs.capabilities,
-            is_runnable=support.is_runnable,
-            lanes=_WORK,
-        )
+        cursor = query.scan_cursors.get(kind, ScanCursor())
+        ready, scan_cursors[kind] = find_claimable(scan, wanted(runs), cursor)
         found += ready
-    hooks, after = delivery_filter(capacities, pools), query.delivery_cursor
-    deliveries, after = find_deliverable(
-        db, hooks.served, query.now_ms, after, hooks.by_pool, is_runnable=support.is_runnable, lanes=_WORK
-    )
-    return [*map(support.with_requirements, (*found, *deliveries))], scan_cursors, after
+    hooks = delivery_filter(capacities, pools)
+    deliveries, after = find_deliverable(scan, wanted(hooks), query.delivery_cursor, hooks.by_pool)
+    return found + deliveries, scan_cursors, after
+
+
+def _demand(
+    query: TurnQuery,
+    support: TargetSupport,
+    free: ClaimFilter,
+    *,
+    lanes: Collection[Lane],
+    exempt: bool = False,
+    reservations: Reservations | None = None,
+) -> Demand:
+    takers = support.takers(free.kinds, reservations, exempt=exempt)
+    # One run more than the budget shows that the budget was the limit.
+    return Demand(free.served, free.capabilities, takers, lanes, query.budget + 1, query.quarantined_claims)
 
 
 def _find_notifications(
@@ -304,25 +325,13 @@ def _find_notifications(
     if not (capacities := workers.first):
         return [], query.notification_cursors
     exempt = Feature.EXEMPT_NOTIFICATIONS.is_in(query.cluster_version)
-    support = _support(db, query, workers)
-    (commands, hooks), (cursor, after) = (
-        notification_filters(capacities, pools, exempt=exempt),
-        query.notification_cursors,
-    )
-    found, cursor = find_claimable(
-        db,
-        commands.served,
-        query.now_ms,
-        cursor,
-        commands.free_slots,
-        spare=query.quarantined_claims,
-        is_runnable=support.is_runnable,
-        lanes=ONLY_NOTIFICATIONS,
-    )
-    deliveries, after = find_deliverable(
-        db, hooks.served, query.now_ms, after, hooks.by_pool, is_runnable=support.is_runnable, lanes=ONLY_NOTIFICATIONS
-    )
-    return [replace(support.with_requirements(run), exempt=exempt) for run in (*found, *deliveries)], (cursor, after)
+    scan, support = Scan(db, query.now_ms, query.set_aside), _support(db, query, workers)
+    commands, hooks = notification_filters(capacities, pools, exempt=exempt)
+    cursor, after = query.notification_cursors
+    demand = partial(_demand, query, support, lanes=ONLY_NOTIFICATIONS, exempt=exempt)
+    found, cursor = find_claimable(scan, demand(commands), cursor)
+    deliveries, after = find_deliverable(scan, demand(hooks), after, hooks.by_pool)
+    return [replace(run, exempt=exempt) for run in (*found, *deliveries)], (cursor, after)
 
 
 def _merge_scans(notifications: Sequence[Claimable], work: Sequence[Claimable]) -> tuple[Claimable, ...]:

@@ -79,7 +79,7 @@ class _Timers:
 class NextFireTimes:
     """Next fire times, with a queue of those still to compute. Queued schedules are late, never missed.
 
-    A turn's cost depends on the number of namespaces and on the schedules that it reads, not on all schedules.
+    A turn's cost depends on the schedules that it reads and, if any is due, on the number of namespaces.
 
     Attributes:
         known: by schedule ID; each is valid for one definition and watermark.
@@ -98,6 +98,7 @@ class NextFireTimes:
         # Namespaces in these two are in order of service: the least recently served comes first.
         self._timers: OrderedDict[str, _Timers] = OrderedDict()
         self._queues: OrderedDict[str, OrderedDict[str, None]] = OrderedDict()
+        self._earliest_ms: int | None = None  # None until it is computed
 
     @property
     def complete(self) -> bool:
@@ -107,10 +108,14 @@ class NextFireTimes:
     @property
     def earliest_ms(self) -> int | None:
         """The earliest time at which a schedule needs planning, or None."""
-        return min((timers.heap[0][0] for timers in self._timers.values()), default=None)
+        if self._earliest_ms is None:
+            self._earliest_ms = min((timers.heap[0][0] for timers in self._timers.values()), default=None)
+        return self._earliest_ms
 
     def due_namespaces(self, until_ms: int) -> dict[str, int]:
         """Return the namespaces that need planning by `until_ms`, and from when; least recently served first."""
+        if (earliest_ms := self.earliest_ms) is None or earliest_ms > until_ms:
+            return {}
         return {name: timers.heap[0][0] for name, timers in self._timers.items() if timers.heap[0][0] <= until_ms}
 
     def has_due_without_catch_up(self, namespace: str, until_ms: int) -> bool:
@@ -173,6 +178,7 @@ class NextFireTimes:
         fire_time = self.known.get(schedule_id)
         if fire_time is not None and schedule_id in self.postponed.get(fire_time.namespace, ()):
             self._timers[fire_time.namespace].set(schedule_id, fire_time.next_ms)
+            self._earliest_ms = None
 
     def schedules_to_read(
         self,
@@ -239,6 +245,7 @@ class NextFireTimes:
         """Set or remove a schedule's timer, and move its namespace to the back of the rotation."""
         timers = among.pop(namespace, None) or _Timers(self._cluster_id)
         timers.set(schedule_id, at_ms)
+        self._earliest_ms = None
         if timers.heap:
             among[namespace] = timers
 

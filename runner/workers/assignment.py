@@ -87,10 +87,10 @@ def worker_capacity(
     if not is_fresh(contact, served_s=served_s, poll_s=poll_s):
         return None
     capacity = WorkerCapacity(contact, contact.slots, contact.occupancy(), contact.reserve)
-    open_here = attempts.get(contact.worker, {})
-    for key in set(open_here).difference(contact.held, contact.reported):
-        attempt = open_here[key]
-        if attempt.incarnation == contact.incarnation and not attempt.unresolved:
+    open_here = attempts.get(contact.worker)
+    for key in open_here.differences(contact.held) if open_here else ():
+        attempt = None if key in contact.reported else attempts[contact.worker].get(key)
+        if attempt is not None and attempt.incarnation == contact.incarnation and not attempt.unresolved:
             capacity.occupy_slot(attempt.kind, attempt.authority, exempt=bool(attempt.exempt))
     return capacity if capacity.free > 0 or capacity.reserve > 0 else None
 
@@ -102,17 +102,6 @@ def is_fresh(contact: Contact, *, served_s: float, poll_s: float) -> bool:
 
 def most_free_first(capacities: Iterable[WorkerCapacity]) -> list[WorkerCapacity]:
     return sorted(capacities, key=lambda capacity: (-capacity.free, capacity.contact.worker))
-
-
-def acceptance_check(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
-    """Return a predicate: does any of these workers accept a run's arguments, user and target extensions?
-
-    A run with none of these always passes, even without workers, unless it avoids some.
-    """
-    workers = tuple(contacts)
-    return lambda run: (
-        not (run.call or run.user or run.extensions or run.avoided) or any(can_run(contact, run) for contact in workers)
-    )
 
 
 def claimable_with(

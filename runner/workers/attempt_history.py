@@ -1,9 +1,11 @@
 """Routes a run by its earlier attempts: away from workers on which it failed, and code versions that refused it."""
 
 import sqlite3
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import takewhile
+from operator import attrgetter
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -20,6 +22,12 @@ from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.worker.protocol import Finish
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
+_EXCLUSIONS: Final = "SELECT (SELECT group_concat(worker) FROM drained), (SELECT COUNT(*) FROM retired)"
+_ROUTING: Final = attrgetter(
+    *("worker", "incarnation", "code_version", "host", "leaves", "takes_nothing", "revoked"),
+    *("pools", "namespaces", "serves", "extensions", "users"),
+)
+
 
 class AttemptHistory:
     """Decides, during one read of the checkpoint, which workers a run should try next.
@@ -29,7 +37,13 @@ class AttemptHistory:
     """
 
     def __init__(
-        self, db: sqlite3.Connection, connected: Collection[Contact], *, awaits_workers: bool, overdue_ms: int
+        self,
+        db: sqlite3.Connection,
+        connected: Collection[Contact],
+        now_ms: int,
+        *,
+        awaits_workers: bool,
+        overdue_ms: int,
     ) -> None:
         """Read from `db`.
 
@@ -38,6 +52,8 @@ class AttemptHistory:
             overdue_ms: a retry that was due by then has waited long enough for another worker.
         """
         self._db, self._connected, self._awaits_workers, self._overdue_ms = db, connected, awaits_workers, overdue_ms
+        self._wait_ms = now_ms - overdue_ms
+        self.describe_fleet = cache(self._describe_fleet)
         self._attempts = cache(partial(queries.attempts, db))
         self._is_excluded = cache(partial(queries.is_drained_or_retired, db))
 
@@ -71,6 +87,19 @@ class AttemptHistory:
         untried = [each for each in self._connected if each.worker not in workers and self._may_take(each, run)]
         awaited = {each.worker for each in [one for one in untried if one.host not in hosts] or untried}
         return replace(run, avoided=frozenset(each.worker for each in self._connected) - awaited) if awaited else run
+
+    def avoids_until_ms(self, ready_ms: int) -> int:
+        """Return when a retry that was due at this time stops waiting for another worker."""
+        return ready_ms + self._wait_ms
+
+    def awaited(self, run: Claimable) -> Iterator[str]:
+        """Yield the connected workers that may take a run."""
+        return (each.worker for each in self._connected if can_run(each, run))
+
+    def _describe_fleet(self, tasks: frozenset[str]) -> Hashable:
+        """Return all about the connected workers that the routing of these tasks' runs depends on."""
+        workers = tuple((*_ROUTING(each), *map(each.tasks.get, sorted(tasks))) for each in self._connected)
+        return workers, tasks, self._awaits_workers, self._db.execute(_EXCLUSIONS).fetchone()
 
     def _may_take(self, contact: Contact, run: Claimable) -> bool:
         """Return whether the worker would take the run once it has a free slot."""

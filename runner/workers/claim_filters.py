@@ -15,15 +15,15 @@ class ClaimFilter:
     """A filter for runs that available workers can accept.
 
     Attributes:
+        kinds: the kinds of target that it covers.
         served: the namespaces served in each pool that has capacity.
         capabilities: the `Run.needs` values that they satisfy; "" stands for commands.
-        free_slots: total free slots.
         by_pool: free slots per pool.
     """
 
+    kinds: Collection[Kind]
     served: ServedScopes
     capabilities: frozenset[str]
-    free_slots: int
     by_pool: Mapping[str, int]
 
 
@@ -65,9 +65,9 @@ def _build_filter(
     open_pools = {name for name, pool in pools.items() if exempt or pool.held < pool.limit}
     served: dict[str, frozenset[str] | None] = {}
     by_pool: dict[str, int] = {}
-    capabilities, free_slots = set[str](), 0
+    capabilities = set[str]()
     for each in capacities:
-        contact, max_free = each.contact, 0
+        contact = each.contact
         launches = [kind for kind in kinds if contact.can_launch(kind)]
         for pool in open_pools if contact.pools is None else open_pools & contact.pools:
             free = {kind: count for kind in launches if (count := each.free_for(kind, pool, exempt=exempt)) > 0}
@@ -76,7 +76,5 @@ def _build_filter(
             before = served.get(pool, frozenset())
             served[pool] = None if before is None or contact.namespaces is None else before | contact.namespaces
             by_pool[pool] = by_pool.get(pool, 0) + max(free.values()) * each.count
-            max_free = max(max_free, *free.values())
             capabilities.update(*(contact.capabilities(kind) for kind in free))
-        free_slots += max_free * each.count
-    return ClaimFilter(served, frozenset(capabilities), free_slots, by_pool)
+    return ClaimFilter(kinds, served, frozenset(capabilities), by_pool)

@@ -25,7 +25,7 @@ def successes_among(ops: Iterable[Op]) -> tuple[ReportOp, ...]:
 def finishing_attempts(successes: Iterable[ReportOp], open_attempts: AttemptsByWorker) -> dict[AttemptKey, Attempt]:
     """Return the running attempts that hold a pool slot and that these reports finish."""
     keys = ((op.worker, (op.report.run_id, op.report.attempt)) for op in successes)
-    found = ((key, open_attempts.get(worker, {}).get(key)) for worker, key in keys)
+    found = ((key, open_attempts[worker].get(key)) for worker, key in keys if worker in open_attempts)
     return {key: each for key, each in found if each is not None and each.state in _RUNNING and not each.exempt}
 
 

@@ -14,6 +14,7 @@ import msgspec
 
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
+from fencepost.runner.checkpoint.tables.open_attempts import HeldAttempts
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.runner.workers.worker_groups import ConnectedWorkers, WorkerGroup, WorkerGroups
@@ -400,15 +401,9 @@ def _merge_held(before: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, He
 
     A poll lists all changes since the answered poll `since`, so it applies on top of that poll or any later one.
     """
-    held, is_known = dict[AttemptKey, Held](), poll.since == 0
-    if not is_known and before is not None and before.number >= poll.since:
-        held, is_known = dict(before.held), before.known
-    for row in poll.held:
-        if row.phase == "gone":
-            held.pop((row.run_id, row.attempt), None)
-        else:
-            held[row.run_id, row.attempt] = row
-    return held, is_known
+    if poll.since != 0 and before is not None and before.number >= poll.since:
+        return HeldAttempts(before.held, poll.held), before.known
+    return HeldAttempts(None, poll.held), poll.since == 0
 
 
 def _as_heartbeat(poll: Poll, before: Contact | None) -> Poll:

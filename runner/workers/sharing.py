@@ -4,12 +4,14 @@ One namespace's long-running jobs therefore cannot take every slot. No slot is r
 schedules work for the same slots.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, Pool
-from fencepost.runner.checkpoint.tables.planned import WorkScope
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptKey, AttemptsByWorker
+from fencepost.runner.checkpoint.tables.planned import WorkScope, group_namespaces
 from fencepost.runner.workers.contact import Contact
 from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.protocol.slots import SlotGroup
@@ -30,12 +32,12 @@ class SlotDemand:
     """The namespaces that compete for slots.
 
     Attributes:
-        planned: each namespace's scheduled work.
+        planned: the namespaces with scheduled work, by pool and kind.
         at_workers: namespaces with open attempts, by worker scope.
         in_pools: the same by pool.
     """
 
-    planned: Collection[WorkScope] = ()
+    planned: Mapping[tuple[str, Kind], frozenset[str]] = field(default_factory=dict)
     at_workers: Mapping[SlotScope, Collection[str]] = field(default_factory=dict)
     in_pools: Mapping[str, Collection[str]] = field(default_factory=dict)
 
@@ -50,7 +52,8 @@ def slot_demand(
 
     Returns `NO_COMPETITION` if at most one namespace has scheduled work.
     """
-    if len({each.namespace for each in planned}) <= 1:
+    namespaces = group_namespaces(frozenset(planned))
+    if len({name for names in namespaces.values() for name in islice(names, 2)}) <= 1:
         return NO_COMPETITION
     occupied: set[tuple[str, Kind, str, str]] = set()  # first, since many attempts share a scope
     in_pools: dict[str, set[str]] = {}
@@ -67,7 +70,18 @@ def slot_demand(
         contact = contact_of(worker)
         assert contact is not None, "only workers with a contact were collected"
         at_workers.setdefault(slot_scope(contact, kind, pool), set()).add(namespace)
-    return SlotDemand(planned, at_workers, in_pools)
+    return SlotDemand(namespaces, at_workers, in_pools)
+
+
+def representative_attempts(
+    attempts: AttemptsByWorker, without: Container[AttemptKey], contact_of: Callable[[str], Contact | None]
+) -> Iterator[Attempt]:
+    """Yield a few of each worker's open attempts, for which `slot_demand` gives the same result as for all."""
+    for worker, of_worker in attempts.items():
+        contact = contact_of(worker)
+        yield from of_worker.examples(
+            without, *(((), None) if contact is None else (contact.held, contact.incarnation))
+        )
 
 
 def _occupies_slot(contact: Contact, attempt: Attempt) -> bool:
@@ -118,8 +132,8 @@ class PoolSlots:
 def pool_slots(pools: Mapping[str, Pool], demand: SlotDemand) -> dict[str, PoolSlots]:
     """Return each pool's free slots and competing namespaces."""
     competing: dict[str, set[str]] = {}
-    for each in demand.planned:
-        competing.setdefault(each.pool, set()).add(each.namespace)
+    for (pool, _), namespaces in demand.planned.items():
+        competing.setdefault(pool, set()).update(namespaces)
     return {
         name: PoolSlots(pool.limit - pool.held, SlotHolders(demand.in_pools.get(name, ()), competing.get(name, ())))
         for name, pool in pools.items()
@@ -147,10 +161,9 @@ class WorkerSlotHolders:
 
     def _competing_namespaces(self, contact: Contact, group: SlotGroup) -> set[str]:
         """Return the namespaces that schedule work for a worker's slot group."""
-        return {
-            each.namespace
-            for each in self._demand.planned
-            if contact.serves_scope(each.pool, each.namespace)
-            and contact.accepts_kind(each.kind)
-            and contact.slot_group(each.kind, each.pool) == group
-        }
+        found: set[str] = set()
+        for (pool, kind), namespaces in self._demand.planned.items():
+            is_served = (contact.pools is None or pool in contact.pools) and contact.accepts_kind(kind)
+            if is_served and contact.slot_group(kind, pool) == group:
+                found |= namespaces
+        return found if contact.namespaces is None else found & contact.namespaces

@@ -18,13 +18,13 @@ from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.tables import claimable, queries
-from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from fencepost.runner.checkpoint.tables.notifications import drafts
 from fencepost.runner.management.forms.fact_text import describe_event
 from fencepost.runner.notification_text import render
 from fencepost.worker.protocol import AnyReport, Binding, Finish
 from tests.support import rows
 from tests.support.in_memory import InMemory
+from tests.support.scans import ready_deliveries, ready_runs
 
 CLUSTER = "7a6e2f3c-0000-4000-8000-000000000001"
 SCHEDULE = "0190a0a0-0000-7000-8000-00000000000a"
@@ -111,8 +111,8 @@ class CheckpointDriver:
         free_pools: claimable.ServedScopes = {
             pool.name: None for pool in queries.pools(self.db) if pool.held < pool.limit
         }
-        found, _ = claimable.find_claimable(self.db, free_pools, self.now_ms, claimable.ScanCursor())
-        sent, _ = find_deliverable(self.db, free_pools, self.now_ms, None, dict.fromkeys(free_pools, 10_000))
+        found, _ = ready_runs(self.db, free_pools, self.now_ms)
+        sent, _ = ready_deliveries(self.db, free_pools, self.now_ms, None, dict.fromkeys(free_pools, 10_000))
         return sorted(one.run_id for one in (*found, *sent))
 
     def materialise(self, *due_ms: int, name: str = "tick", until_ms: int | None = None, **changes: Any) -> OpResult:

@@ -8,13 +8,13 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseO
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Prune
 from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.tables import coverage, queries
-from fencepost.runner.checkpoint.tables.claimable import ScanCursor, find_claimable
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.planning.due_schedules import plan_before_edit
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import Finish
 from tests.support.live_management import NAME, live_cluster
 from tests.support.management import NOW_MS, decoded
+from tests.support.scans import ready_runs
 
 HOUR_MS = 3_600_000
 JOB = NAME | {"command": {"argv": ["pay"]}}
@@ -92,7 +92,7 @@ class ScheduleDriver:
 
     def start(self):
         """Claim, admit and record the next claimable attempt; return (run ID, attempt number), or None."""
-        found, _ = find_claimable(self.db, {"default": None}, self.clock.now_ms, ScanCursor())
+        found, _ = ready_runs(self.db, {"default": None}, self.clock.now_ms)
         if not found:
             return None
         run_id, n = found[0].run_id, found[0].attempt

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.models.common import EventType
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, WorkerAttempts
 from fencepost.runner.schedule_spec import Cron, EndpointSpec, Every, OnNews, Retry, ScheduleSpec
 from fencepost.runner.workers.assignment import most_free_first, worker_capacity
 from fencepost.runner.workers.contact import AttemptKey, Contact
@@ -161,9 +161,9 @@ def contact(worker: str = "w1", **changes: Any) -> Contact:
 
 def by_worker(attempts: Iterable[Attempt]) -> AttemptsByWorker:
     """Index attempts by worker name and then by (run ID, attempt number)."""
-    found: dict[str, dict[AttemptKey, Attempt]] = {}
+    found: dict[str, WorkerAttempts] = {}
     for each in attempts:
-        found.setdefault(each.worker, {})[each.run_id, each.n] = each
+        found.setdefault(each.worker, WorkerAttempts()).put(each)
     return found
 
 

@@ -1,97 +1,103 @@
-"""Finds runs that are ready for a worker, in bounded scans by pool and namespace.
+"""Finds the runs that free workers can start, by pool and namespace.
 
-A scan costs one step per schedule with a Pending run, plus one per concurrent run. Queue lengths and pools without
-workers add no cost. It stops once it has enough runs for the free slots.
+Concurrent runs queue by what they need, so a scan seeks past those that no free worker supports. Other runs that cannot
+start are examined once, and then set aside (`set_aside`). A scan stops when it has enough runs for the free slots.
 """
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
 import sqlite3
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import closing
+from bisect import bisect
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from functools import partial
+from heapq import merge
+from itertools import chain, islice
+from operator import itemgetter
+from typing import Any, Final, Protocol
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.tables.schema import (
     CONCURRENT,
     HOLDING,
     IN_LANE,
-    IN_SLOT_QUEUE,
     LANE,
     NEXT_ATTEMPT,
+    NEXT_IN_LINE,
     NOT_DELIVERY,
     NOT_HELD,
+    TASK_QUEUE,
     Lane,
     pending_in,
+)
+from fencepost.runner.checkpoint.tables.set_aside import (
+    FIRST,
+    LAST,
+    SCHEDULES,
+    Causes,
+    Obstacle,
+    Position,
+    Queue,
+    SetAside,
+    after,
 )
 from fencepost.worker.protocol.kinds import Kind, kind_of_run
 from fencepost.worker.protocol.task_form import TaskForm
 
-MAX_SCHEDULES: Final = 1_000
-"""Schedules examined per scan."""
+MAX_RUNS: Final = 1_000
+"""Runs per scan and lane, which the pools and namespaces share."""
 MAX_SCOPES: Final = 200
-MAX_PASSED_OVER: Final = 100
-"""Concurrent runs that no available worker accepts, per stretch of a scan."""
-EARLIEST_MS: Final = -(1 << 63)
+"""Pools and namespaces with ready runs per scan."""
+MAX_BATCH: Final = 256
 
 Scope = tuple[str, str]
 """Pool and namespace."""
-RunPosition = tuple[int, str]
-"""A run's earliest start and ID."""
-_START: Final = (EARLIEST_MS, "")
 ServedScopes = Mapping[str, frozenset[str] | None]
 """Pools that workers in contact serve, each with the namespaces; None for all of them."""
 
 ALL_LANES: Final = tuple(Lane)
 ONLY_NOTIFICATIONS: Final = (Lane.NOTIFICATION,)
 
-_PENDING: Final = "WHERE state = 'Pending'"
-_NOTIFICATIONS: Final = pending_in(Lane.NOTIFICATION)
-_NEXT_NAMESPACE: Final = "SELECT MIN(namespace) FROM runs {} AND pool = ? AND namespace > ?"
-_HAS_PENDING: Final = "SELECT 1 FROM runs {} AND pool = ? AND namespace = ? LIMIT 1"
+_NEXT_QUEUE: Final = (
+    f"SELECT {TASK_QUEUE}, not_before_ms FROM runs INDEXED BY runs_by_needs"
+    f" WHERE {IN_LANE} AND {NOT_DELIVERY} AND {TASK_QUEUE} > ? ORDER BY {TASK_QUEUE}, not_before_ms LIMIT 1"
+)
+_IN_LINE: Final = "FROM runs AS waits INDEXED BY runs_in_line WHERE waits.state = 'Pending' AND waits.beside = 0 AND waits.pool = :pool"
+_NAMESPACES_WITH_LINES: Final = f"""
+    WITH RECURSIVE heads (name) AS (
+        SELECT MIN(namespace) {_IN_LINE}
+        UNION ALL SELECT (SELECT MIN(namespace) {_IN_LINE} AND namespace > name) FROM heads WHERE name IS NOT NULL)
+    SELECT name FROM heads WHERE name IS NOT NULL"""
 _NEXT_SCHEDULE: Final = (
-    "SELECT MIN(waits.schedule_id) FROM runs AS waits"
-    " WHERE waits.state = 'Pending' AND waits.beside = 0 AND waits.pool = :pool AND waits.namespace = :namespace"
-    " AND waits.schedule_id > "
+    f"SELECT MIN(waits.schedule_id) {_IN_LINE} AND waits.namespace = :namespace"
+    " AND waits.schedule_id < :stop AND waits.schedule_id"
 )
-_SUPPORTED: Final = "instr(:does, char(10) || IFNULL(runs.needs, '') || char(10)) > 0"
 _TARGET: Final = "(SELECT target FROM payloads WHERE payloads.digest = runs.digest)"
-_CALL: Final = f"IIF(runs.needs NOT GLOB '@*', {_TARGET}, NULL)"
-_MAY_NAME_USER: Final = f"""runs.needs IS NULL AND instr({_TARGET}, CAST('"user":"' AS BLOB)) > 0"""
-_QUEUE_HEAD: Final = (
-    f"SELECT line.run_id FROM runs AS line WHERE line.schedule_id = heads.schedule_id AND {IN_SLOT_QUEUE}"
-    " AND line.state = 'Pending' ORDER BY line.run_id LIMIT 1"
-)
+_FIELDS: Final = f"""runs.not_before_ms, {LANE}, runs.run_id, runs.namespace, runs.pool, {NEXT_ATTEMPT}, runs.needs,
+    IIF(runs.needs NOT GLOB '@*', {_TARGET}, NULL), runs.needs IS NULL AND instr({_TARGET}, CAST('"user":"' AS BLOB)) > 0"""
+_MAY_START: Final = f"""(runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
+    AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})"""
+# Both select a position, the schedule's ID, whether it is free of a hold, whether the run may start, and `_FIELDS`.
 _HEADS: Final = f"""
     WITH RECURSIVE heads (schedule_id) AS (
-        {_NEXT_SCHEDULE} :after
-        UNION ALL SELECT ({_NEXT_SCHEDULE} heads.schedule_id) FROM heads WHERE heads.schedule_id IS NOT NULL
+        {_NEXT_SCHEDULE} >= :start
+        UNION ALL SELECT ({_NEXT_SCHEDULE} > heads.schedule_id) FROM heads WHERE heads.schedule_id IS NOT NULL
         LIMIT :limit)
-    SELECT heads.schedule_id, {LANE}, runs.run_id, runs.namespace, runs.pool,
-        {NEXT_ATTEMPT}, runs.needs, {_CALL}, {_MAY_NAME_USER}
-    FROM heads JOIN schedules ON schedules.schedule_id = heads.schedule_id
-    LEFT JOIN runs ON runs.run_id = COALESCE(schedules.slot_run_id, ({_QUEUE_HEAD}))
-        AND schedules.held_ms IS NULL
-        AND runs.state = 'Pending' AND runs.not_before_ms <= :now_ms AND {_SUPPORTED}
-        AND (runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
-        AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})
+    SELECT 0, heads.schedule_id, heads.schedule_id, TRUE, runs.run_id IS NOT NULL, {_FIELDS}
+    FROM heads CROSS JOIN schedules ON schedules.schedule_id = heads.schedule_id
+    LEFT JOIN runs ON runs.run_id = {NEXT_IN_LINE}
+        AND schedules.held_ms IS NULL AND runs.state = 'Pending' AND runs.pool = :pool AND {_MAY_START}
         AND (SELECT COUNT(*) FROM runs AS other WHERE other.schedule_id = heads.schedule_id AND {CONCURRENT})
-            < schedules.beside_limit
-    WHERE heads.schedule_id IS NOT NULL"""
+            < schedules.beside_limit"""
+IN_RANGE: Final = (
+    "(runs.not_before_ms, runs.run_id) >= (:start_ms, :start) AND (runs.not_before_ms, runs.run_id) < (:stop_ms, :stop)"
+    " ORDER BY runs.not_before_ms, runs.run_id LIMIT :limit"
+)
+"""SQL: the end of a statement for `read_range`."""
 _CONCURRENT: Final = f"""
-    SELECT runs.not_before_ms, {_SUPPORTED}, runs.schedule_id, runs.run_id, runs.namespace, runs.pool,
-        {NEXT_ATTEMPT}, runs.needs, {_CALL}, {_MAY_NAME_USER}
-    FROM runs INDEXED BY runs_by_lane
-    WHERE {IN_LANE} AND {LANE} = :lane AND {NOT_DELIVERY} AND {NOT_HELD}
-        AND runs.pool = :pool AND runs.namespace = :namespace
-        AND (runs.not_before_ms, runs.run_id) > (:after_ms, :after)
-        AND runs.not_before_ms <= :now_ms AND (runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
-        AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})
-    ORDER BY runs.not_before_ms, runs.run_id"""
-_NEWEST_CONCURRENT: Final = f"{_CONCURRENT.rpartition('ORDER BY')[0]}ORDER BY runs.not_before_ms DESC, runs.run_id DESC"
+    SELECT runs.not_before_ms, runs.run_id, runs.schedule_id, {NOT_HELD}, {_MAY_START}, {_FIELDS}
+    FROM runs INDEXED BY runs_by_needs WHERE {IN_LANE} AND {NOT_DELIVERY} AND {TASK_QUEUE} = :queue AND {IN_RANGE}"""
 
 
 class Claimable(Struct, frozen=True, gc=False):
@@ -145,208 +151,223 @@ class Claimable(Struct, frozen=True, gc=False):
         return bool(self.avoided or self.rejected_by)
 
 
+class Takers(Protocol):
+    """The workers that have a free slot for one pool and namespace."""
+
+    @property
+    def slots(self) -> int:
+        """Their free slots."""
+        ...
+
+    def supports(self, needs: str) -> bool:
+        """Whether any of them satisfies a `Run.needs`; "" stands for commands."""
+        ...
+
+    def admit(self, run: Claimable, ready_ms: int, causes: Causes) -> Claimable | Obstacle:
+        """Return a run with its requirements if one of them can take it. Otherwise, add to the causes."""
+        ...
+
+    def audience(self, causes: Causes) -> Hashable:
+        """Return all about the workers on which the obstacles with these causes depend."""
+        ...
+
+    def unused_by(self, runs: Sequence[Claimable]) -> "Takers | None":
+        """Return those of them that can take none of these runs, if any."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Demand:
+    """The free slots that a scan is to fill.
+
+    Attributes:
+        served: only pools with capacity.
+        capabilities: the `Run.needs` values that any of the workers satisfies.
+        limit: the most runs that are of use, in each lane of a pool and namespace.
+        spare: further concurrent runs, because the oldest may be quarantined.
+    """
+
+    served: ServedScopes
+    capabilities: Collection[str]
+    takers: Callable[[str, str], Takers]
+    lanes: Collection[Lane] = ALL_LANES
+    limit: int = MAX_RUNS
+    spare: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class ScanCursor:
     """Where the next scan continues.
 
     Attributes:
         scope: the last pool and namespace scanned; None after a complete scan.
-        within: the last schedule seen in each one that has more.
-        concurrent: the position reached in each of their lanes that has many concurrent runs that no worker accepts.
+        within: the last schedule offered in each one that may have more.
     """
 
     scope: Scope | None = None
     within: Mapping[Scope, str] = field(default_factory=dict)
-    concurrent: Mapping[tuple[Scope, Lane], RunPosition] = field(default_factory=dict)
 
 
-def find_claimable(
-    db: sqlite3.Connection,
-    served: ServedScopes,
-    now_ms: int,
-    cursor: ScanCursor,
-    free_slots: int = MAX_SCHEDULES,
-    *,
-    capabilities: Collection[str] = ("",),
-    is_runnable: Callable[[Claimable], bool] = lambda _: True,
-    lanes: Collection[Lane] = ALL_LANES,
-    spare: int = MAX_SCHEDULES,
-) -> tuple[tuple[Claimable, ...], ScanCursor]:
-    """Return claimable runs and the cursor for the next scan. Successive scans cover all runs.
+@dataclass(frozen=True, slots=True)
+class Scan:
+    """One turn's access to the queues. `set_aside` must have been refreshed."""
 
-    `served` must list only pools with capacity. `free_slots` is the number of free worker slots, `capabilities` the supported
-    `Run.needs` values ("" for commands), and `is_runnable` a further filter.
-    Each of `lanes` yields up to `spare` concurrent runs beyond `free_slots`, because the oldest may be quarantined.
-    """
-    if not served:
-        return (), cursor
-    scopes, more = _pending_scopes(
-        db, _NOTIFICATIONS if lanes == ONLY_NOTIFICATIONS else _PENDING, served, cursor.scope
-    )
-    capability_list = "\n".join(("", *sorted(capabilities), ""))  # a name holds no newline
-    per_scope = max(MAX_SCHEDULES // max(len(scopes), 1), 1)
-    found: dict[str, Claimable] = {}
+    db: sqlite3.Connection
+    now_ms: int
+    set_aside: SetAside
+
+    @property
+    def not_due(self) -> Position:
+        """The position of the first run that is not due yet."""
+        return self.now_ms + 1, ""
+
+    def read_range(
+        self, query: str, values: Mapping[str, object], start: Position, stop: Position, batch: int
+    ) -> Iterator[Sequence[Any]]:
+        """Yield a range's rows, which begin with their position. Growing batches leave no statement open."""
+        bounds = {**values, "now_ms": self.now_ms, "stop_ms": stop[0], "stop": stop[1]}
+        while True:
+            rows = self.db.execute(query, bounds | {"start_ms": start[0], "start": start[1], "limit": batch}).fetchall()
+            yield from rows
+            if len(rows) < batch:
+                return
+            start, batch = after(rows[-1][:2]), max(batch, min(2 * batch, MAX_BATCH))
+
+
+def find_claimable(scan: Scan, demand: Demand, cursor: ScanCursor) -> tuple[list[Claimable], ScanCursor]:
+    """Return claimable runs, with their requirements, and the cursor for the next scan. Successive scans cover all."""
+    if not demand.served:
+        return [], cursor
+    queues = _queues_by_scope(scan, demand)
+    scopes = sorted(queues, key=lambda scope: (cursor.scope is not None and scope <= cursor.scope, scope))
+    share = max(MAX_RUNS // min(len(scopes) or 1, MAX_SCOPES), 1)
     # A scope that is not scanned keeps its position. Restarting would starve its later schedules when slots are scarce.
-    positioned = (*cursor.within, *(scope for scope, _ in cursor.concurrent))
-    unscanned = {each for each in positioned if more or not _is_served(each, served)}
-    unscanned.difference_update(scopes)
-    within = {scope: position for scope, position in cursor.within.items() if scope in unscanned}
-    concurrent = {key: position for key, position in cursor.concurrent.items() if key[0] in unscanned}
-    for pool, namespace in scopes:
-        values = {
-            "pool": pool,
-            "namespace": namespace,
-            "limit": min(per_scope, free_slots),
-            "now_ms": now_ms,
-            "does": capability_list,
-        }
-        for lane in lanes:
-            key, limit = ((pool, namespace), lane), min(per_scope, free_slots + spare)
-            runs, resume = _concurrent_runs(db, values | {"lane": lane}, limit, is_runnable, cursor.concurrent.get(key))
-            found.update((one.run_id, one) for one in runs)
-            if resume is not None:
-                concurrent[key] = resume
-        if Lane.SCHEDULE not in lanes:
-            continue
-        heads, end = _queue_heads(db, values, cursor.within.get((pool, namespace), ""), per_scope, is_runnable)
-        found.update((one.run_id, one) for one in heads)
-        if end is not None:
-            within[pool, namespace] = end
-    return tuple(found.values()), ScanCursor(scopes[-1] if more else None, within, concurrent)
-
-
-def has_pending_runs(db: sqlite3.Connection) -> bool:
-    return db.execute(f"SELECT 1 FROM runs {_PENDING} LIMIT 1").fetchone() is not None
+    within = {scope: at for scope, at in cursor.within.items() if scope in queues or not _is_served(scope, demand)}
+    found, productive = dict[str, Claimable](), 0
+    for scope in scopes:
+        takers, before = demand.takers(*scope), len(found)
+        for lane, of_lane in queues[scope].items() if takers.slots > 0 else ():
+            if lane == SCHEDULES:
+                find, spare = partial(_queue_heads, scan, scope, within.pop(scope, "")), 0
+            else:
+                find, spare = partial(_concurrent_runs, scan, of_lane), demand.spare
+            runs, limit = _fill(find, takers, partial(_limit, min(share, demand.limit + spare), spare))
+            found.update((run.run_id, run) for run in runs)
+            if lane == SCHEDULES and len(runs) >= limit:
+                within[scope] = runs[limit - 1].schedule_id
+        if (productive := productive + (len(found) > before)) == MAX_SCOPES and scope != scopes[-1]:
+            return list(found.values()), ScanCursor(scope, within)
+    return list(found.values()), ScanCursor(None, within)
 
 
 def has_pending_notifications(db: sqlite3.Connection) -> bool:
-    return db.execute(f"SELECT 1 FROM runs {_NOTIFICATIONS} LIMIT 1").fetchone() is not None
+    return db.execute(f"SELECT 1 FROM runs {pending_in(Lane.NOTIFICATION)} LIMIT 1").fetchone() is not None
 
 
-def _is_served(scope: Scope, served: ServedScopes) -> bool:
-    """Return whether `served` includes this pool and namespace."""
-    pool, namespace = scope
-    namespaces = served.get(pool, frozenset())
-    return namespaces is None or namespace in namespaces
+def _is_served(scope: Scope, demand: Demand) -> bool:
+    namespaces = demand.served.get(scope[0], frozenset())
+    return namespaces is None or scope[1] in namespaces
+
+
+def _limit(most: int, spare: int, takers: Takers) -> int:
+    return min(most, takers.slots + spare)
+
+
+def _fill(
+    find: Callable[[Takers, int], Iterable[Claimable]], takers: Takers, limit_of: Callable[[Takers], int]
+) -> tuple[list[Claimable], int]:
+    """Return runs for the takers, and the limit of the first search.
+
+    The first runs may all suit a worker whose only slot is reserved, so the search is repeated for the other workers.
+    """
+    limit = first_limit = limit_of(takers)
+    found = latest = list(islice(find(takers, limit), limit))
+    while len(latest) == limit and (unused := takers.unused_by(latest)) is not None:
+        takers, limit = unused, limit_of(unused)
+        latest = list(islice(find(takers, limit), limit))
+        found = found + latest
+    return found, first_limit
 
 
 def _concurrent_runs(
-    db: sqlite3.Connection,
-    values: Mapping[str, Any],
-    limit: int,
-    is_runnable: Callable[[Claimable], bool],
-    resume: RunPosition | None,
-) -> tuple[list[Claimable], RunPosition | None]:
-    """Return claimable runs that need no overlap slot, up to `limit` per stretch scanned, and the next `resume`.
+    scan: Scan, queues: Sequence[tuple[Queue, int]], takers: Takers, limit: int
+) -> Iterator[Claimable]:
+    """Yield the runs of these queues that need no overlap slot, those due longest first."""
 
-    Any number of one-off jobs may wait for a worker that accepts them. If the oldest runs are such, the scan also
-    examines a stretch from `resume`, so that every run is reached, and the newest, so that those start on time.
-    """
-    found, gave_up_at = _scan_segment(db, _CONCURRENT, values, _START, limit, is_runnable)
-    if gave_up_at is None:
-        return found, None
-    start = max(resume or _START, gave_up_at)
-    middle, resume = _scan_segment(db, _CONCURRENT, values, start, limit, is_runnable)
-    newest, _ = _scan_segment(db, _NEWEST_CONCURRENT, values, gave_up_at, limit, is_runnable)
-    return [*found, *middle, *newest], start if len(middle) == limit else resume
+    def runs_of(queue: Queue, oldest_ms: int) -> Iterator[tuple[Position, Claimable | None]]:
+        yield (oldest_ms, ""), None  # the queue is not read unless the merge gets this far
+        values = {"queue": f"{queue.pool}\n{queue.subject}\n{queue.namespace}\n{queue.lane}"}
+        examine = partial(_examine, scan, _CONCURRENT, values, takers, max(limit // len(queues), 1))
+        yield from scan.set_aside.scan(queue, examine, takers.audience, stop=scan.not_due)
+
+    supported = (runs_of(*each) for each in queues if takers.supports(each[0].subject))
+    return (run for _, run in merge(*supported, key=itemgetter(0)) if run is not None)
 
 
-def _scan_segment(
-    db: sqlite3.Connection,
+def _queue_heads(scan: Scan, scope: Scope, latest: str, takers: Takers, limit: int) -> Iterator[Claimable]:
+    """Yield each schedule's next queued run, beginning after the schedule ID `latest` and wrapping around."""
+    examine = partial(_examine, scan, _HEADS, {"pool": scope[0], "namespace": scope[1]}, takers, limit)
+    ranges = ((after((0, latest)), LAST), (FIRST, after((0, latest)))) if latest else ((FIRST, LAST),)
+    parts = (scan.set_aside.scan(Queue(SCHEDULES, *scope), examine, takers.audience, *each) for each in ranges)
+    return (run for _, run in chain.from_iterable(parts))
+
+
+def _examine(
+    scan: Scan,
     query: str,
-    values: Mapping[str, Any],
-    after: RunPosition,
-    limit: int,
-    is_runnable: Callable[[Claimable], bool],
-) -> tuple[list[Claimable], RunPosition | None]:
-    """Return up to `limit` runnable runs of `query` later than `after`, and where the scan gave up.
-
-    It gives up after `MAX_PASSED_OVER` runs that no worker accepts; otherwise the position is None.
-    """
-    found: list[Claimable] = []
-    with closing(db.execute(query, {**values, "after_ms": after[0], "after": after[1]})) as rows:
-        for seen, (not_before_ms, is_supported, schedule_id, *fields) in enumerate(rows, 1):
-            run = replace(Claimable(*fields), lane=values["lane"], schedule_id=schedule_id)
-            if is_supported and is_runnable(run):
-                found.append(run)
-            if len(found) >= limit:
-                break
-            if seen - len(found) == MAX_PASSED_OVER:
-                return found, (not_before_ms, run.run_id)
-    return found, None
-
-
-def _queue_heads(
-    db: sqlite3.Connection,
-    values: Mapping[str, Any],
-    start: str,
-    max_scanned: int,
-    is_runnable: Callable[[Claimable], bool],
-) -> tuple[list[Claimable], str | None]:
-    """Scan each schedule's next queued run in one pool and namespace, until `values["limit"]` are ready.
-
-    The scan begins after the schedule ID `start` and wraps around.
-
-    Returns:
-        The ready runs, and the last schedule seen or None after a complete scan.
-    """
-    found: list[Claimable] = []
-    after, seen = start, 0
-    while seen < max_scanned and len(found) < values["limit"]:
-        limit = min(values["limit"], max_scanned - seen)
-        rows = db.execute(_HEADS, {**values, "after": after, "limit": limit}).fetchall()
-        ready = (
-            replace(Claimable(run_id, *rest), lane=lane, schedule_id=schedule_id)
-            for schedule_id, lane, run_id, *rest in rows
-            if run_id is not None
-        )
-        found += filter(is_runnable, ready)
-        seen += len(rows)
-        if len(rows) == limit:
-            after = rows[-1][0]
-        elif start:
-            after = start = ""
+    values: Mapping[str, object],
+    takers: Takers,
+    batch: int,
+    start: Position,
+    stop: Position,
+    causes: Causes,
+) -> Iterator[tuple[Position, Claimable | Obstacle]]:
+    for row in scan.read_range(query, values, start, stop, batch):
+        at_ms, key, schedule_id, is_free, may_start, ready_ms, lane, *fields = row
+        if not is_free:
+            causes.held.add(schedule_id)
+        if not (is_free and may_start):
+            yield (at_ms, key), Obstacle()
+        elif ready_ms > scan.now_ms:
+            yield (at_ms, key), Obstacle(ready_ms)
         else:
-            return found, None
-    return found, after
+            run = Claimable(*fields, lane=lane, schedule_id=schedule_id)  # type: ignore[misc]  # `fields` ends earlier
+            yield (at_ms, key), takers.admit(run, ready_ms, causes)
 
 
-def _pending_scopes(
-    db: sqlite3.Connection, among: str, served: ServedScopes, after: Scope | None
-) -> tuple[list[Scope], bool]:
-    """Return pool and namespace pairs with Pending runs, wrapping around from `after`, and whether there are more.
+def _queues_by_scope(scan: Scan, demand: Demand) -> dict[Scope, dict[int, list[tuple[Queue, int]]]]:
+    """Return the queues that the workers may serve by scope and lane, each with its oldest run's earliest start."""
+    found: dict[Scope, dict[int, list[tuple[Queue, int]]]] = {}
+    capabilities = sorted(demand.capabilities)
+    for pool, only in demand.served.items():
+        for queue, oldest_ms in _supported_queues(scan.db, pool, only, capabilities):
+            if queue.lane in demand.lanes and oldest_ms <= scan.now_ms:
+                found.setdefault((pool, queue.namespace), {}).setdefault(queue.lane, []).append((queue, oldest_ms))
+        for (namespace,) in (
+            scan.db.execute(_NAMESPACES_WITH_LINES, {"pool": pool}) if Lane.SCHEDULE in demand.lanes else ()
+        ):
+            if only is None or namespace in only:
+                found.setdefault((pool, namespace), {})[SCHEDULES] = []
+    return found
 
-    At most `MAX_SCOPES` pairs are returned, all of them in `served`. `among` is the SQL that selects the runs.
+
+def _supported_queues(
+    db: sqlite3.Connection, pool: str, only: frozenset[str] | None, capabilities: Sequence[str]
+) -> Iterator[tuple[Queue, int]]:
+    """Yield a pool's queues of concurrent runs for these capabilities, which are sorted, and namespaces.
+
+    Each seek skips ahead in both lists, so the shorter one bounds the cost.
     """
-    found: list[Scope] = []
-    for start in (after, None) if after is not None else (None,):
-        for scope in _scopes_after(db, among, served, start):
-            if found and scope == found[0]:
-                return found, False  # all the way round
-            if len(found) == MAX_SCOPES:
-                return found, True
-            found.append(scope)
-    return found, False
-
-
-def _scopes_after(db: sqlite3.Connection, among: str, served: ServedScopes, after: Scope | None) -> Iterator[Scope]:
-    """Yield the served (pool, namespace) pairs that have pending runs, in order, starting after `after`."""
-    for pool in sorted(served):
-        if after is not None and pool < after[0]:
-            continue
-        latest = after[1] if after is not None and pool == after[0] else ""
-        yield from ((pool, namespace) for namespace in _pending_namespaces(db, among, pool, served[pool], latest))
-
-
-def _pending_namespaces(
-    db: sqlite3.Connection, among: str, pool: str, only: frozenset[str] | None, latest: str
-) -> Iterator[str]:
-    """Yield the namespaces after `latest` with pending runs in the pool, in order, limited to `only` if given."""
-    if only is None:
-        while (found := db.execute(_NEXT_NAMESPACE.format(among), (pool, latest)).fetchone()[0]) is not None:
-            yield found
-            latest = found
-    else:
-        for namespace in sorted(only):
-            if namespace > latest and db.execute(_HAS_PENDING.format(among), (pool, namespace)).fetchone() is not None:
-                yield namespace
+    key = f"{pool}\n{capabilities[0]}\n" if capabilities else LAST[1]
+    while (row := db.execute(_NEXT_QUEUE, (key,)).fetchone()) is not None and row[0].startswith(f"{pool}\n"):
+        key, oldest_ms = row
+        _, needs, namespace, lane = key.split("\n")
+        index = bisect(capabilities, needs)
+        if capabilities[index - 1] == needs and (only is None or namespace in only):
+            yield Queue(int(lane), pool, namespace, needs), oldest_ms
+        elif capabilities[index - 1] == needs and (later := [each for each in only or () if each > namespace]):
+            key = f"{pool}\n{needs}\n{min(later)}\n"
+        elif index < len(capabilities):
+            key = f"{pool}\n{capabilities[index]}\n"
+        else:
+            return

@@ -1,14 +1,14 @@
 """Finds due webhook deliveries by endpoint, so that a busy or dead endpoint cannot starve the others.
 
-A scan's cost depends on the number of endpoints, not on their backlog.
+A scan's cost depends on the endpoints that can be sent to. The others are set aside (`set_aside`).
 """
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
 import sqlite3
-from bisect import bisect
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.claimable import ALL_LANES, ONLY_NOTIFICATIONS, Claimable, ServedScopes
+from fencepost.runner.checkpoint.tables.claimable import IN_RANGE, ONLY_NOTIFICATIONS, Claimable, Demand, Scan, Takers
 from fencepost.runner.checkpoint.tables.notifications import IN_ORDER
 from fencepost.runner.checkpoint.tables.schema import (
     IS_DELIVERY,
@@ -28,21 +28,30 @@ from fencepost.runner.checkpoint.tables.schema import (
     Lane,
     pending_in,
 )
+from fencepost.runner.checkpoint.tables.set_aside import (
+    ENDPOINTS,
+    FIRST,
+    LAST,
+    Causes,
+    Obstacle,
+    Position,
+    Queue,
+    after,
+    endpoint_position,
+)
 
 MAX_ENDPOINTS: Final = 200
-"""Endpoints examined per scan."""
+"""Endpoints with ready deliveries per scan."""
 MAX_PASSED_OVER: Final = 1_000
-"""Deliveries of one endpoint that a scan passes over because no available worker supports their target."""
+"""Deliveries of one endpoint that are examined for a probe, or for a retry ahead of its backoff."""
 
 EndpointKey = tuple[str, str, str]
 """Pool, namespace and name of an endpoint."""
 
-_NEVER: Final = 1 << 62
-# The last value makes SQLite seek past the endpoint's whole backlog instead of scanning it.
+# The last value makes SQLite seek past an endpoint's whole backlog instead of scanning it.
 _NEXT: Final = (
-    f"SELECT pool, namespace, endpoint FROM runs {{}} AND {IS_DELIVERY}"
-    f" AND (pool, namespace, endpoint, not_before_ms) > (?, ?, ?, {_NEVER})"
-    " ORDER BY pool, namespace, endpoint, not_before_ms LIMIT 1"
+    f"SELECT namespace, endpoint, not_before_ms FROM runs {{}} AND {IS_DELIVERY} AND pool = ?"
+    " AND (namespace, endpoint, not_before_ms) > (?, ?, ?) ORDER BY namespace, endpoint, not_before_ms LIMIT 1"
 )
 _BY_DUE_TIME: Final = f"INDEXED BY runs_to_send WHERE {TO_SEND}"
 _BY_REVISION: Final = f"INDEXED BY runs_tried WHERE {TO_SEND}"
@@ -50,7 +59,10 @@ _TRIED: Final = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run
 _FIELDS: Final = f"run_id, {NEXT_ATTEMPT}, {LANE}, schedule_id"
 _SENDABLE: Final = f"FROM runs {{}} AND pool = ? AND namespace = ? AND endpoint = ? AND {NOT_HELD} AND {IN_ORDER}"
 _WAITING: Final = f"SELECT {_TRIED}, {_FIELDS} {_SENDABLE}"
-_DUE: Final = f"{_WAITING} AND not_before_ms <= ? ORDER BY not_before_ms LIMIT ?"
+_DUE: Final = (
+    f"SELECT not_before_ms, run_id, {NOT_HELD}, {IN_ORDER}, {_FIELDS} FROM runs {{}}"
+    f" AND pool = :pool AND namespace = :namespace AND endpoint = :endpoint AND {IN_RANGE}"
+)
 # A Pending run's revision is that of its last attempt or its creation.
 _TRIED_BEFORE: Final = f"{_WAITING} AND revision < ? ORDER BY revision LIMIT ?"
 _LAST: Final = "(SELECT {} FROM attempts WHERE attempts.run_id = runs.run_id ORDER BY n DESC LIMIT 1)"
@@ -61,40 +73,31 @@ _PROBES: Final = (
 
 
 def find_deliverable(
-    db: sqlite3.Connection,
-    served: ServedScopes,
-    now_ms: int,
-    after: EndpointKey | None,
-    free_slots: Mapping[str, int],
-    *,
-    is_runnable: Callable[[Claimable], bool] = lambda _: True,
-    lanes: Collection[Lane] = ALL_LANES,
+    scan: Scan, demand: Demand, latest: EndpointKey | None, free_slots: Mapping[str, int]
 ) -> tuple[list[Claimable], EndpointKey | None]:
-    """Return claimable deliveries and the cursor for the next scan, or None to start over.
+    """Return claimable deliveries, with their requirements, and the cursor for the next scan or None.
 
-    A scan covers at most `MAX_ENDPOINTS` endpoints, each limited by its circuit breaker and its share of the slots.
+    Each endpoint is limited by its circuit breaker and its share of the slots. Each lane offers enough deliveries for
+    that, and assignment chooses among them.
 
     Args:
-        served: pools with capacity and a worker that sends webhooks.
-        after: the cursor from the previous scan.
+        latest: the cursor from the previous scan, after which this one begins and wraps around.
         free_slots: by pool, how many deliveries its workers can take.
-        is_runnable: whether an available worker supports a delivery.
-        lanes: each offers enough deliveries for an endpoint's free slots; assignment chooses among them.
     """
-    if not served:
-        return [], after  # restarting would starve the later endpoints when slots are scarce
+    if not demand.served:
+        return [], latest  # restarting would starve the later endpoints when slots are scarce
     found: list[Claimable] = []
-    free = dict(free_slots)
-    for seen, key in enumerate(_waiting_endpoints(db, _among(lanes, _BY_DUE_TIME), served, after), 1):
-        pool, namespace, name = key
-        endpoint = queries.endpoint(db, namespace, name)
-        if endpoint is not None and endpoint_states.denial_reason(endpoint, now_ms) is None:
-            limit = min(endpoint.places, _endpoint_slot_share(endpoint, free[pool])) - endpoint.held
-            runs = _ready_deliveries(db, key, lanes, endpoint, now_ms, limit, is_runnable) if limit > 0 else ()
+    free, productive = dict(free_slots), 0
+    for key, endpoint in _open_endpoints(scan, demand, latest):
+        limit = min(endpoint.places, _endpoint_slot_share(endpoint, free[key[0]])) - endpoint.held
+        takers = demand.takers(*key[:2])
+        if min(limit, takers.slots) > 0 and (
+            runs := _ready_deliveries(scan, key, demand.lanes, endpoint, limit, takers)
+        ):
             found += runs
-            free[pool] -= min(len(runs), max(limit, 0))
-        if seen == MAX_ENDPOINTS:
-            return found, key
+            free[key[0]] -= min(len(runs), limit)
+            if (productive := productive + 1) == MAX_ENDPOINTS:
+                return found, key
     return found, None
 
 
@@ -112,38 +115,50 @@ def _endpoint_slot_share(endpoint: Endpoint, free_slots: int) -> int:
 
 
 def _ready_deliveries(
-    db: sqlite3.Connection,
-    key: EndpointKey,
-    lanes: Collection[Lane],
-    endpoint: Endpoint,
-    now_ms: int,
-    limit: int,
-    is_runnable: Callable[[Claimable], bool],
+    scan: Scan, key: EndpointKey, lanes: Collection[Lane], endpoint: Endpoint, limit: int, takers: Takers
 ) -> Sequence[Claimable]:
     """Return up to `limit` deliveries per lane that are due or were last attempted before the endpoint recovered.
 
     With an open circuit breaker, that is only the probe.
     """
 
-    def fetch_runnable(query: str, bound: int, count: int) -> list[tuple[Claimable, bool]]:
-        """Return up to `count` runs of `query` that a worker can take, each with whether it was tried before.
-
-        `bound` is the query's time or revision limit. At most `MAX_PASSED_OVER` extra rows are examined.
-        """
-        with closing(db.execute(query, (*key, bound, count + MAX_PASSED_OVER))) as rows:
-            runs = ((_delivery(key, fields, limit), tried) for tried, *fields in rows)
-            return list(islice(((run, tried) for run, tried in runs if is_runnable(run)), count))
+    def admitted(runs: Iterator[Claimable], count: int) -> list[Claimable]:
+        verdicts = (takers.admit(run, scan.now_ms, Causes()) for run in runs)
+        return list(islice((each for each in verdicts if not isinstance(each, Obstacle)), count))
 
     if endpoint.rests_until_ms is not None:
-        return list(islice(filter(is_runnable, _probe_candidates(db, key, _among(lanes, _BY_DUE_TIME), now_ms)), 1))
-    found = {
-        run.run_id: run for lane in lanes for run, _ in fetch_runnable(_DUE.format(pending_in(lane)), now_ms, limit)
-    }
+        return admitted(_probe_candidates(scan.db, key, _among(lanes, _BY_DUE_TIME), scan.now_ms), 1)
+    found = {run.run_id: run for lane in lanes for run in islice(_due(scan, key, lane, limit, takers), limit)}
     if endpoint.back_revision and len(found) < limit:
-        waited = fetch_runnable(_TRIED_BEFORE.format(_among(lanes, _BY_REVISION)), endpoint.back_revision, limit)
-        found.update((run.run_id, run) for run, was_tried in waited if was_tried)
+        values = (*key, endpoint.back_revision, limit + MAX_PASSED_OVER)
+        with closing(scan.db.execute(_TRIED_BEFORE.format(_among(lanes, _BY_REVISION)), values)) as rows:
+            waited = admitted((_delivery(key, fields, limit) for tried, *fields in rows if tried), limit)
+        found.update((run.run_id, run) for run in waited)
         return list(found.values())[:limit]
     return list(found.values())
+
+
+def _due(scan: Scan, key: EndpointKey, lane: Lane, limit: int, takers: Takers) -> Iterator[Claimable]:
+    """Yield an endpoint's due deliveries in one lane that a worker can take, those due longest first."""
+    pool, namespace, name = key
+    query, values = _DUE.format(pending_in(lane)), {"pool": pool, "namespace": namespace, "endpoint": name}
+
+    def examine(
+        start: Position, stop: Position, causes: Causes
+    ) -> Iterator[tuple[Position, Claimable | Obstacle | None]]:
+        for at_ms, run_id, is_free, is_in_order, *fields in scan.read_range(query, values, start, stop, limit):
+            run = _delivery(key, fields, limit)
+            if not is_free:
+                causes.held.add(run.schedule_id)
+                yield (at_ms, run_id), Obstacle()
+            else:  # an alert that waits for an earlier one is not set aside, because its own row will not change
+                yield (at_ms, run_id), takers.admit(run, at_ms, causes) if is_in_order else None
+
+    queue = Queue(lane, pool, namespace, f"endpoint:{name}")
+    entries: Iterator[tuple[Position, Claimable | None]] = scan.set_aside.scan(
+        queue, examine, takers.audience, stop=scan.not_due
+    )
+    return (run for _, run in entries if run is not None)
 
 
 def _delivery(key: EndpointKey, fields: Sequence[Any], slots: int) -> Claimable:
@@ -167,18 +182,53 @@ def _probe_candidates(db: sqlite3.Connection, key: EndpointKey, among: str, now_
     return (replace(_delivery(key, fields, 1), is_probe=True) for _, _, _, *fields in sorted(ranked))
 
 
-def _waiting_endpoints(
-    db: sqlite3.Connection, among: str, served: ServedScopes, after: EndpointKey | None
-) -> Iterator[EndpointKey]:
-    """Yield the served endpoints that have Pending deliveries, in order."""
-    latest, pools = after or ("", "", ""), sorted(served)
-    while pools and (found := db.execute(_NEXT.format(among), latest).fetchone()) is not None:
-        pool, namespace, _ = latest = found
-        if pool in served:
-            only = served[pool]
-            if only is None or namespace in only:
-                yield found
-        elif (later := bisect(pools, pool)) < len(pools):
-            latest = (pools[later], "", "")
-        else:
+def _open_endpoints(scan: Scan, demand: Demand, latest: EndpointKey | None) -> Iterator[tuple[EndpointKey, Endpoint]]:
+    """Yield the served endpoints that may have a delivery to send, beginning after `latest` and wrapping around."""
+    ranges = [(pool, FIRST, LAST) for pool in sorted(demand.served)]
+    if latest is not None:
+        middle = after(endpoint_position(*latest[1:]))
+        later, earlier = (
+            ([(latest[0], middle, LAST)], [(latest[0], FIRST, middle)]) if latest[0] in demand.served else ([], [])
+        )
+        ranges = [
+            *later,
+            *(each for each in ranges if each[0] > latest[0]),
+            *(each for each in ranges if each[0] < latest[0]),
+            *earlier,
+        ]
+    for pool, start, stop in ranges:
+        examine = partial(_examine_endpoints, scan, _NEXT.format(_among(demand.lanes, _BY_DUE_TIME)), pool)
+        queue, only = Queue(ENDPOINTS, pool, subject=str(demand.lanes)), demand.served[pool]
+        for _, endpoint in scan.set_aside.scan(queue, examine, lambda _: None, start, stop):
+            if only is None or endpoint.namespace in only:
+                yield (pool, endpoint.namespace, endpoint.name), endpoint
+
+
+def _examine_endpoints(
+    scan: Scan, query: str, pool: str, start: Position, stop: Position, _: Causes
+) -> Iterator[tuple[Position, Endpoint | Obstacle]]:
+    """Yield each endpoint that has Pending deliveries in a pool, or else what keeps all of them waiting."""
+    namespace, _space, name = start[1].partition(" ")
+    latest = (namespace, name, FIRST[0])
+    while (row := scan.db.execute(query, (pool, *latest)).fetchone()) is not None:
+        namespace, name, due_ms = row
+        if (position := endpoint_position(namespace, name)) >= stop:
             return
+        latest, endpoint = (namespace, name, LAST[0]), queries.endpoint(scan.db, namespace, name)
+        if endpoint is None or endpoint.held >= endpoint.places:
+            yield position, Obstacle()
+        elif endpoint_states.denial_reason(endpoint, scan.now_ms) is not None:
+            rests_ms = endpoint.rests_until_ms
+            yield position, Obstacle(rests_ms if rests_ms is not None and rests_ms > scan.now_ms else None)
+        elif due_ms > scan.now_ms and not _has_waited_out_outage(scan.db, (pool, namespace, name), endpoint):
+            yield position, Obstacle(due_ms)
+        else:
+            yield position, endpoint
+
+
+def _has_waited_out_outage(db: sqlite3.Connection, key: EndpointKey, endpoint: Endpoint) -> bool:
+    """Return whether a delivery has been waiting since before the endpoint recovered."""
+    query = (
+        f"SELECT 1 FROM runs {_BY_REVISION} AND pool = ? AND namespace = ? AND endpoint = ? AND revision < ? LIMIT 1"
+    )
+    return endpoint.back_revision > 0 and db.execute(query, (*key, endpoint.back_revision)).fetchone() is not None

@@ -1,15 +1,112 @@
 """An in-memory index of committed open attempts, for the owner's loop and worker polls."""
 
 import sqlite3
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Container, Hashable, Iterable, Iterator, Mapping
+from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.former_holders import former_workers
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.worker.protocol import Held
 
 AttemptKey = tuple[str, int]
 """Run id and launch number."""
-AttemptsByWorker = Mapping[str, Mapping[AttemptKey, Attempt]]
+_LAUNCHED: Final = (AttemptState.ACCEPTED, AttemptState.ADMITTED)
+
+
+class HeldAttempts(dict[AttemptKey, Held]):
+    """The attempts that a worker lists, and which of them `changed` since the list whose `stamp` is `base`."""
+
+    __slots__ = ("base", "changed", "stamp")
+
+    def __init__(self, earlier: Mapping[AttemptKey, Held] | None, changes: Iterable[Held]) -> None:
+        """Apply a poll's changes to a copy of the earlier list, if there is one."""
+        super().__init__(earlier or ())
+        self.stamp, self.base = object(), earlier.stamp if isinstance(earlier, HeldAttempts) else None
+        self.changed: list[AttemptKey] = []
+        for row in changes:
+            self.changed.append(key := (row.run_id, row.attempt))
+            if row.phase == "gone":
+                self.pop(key, None)
+            else:
+                self[key] = row
+
+
+class WorkerAttempts(dict[AttemptKey, Attempt]):
+    """One worker's open attempts, with the subsets that spare turns and polls a walk over all. Use `put` and `discard`.
+
+    Attributes:
+        unsettled: those that are claimed, being stopped or handed over.
+    """
+
+    __slots__ = ("_compared", "_differing", "_groups", "unsettled")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.unsettled: dict[AttemptKey, Attempt] = {}
+        self._groups: dict[Hashable, dict[AttemptKey, Attempt]] = {}
+        self._compared: Mapping[AttemptKey, Held] | None = None
+        self._differing: set[AttemptKey] = set()
+
+    def put(self, attempt: Attempt) -> None:
+        key, group = (attempt.run_id, attempt.n), _group_of(attempt)
+        if (before := self.get(key)) is not None and _group_of(before) != group:
+            self._leave_group(key, before)
+        self[key] = self._groups.setdefault(group, {})[key] = attempt
+        if attempt.handed_by is None and attempt.state in _LAUNCHED:
+            self.unsettled.pop(key, None)
+        else:
+            self.unsettled[key] = attempt
+        if self._compared is not None:
+            self._differing.add(key)
+
+    def discard(self, key: AttemptKey) -> None:
+        if (before := self.pop(key, None)) is not None:
+            self._leave_group(key, before)
+            self.unsettled.pop(key, None)
+            if self._compared is not None:
+                self._differing.add(key)
+
+    def _leave_group(self, key: AttemptKey, attempt: Attempt) -> None:
+        members = self._groups[group := _group_of(attempt)]
+        del members[key]
+        if not members:
+            del self._groups[group]
+
+    def differences(self, held: Mapping[AttemptKey, Held]) -> Collection[AttemptKey]:
+        """Return the attempts that are either open or listed, but not both. It examines only what has changed."""
+        if held is not self._compared:
+            changed = _changes_between(self._compared, held)
+            self._differing = (
+                set(self).symmetric_difference(held) if changed is None else self._differing.union(changed)
+            )
+            self._compared = held
+        self._differing = {key for key in self._differing if (key in self) is not (key in held)}
+        return tuple(self._differing)
+
+    def examples(
+        self, without: Container[AttemptKey], held: Container[AttemptKey], incarnation: str | None
+    ) -> Iterator[Attempt]:
+        """Yield one attempt for each way in which they occupy slots: if possible, one that the worker knows of."""
+        for members in self._groups.values():
+            remaining = ((key, each) for key, each in members.items() if key not in without)
+            if (first := next(remaining, None)) is not None:
+                is_known = incarnation in {None, first[1].incarnation} or first[0] in held
+                yield first[1] if is_known else next((each for key, each in remaining if key in held), first[1])
+
+
+AttemptsByWorker = Mapping[str, WorkerAttempts]
+
+
+def _group_of(attempt: Attempt) -> Hashable:
+    return attempt.incarnation, attempt.kind, attempt.authority, attempt.namespace, attempt.exempt, attempt.unresolved
+
+
+def _changes_between(one: object, other: object) -> Iterable[AttemptKey] | None:
+    """Return the changes between two lists of held attempts if they are consecutive, in either order; otherwise None."""
+    if not (isinstance(one, HeldAttempts) and isinstance(other, HeldAttempts)):
+        return None
+    return other.changed if other.base is one.stamp else one.changed if one.base is other.stamp else None
 
 
 class OpenAttempts:
@@ -20,7 +117,7 @@ class OpenAttempts:
 
     def __init__(self) -> None:
         """Start without an index; `read` caches one only after the first commit."""
-        self._index: dict[str, dict[AttemptKey, Attempt]] | None = None
+        self._index: dict[str, WorkerAttempts] | None = None
         self._flushed: list[Attempt] = []
         self._may_cache = False
 
@@ -45,7 +142,7 @@ class OpenAttempts:
         """Return open attempts by worker, read-only. A miss reads committed state from `db` and may cache it."""
         if self._index is not None:
             return self._index
-        found: dict[str, dict[AttemptKey, Attempt]] = {}
+        found: dict[str, WorkerAttempts] = {}
         for attempt in queries.open_attempts(db):
             _update_index(found, attempt)
         if self._may_cache:
@@ -53,20 +150,22 @@ class OpenAttempts:
         return found
 
 
-def _update_index(index: dict[str, dict[AttemptKey, Attempt]], attempt: Attempt) -> None:
+def _update_index(index: dict[str, WorkerAttempts], attempt: Attempt) -> None:
     """Index the attempt under its worker, or remove it from `index` if it is finished or Unknown."""
     key = (attempt.run_id, attempt.n)
     if attempt.adopted_from is not None:
         for worker in former_workers(attempt):
             _remove(index, worker, key)
     if attempt.ended_ms is None and attempt.state is not AttemptState.UNKNOWN:
-        index.setdefault(attempt.worker, {})[key] = attempt
+        if attempt.worker not in index:
+            index[attempt.worker] = WorkerAttempts()
+        index[attempt.worker].put(attempt)
     else:
         _remove(index, attempt.worker, key)
 
 
-def _remove(index: dict[str, dict[AttemptKey, Attempt]], worker: str, key: AttemptKey) -> None:
+def _remove(index: dict[str, WorkerAttempts], worker: str, key: AttemptKey) -> None:
     if worker in index:
-        index[worker].pop(key, None)
+        index[worker].discard(key)
         if not index[worker]:
             del index[worker]

@@ -227,6 +227,14 @@ LANE: Final = f"IIF(occurrence GLOB '{NOTIFICATION_PREFIX}*', 2, schedule GLOB '
 """SQL: the run's `Lane`."""
 IN_LANE: Final = "state = 'Pending' AND beside = 1"
 """SQL: the run waits, and needs no overlap slot."""
+TASK_QUEUE: Final = f"(pool || char(10) || IFNULL(needs, '') || char(10) || namespace || char(10) || {LANE})"
+"""SQL: the run's pool, `needs`, namespace and lane as one string."""
+NEXT_IN_LINE: Final = (
+    "COALESCE(schedules.slot_run_id, (SELECT line.run_id FROM runs AS line"  # noqa: S608 -- constants alone
+    f" WHERE line.schedule_id = schedules.schedule_id AND {IN_SLOT_QUEUE} AND line.state = 'Pending'"
+    " ORDER BY line.run_id LIMIT 1))"
+)
+"""SQL: the ID of the run that has a schedule's overlap slot, or gets it next."""
 
 FAILED_JOB: Final = f"state = 'Failed' AND schedule GLOB '{JOB_PREFIX}*'"
 JOB_TASK: Final = "(namespace || '/' || IFNULL('endpoint:' || endpoint, needs))"
@@ -322,6 +330,8 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_beside ON runs (pool, namespace, not_before_ms, run_id) WHERE state = 'Pending' AND beside = 1 AND {NOT_DELIVERY}",
     f"CREATE INDEX runs_of_endpoint ON runs (namespace, endpoint, state, run_id) WHERE {IS_DELIVERY}",
     f"CREATE INDEX runs_by_lane ON runs ({LANE}, pool, namespace, endpoint, not_before_ms, run_id) WHERE {IN_LANE}",
+    f"CREATE INDEX runs_by_needs ON runs ({TASK_QUEUE}, not_before_ms, run_id) WHERE {IN_LANE} AND {NOT_DELIVERY}",
+    "CREATE INDEX runs_in_line ON runs (pool, namespace, schedule_id) WHERE state = 'Pending' AND beside = 0",
     f"CREATE INDEX runs_to_send ON runs (pool, namespace, endpoint, not_before_ms) WHERE {TO_SEND}",
     f"CREATE INDEX runs_tried ON runs (pool, namespace, endpoint, revision) WHERE {TO_SEND}",
     "CREATE INDEX runs_closing ON runs (closing_ms) WHERE state = 'Pending' AND closing_ms IS NOT NULL",

@@ -25,7 +25,7 @@ BEFORE_NOW: Final = f"IFNULL((SELECT printf('%08x-%04x~', now_ms >> 16, now_ms &
 """SQL: the same for their IDs."""
 
 _IS_EARLY: Final = (
-    "SELECT 1 FROM runs WHERE run_id = :run AND scheduled_for_ms IS NOT NULL"
+    "SELECT IFNULL(triggered_ms, scheduled_for_ms) FROM runs WHERE run_id = :run AND scheduled_for_ms IS NOT NULL"
     f" AND IFNULL(triggered_ms, scheduled_for_ms) > :to AND NOT {IS_RELATIVE}"
 )
 _TRIM: Final = "DELETE FROM time_jumps WHERE from_ms <= (SELECT from_ms FROM time_jumps WHERE from_ms > 0 ORDER BY 1 DESC LIMIT 1 OFFSET ?)"
@@ -51,9 +51,10 @@ def latest_landing_ms(db: sqlite3.Connection, longer_than_ms: int) -> int | None
     return found
 
 
-def is_early(db: sqlite3.Connection, run_id: str, clocks_ms: int) -> bool:
-    """Return whether a run is due at a time that the voters' clocks have not reached."""
-    return db.execute(_IS_EARLY, {"run": run_id, "to": clocks_ms}).fetchone() is not None
+def early_until_ms(db: sqlite3.Connection, run_id: str, clocks_ms: int) -> int | None:
+    """Return a run's due time if the voters' clocks have not reached it; otherwise None."""
+    found: tuple[int] | None = db.execute(_IS_EARLY, {"run": run_id, "to": clocks_ms}).fetchone()
+    return None if found is None else found[0]
 
 
 def present_ms(db: sqlite3.Connection) -> int | None:

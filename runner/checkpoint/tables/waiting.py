@@ -1,4 +1,4 @@
-"""Lists, in bounded slices, all work that will need a worker: schedules, jobs that are not yet due, and runs."""
+"""Lists, in bounded slices, all work that will need a worker: schedules, runs, and jobs that are not yet due."""
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
@@ -28,6 +28,8 @@ LOADING_MS: Final = 10_000
 Position = tuple[int, int, str]
 """The source, and the last key read from it."""
 START: Final[Position] = (0, -1, "")
+FUTURE_JOBS: Final[Position] = (3, -1, "")
+"""The start of the last source: the jobs that have no run yet, soonest first."""
 
 
 class Waiting(Struct, frozen=True, gc=False):
@@ -156,7 +158,7 @@ def _run(row: Sequence[Any]) -> Waiting | None:
 
 _SOURCES: Final[tuple[tuple[str, Callable[[Sequence[Any]], Waiting | None]], ...]] = (
     (_SCHEDULES, _schedule),
-    (_JOBS, _job),
     (_RUNS.format(state="Pending"), _run),
     (_RUNS.format(state="Active"), _run),
+    (_JOBS, _job),
 )

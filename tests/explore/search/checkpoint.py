@@ -23,9 +23,7 @@ from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt import TERMINAL as ATTEMPT_TERMINAL
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER
 from fencepost.runner.checkpoint.states.run import TERMINAL
-from fencepost.runner.checkpoint.tables import claimable as waiting
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from fencepost.runner.workers.contact import AttemptKey
 from fencepost.worker.protocol import CannotTell, Held
 from tests.explore.search.bounds import Bounds
@@ -33,6 +31,7 @@ from tests.explore.search.canonical import NOW_MS, PAST_MS, canonical_row, rules
 from tests.explore.search.state import Incarnation, Interned
 from tests.support import rows
 from tests.support.in_memory import InMemory
+from tests.support.scans import ready_deliveries, ready_runs
 
 CLUSTER = "7a6e2f3c-0000-4000-8000-000000000001"
 SCHEDULE = "0190a0a0-0000-7000-8000-00000000000a"
@@ -244,10 +243,8 @@ class MemoizedCheckpoint:
             attempts={run_id: queries.attempts(db, run_id) for run_id in run_ids},
             skips=list(starmap(SkipRange, db.execute(f"{skips} ORDER BY first_ms"))),
             held=queries.pool(db, "default").held,
-            claimable=[
-                each.run_id for each in waiting.find_claimable(db, {"default": None}, NOW_MS, waiting.ScanCursor())[0]
-            ]
-            + [each.run_id for each in find_deliverable(db, {"default": None}, NOW_MS, None, {"default": 100})[0]],
+            claimable=[each.run_id for each in ready_runs(db, {"default": None}, NOW_MS)[0]]
+            + [each.run_id for each in ready_deliveries(db, {"default": None}, NOW_MS, None, {"default": 100})[0]],
             open=queries.open_attempts(db),
             closing=queries.expired_pending_run_ids(db, NOW_MS, 100),
             retired=frozenset(db.execute("SELECT worker, incarnation FROM retired")),

@@ -5,11 +5,11 @@ import pytest
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.schedule_ops import EnableEndpoint
 from fencepost.runner.checkpoint.tables import deliverable, queries
-from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from tests.runner.checkpoint.test_delivering import answered, due, row, sent, tried
 from tests.support.checkpoint import CheckpointDriver, rendered_events, webhook_checkpoint, webhook_spec
 from tests.support.rows import endpoint
+from tests.support.scans import ready_deliveries
 
 MINUTE_MS = 60_000
 
@@ -33,7 +33,7 @@ def test_an_unresponsive_endpoint_leaves_slots_for_others() -> None:
     def next_of(free: int) -> list[str]:
         return [
             one.run_id
-            for one in find_deliverable(driver.db, {"default": None}, driver.now_ms, None, {"default": free})[0]
+            for one in ready_deliveries(driver.db, {"default": None}, driver.now_ms, None, {"default": free})[0]
         ]
 
     assert next_of(8) == runs[:4]

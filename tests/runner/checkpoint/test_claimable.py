@@ -5,9 +5,10 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import claimable as waiting
-from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, find_claimable
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor
 from fencepost.worker.protocol import TaskTarget
 from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec
+from tests.support.scans import ready_runs
 
 
 def many(
@@ -30,7 +31,7 @@ def many(
 def seen(driver: CheckpointDriver, served: waiting.ServedScopes, looks: int) -> list[list[Claimable]]:
     found, walk = [], ScanCursor()
     for _ in range(looks):
-        one, walk = find_claimable(driver.db, served, driver.now_ms, walk)
+        one, walk = ready_runs(driver.db, served, driver.now_ms, walk)
         found.append(list(one))
     return found
 
@@ -46,7 +47,7 @@ def test_a_schedule_offers_one_run_regardless_of_queue_length() -> None:
 
 
 def test_concurrent_runs_are_offered_individually_up_to_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(waiting, "MAX_SCHEDULES", 5)
+    monkeypatch.setattr(waiting, "MAX_RUNS", 5)
     driver = owned_checkpoint(spec(overlap="allow", max_concurrent=8))
     driver.now_ms = 8_000
     made = driver.materialise(*range(1_000, 9_000, 1_000)).detail["runs"]
@@ -70,7 +71,7 @@ def test_unserved_pools_and_namespaces_are_not_scanned() -> None:
 def test_successive_scans_cycle_through_every_schedule(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(waiting, "MAX_SCHEDULES", 20)
+    monkeypatch.setattr(waiting, "MAX_RUNS", 20)
     driver = owned_checkpoint(spec())
     many(driver, 25)
     first, second = ({one.run_id for one in look} for look in seen(driver, {"default": None}, 2))
@@ -82,11 +83,11 @@ def test_a_scan_stops_once_it_fills_the_free_capacity() -> None:
     many(driver, 25)
     statements: list[str] = []
     driver.db.set_trace_callback(statements.append)
-    found, walk = waiting.find_claimable(driver.db, {"default": None}, driver.now_ms, waiting.ScanCursor(), 2)
+    found, walk = ready_runs(driver.db, {"default": None}, driver.now_ms, slots=2)
     driver.db.set_trace_callback(None)
     assert len(found) == 2
-    assert sum("RECURSIVE" in each for each in statements) == 1
-    later, _ = waiting.find_claimable(driver.db, {"default": None}, driver.now_ms, walk, 2)
+    assert sum("heads (schedule_id)" in each for each in statements) == 1
+    later, _ = ready_runs(driver.db, {"default": None}, driver.now_ms, walk, slots=2)
     assert {one.run_id for one in found}.isdisjoint(one.run_id for one in later)
 
 
@@ -96,7 +97,7 @@ def test_a_scan_continues_past_schedules_whose_slot_is_taken() -> None:
     ready = sorted(driver.claimable())
     for run_id in ready[:-1]:
         assert driver.claim(run_id).kind == "claimed"
-    found, _ = waiting.find_claimable(driver.db, {"default": None}, driver.now_ms, waiting.ScanCursor(), 1)
+    found, _ = ready_runs(driver.db, {"default": None}, driver.now_ms, slots=1)
     assert [one.run_id for one in found] == ready[-1:]
 
 
@@ -127,20 +128,17 @@ def test_a_run_that_is_not_due_closed_or_held_is_not_offered() -> None:
 
 def test_every_step_of_a_scan_is_an_index_seek() -> None:
     driver = owned_checkpoint(spec())
-    values = {"pool": "p", "namespace": "n", "after_ms": 0, "after": "", "limit": 5, "now_ms": 0, "does": ""}
-    values["lane"] = 1
-    beside = [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {waiting._CONCURRENT}", values)]
-    assert [step for step in beside if step.startswith("SCAN") or "TEMP B-TREE" in step] == []
-    assert "runs_by_lane (<expr>=? AND pool=? AND namespace=? AND endpoint=? AND" in beside[0], (
-        "in order, and no further than the limit"
-    )
-    plan = [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {waiting._HEADS}", values)]
-    assert sum("(schedule_id=? AND beside=? AND apart=?)" in step for step in plan) == 2, "the line is not walked"
-    for statement, given in ((waiting._NEXT_NAMESPACE, ("p", "n")), (waiting._HAS_PENDING, ("p", "n"))):
-        plan += [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {statement.format(waiting._PENDING)}", given)]
-    scans = [step for step in plan if step.startswith("SCAN") and step != "SCAN heads"]
-    assert scans == []
-    assert sum("runs_waiting" in step for step in plan) == 4
+    values = {"pool": "p", "namespace": "n", "queue": "q", "limit": 5, "now_ms": 0}
+    values |= {"start_ms": 0, "start": "", "stop_ms": 1, "stop": ""}
+
+    def plan(statement, given=values):
+        return [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {statement}", given)]
+
+    beside, heads = plan(waiting._CONCURRENT), plan(waiting._HEADS)
+    assert "runs_by_needs (<expr>=? AND (not_before_ms,run_id)>(?,?) AND (not_before_ms,run_id)<(?,?))" in beside[0]
+    assert sum("(schedule_id=? AND beside=? AND apart=?)" in step for step in heads) == 2, "the line is not walked"
+    steps = [*beside, *heads, *plan(waiting._NAMESPACES_WITH_LINES), *plan(waiting._NEXT_QUEUE, ("q",))]
+    assert [step for step in steps if (step.startswith("SCAN") and step != "SCAN heads") or "TEMP B-TREE" in step] == []
 
 
 def test_tasks_that_no_worker_has_do_not_hide_other_work() -> None:
@@ -153,9 +151,7 @@ def test_tasks_that_no_worker_has_do_not_hide_other_work() -> None:
     driver.send(*(Trigger(driver.operation(), "demo", name) for name in names))
 
     def offered(*does: str) -> set[tuple[str, str | None]]:
-        found, _ = find_claimable(
-            driver.db, {"default": None}, driver.now_ms, ScanCursor(), free_slots=2, capabilities=does
-        )
+        found, _ = ready_runs(driver.db, {"default": None}, driver.now_ms, slots=2, capabilities=does)
         return {(driver.run(one.run_id).schedule, one.needs) for one in found}
 
     assert offered("", "close") == {("close", "close"), ("command", None)}
@@ -169,7 +165,7 @@ def test_arguments_that_no_worker_accepts_do_not_hide_other_work(
     overlap: schedule_spec.Overlap, most: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The oldest runs are all of a form that no copy takes any more, and there is room for one run alone."""
-    monkeypatch.setattr(waiting, "MAX_SCHEDULES", most)
+    monkeypatch.setattr(waiting, "MAX_RUNS", most)
     driver = owned_checkpoint(spec("a", schedule_id="a"))
     old = [spec(f"b{n}", schedule_id=f"b{n}", overlap=overlap, target=TaskTarget("close", {"n": n})) for n in range(40)]
     new = spec("new", schedule_id="z", overlap=overlap, target=TaskTarget("close", {"month": "last"}))
@@ -180,13 +176,12 @@ def test_arguments_that_no_worker_accepts_do_not_hide_other_work(
     def is_taken(run: Claimable) -> bool:
         return b"month" in (run.call or b"")
 
-    found, _ = find_claimable(
+    found, _ = ready_runs(
         driver.db,
         {"default": None},
         driver.now_ms,
-        ScanCursor(),
-        free_slots=1,
+        slots=1,
         capabilities=("close",),
-        is_runnable=is_taken,
+        accepts=is_taken,
     )
     assert [driver.run(one.run_id).schedule for one in found] == ["new"]

@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, FenceOp
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Delete, EndPause, SetEnabled, Trigger
 from fencepost.runner.checkpoint.ops.versions import required_version
-from fencepost.runner.checkpoint.tables import claimable, queries, schedule_health
+from fencepost.runner.checkpoint.tables import queries, schedule_health, set_aside
 from fencepost.runner.schedule_spec import Retry
 from tests.support import rows
 from tests.support.checkpoint import (
@@ -130,7 +130,7 @@ def test_deleting_never_releases_held_runs(launched):
 @pytest.mark.parametrize("define", [spec, webhook_spec])
 def test_held_runs_do_not_hide_those_of_other_schedules(define):
     driver = webhook_checkpoint(define(overlap="allow"), define("other", overlap="allow"))
-    driver.now_ms = 1_000 * (claimable.MAX_PASSED_OVER + 20)
+    driver.now_ms = 1_000 * (set_aside.MAX_PASSED_OVER + 20)
     driver.materialise(*range(1_000, driver.now_ms, 1_000))
     switch(driver, hold=True)
     (other,) = driver.materialise(driver.now_ms, name="other").detail["runs"]

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJo
 from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint
 from fencepost.runner.checkpoint.ops.versions import required_version
-from fencepost.runner.checkpoint.tables import claimable, jobs, queries, schedule_health, schedule_lists
+from fencepost.runner.checkpoint.tables import jobs, queries, schedule_health, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import WorkScope, scopes_with_work
 from fencepost.runner.ids import job_name
@@ -361,25 +361,6 @@ def test_backlog_does_not_delay_another_namespace(driver):
     submit(driver, namespace="payouts", delay_ms=2)
     turn(driver, 2)
     assert job(driver, namespace="payouts").state == "Pending"
-
-
-def test_jobs_that_no_worker_accepts_neither_slow_scans_nor_block_others(driver, monkeypatch):
-    monkeypatch.setattr(claimable, "MAX_PASSED_OVER", 3)
-    runs, examined, offers, cursor = [], [], [], claimable.ScanCursor()
-    for driver.now_ms in range(30):
-        runs.append(submit(driver, str(driver.now_ms)).detail["run_id"])
-
-    def accepts(run):
-        examined.append(run)
-        return run.run_id in {runs[15], runs[-1]}
-
-    for _ in range(5):
-        found, cursor = claimable.find_claimable(
-            driver.db, {"default": None}, 30, cursor, capabilities=["charge"], is_runnable=accepts
-        )
-        offers.append([run.run_id for run in found])
-    assert offers == [[runs[-1]]] * 4 + [[runs[15], runs[-1]]]
-    assert len(examined) == 5 * 9 + 6
 
 
 def test_namespace_with_only_jobs_shares_slots_and_needs_a_rule_until_they_expire(driver):

@@ -11,8 +11,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, ServedScopes, find_claimable
-from fencepost.runner.checkpoint.tables.deliverable import find_deliverable
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ServedScopes
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Accept, ConfirmStopped, Finish, Forfeit
@@ -24,6 +23,7 @@ from tests.support.checkpoint import (
     spec,
     webhook_checkpoint,
 )
+from tests.support.scans import ready_deliveries, ready_runs
 
 
 def in_state(state: str, **changes: Any) -> tuple[CheckpointDriver, str]:
@@ -198,8 +198,8 @@ def tried(driver: CheckpointDriver, run_id: str) -> int:
 
 def candidates(driver: CheckpointDriver) -> list[Claimable]:
     served: ServedScopes = {"default": None}
-    sent, _ = find_deliverable(driver.db, served, driver.now_ms, None, {"default": 10})
-    return [*find_claimable(driver.db, served, driver.now_ms, ScanCursor())[0], *sent]
+    sent, _ = ready_deliveries(driver.db, served, driver.now_ms, None, {"default": 10})
+    return [*ready_runs(driver.db, served, driver.now_ms)[0], *sent]
 
 
 def test_attempt_numbers_are_unique_across_repeated_restores() -> None:

@@ -4,11 +4,12 @@ import asyncio
 
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
-from fencepost.runner.checkpoint.tables.claimable import ScanCursor, find_claimable
+from fencepost.runner.checkpoint.tables.claimable import ScanCursor
 from tests.support.checkpoint import owned_checkpoint
 from tests.support.clock import simulate
 from tests.support.rows import spec
 from tests.support.runner import FakeWorker, Voter, elapsed_s, operation, running, voter
+from tests.support.scans import ready_runs
 
 
 async def backlog(one: Voter, namespace: str, count: int, pool: str = "default") -> None:
@@ -109,5 +110,5 @@ def test_frequent_schedules_take_turns_for_a_scarce_slot():
 
 def test_a_full_pool_keeps_its_scan_position_and_an_emptied_one_drops_it():
     driver, cursor = owned_checkpoint(), ScanCursor(within={("full", "a"): "id-3", ("empty", "a"): "id-5"})
-    _, after = find_claimable(driver.db, {"empty": None}, driver.now_ms, cursor)
+    _, after = ready_runs(driver.db, {"empty": None}, driver.now_ms, cursor)
     assert after.within == {("full", "a"): "id-3"}

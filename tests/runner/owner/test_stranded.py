@@ -127,6 +127,20 @@ def test_a_large_cluster_is_counted_exactly_and_no_read_exceeds_a_slice(monkeypa
     scenario(check)()
 
 
+def test_future_jobs_do_not_hold_up_the_count_of_runs(monkeypatch):
+    """One pass over these jobs takes two minutes."""
+    monkeypatch.setattr(stranded, "SLICE_ROWS", 1)
+
+    async def check(one, worker):
+        await submit(one, [GOOD] * 600)
+        await serve(worker, 20)
+        await submit(one, [TaskTarget("post")] * 2, delay_ms=0, prefix="due")
+        await serve(worker, 8)
+        assert counts(one) == {("task", "post"): (0, 0, 2)}
+
+    scenario(check)()
+
+
 @scenario
 async def test_the_groups_of_a_namespace_are_bounded(one, worker):
     await submit(one, [TaskTarget(f"task{n}") for n in range(50)])

@@ -66,5 +66,5 @@ def test_a_slice_of_the_survey_reads_the_same_however_much_work_there_is():
         assert len(found) == 5
         return len(calls)
 
-    for source in range(3):  # schedules, jobs that are not due, and Pending runs
+    for source in (0, 1, 3):  # schedules, Pending runs, and jobs that are not due
         assert steps(100, source) <= steps(10, source) + 2

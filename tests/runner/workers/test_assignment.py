@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool
 from fencepost.runner.checkpoint.tables.claimable import Claimable, ServedScopes
-from fencepost.runner.workers.assignment import WorkerCapacity, acceptance_check, assign_runs
+from fencepost.runner.workers.assignment import WorkerCapacity, assign_runs
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.contact import Contact
 from fencepost.worker.protocol import TaskTarget
@@ -87,10 +87,8 @@ def test_a_task_goes_only_to_a_worker_that_accepts_its_arguments() -> None:
         for n, each in enumerate(args)
     ]
     assert matched(calls, [old, new]) == [("r0", "new"), ("r2", "old")]
-    assert list(map(acceptance_check([old, new]), calls)) == [True, False, True]
-    assert list(map(acceptance_check([old]), [*calls, waits()])) == [False, False, True, True]
     elsewhere = contact("new", tasks={"close": month}, namespaces=frozenset({"other"}))
-    assert not acceptance_check([old, elsewhere])(calls[0])
+    assert matched(calls, [old, elsewhere]) == [("r2", "old")]
 
 
 def test_a_remote_job_goes_only_to_a_worker_that_serves_remote_jobs() -> None:

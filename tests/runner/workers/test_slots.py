@@ -83,7 +83,7 @@ def test_only_work_with_a_free_slot_is_read() -> None:
     full: list[Work] = [("remote", "default")] * 2
     room = worker_capacities([worker(Places(3, {"remote": 2}, {"gpu": 1}), full)], {}, served_s=0.0, poll_s=5.0)
     found = run_filters(room, LIMITS)
-    assert {kind: (each.capabilities, each.free_slots) for kind, each in found.items()} == {
+    assert {kind: (each.capabilities, each.by_pool.get("default", 0)) for kind, each in found.items()} == {
         "command": ({""}, 2),
         "task": ({"t"}, 2),
         "remote": (set(), 0),
