@@ -8,6 +8,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from fencepost.client.application.errors import (
+    BatchError,
     ClientError,
     ConfigError,
     Conflict,
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
         TriggerResult,
     )
     from fencepost.client.application.retries import new_key
+    from fencepost.client.application.submissions import NewJob
     from fencepost.client.application.task_call import TaskCall, call
     from fencepost.process.serving import serving
 
@@ -49,6 +51,7 @@ __all__ = [
     "ApplyResult",
     "AsyncClient",
     "AsyncJob",
+    "BatchError",
     "BulkItem",
     "BulkResult",
     "Client",
@@ -59,6 +62,7 @@ __all__ = [
     "Job",
     "JobChange",
     "JobStatus",
+    "NewJob",
     "NotDone",
     "NotFound",
     "OutcomeUnknown",
@@ -92,6 +96,7 @@ _CLIENT_MODULES = {
     "AsyncJob": "asynchronous",
     "Client": "blocking",
     "Job": "blocking",
+    "NewJob": "submissions",
     "TaskCall": "task_call",
     "call": "task_call",
     "new_key": "retries",

@@ -105,6 +105,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/disable"): _CHANGE_NAMED,
         ("POST", "/v1/trigger"): _CHANGE_NAMED,
         ("POST", "/v1/jobs"): _CHANGE_NAMED,
+        ("POST", "/v1/jobs/batch"): _CHANGE_NAMED,
         ("POST", "/v1/jobs/reschedule"): _CHANGE_NAMED,
         ("POST", "/v1/jobs/cancel"): _CHANGE_NAMED,
         ("POST", "/v1/backfill"): _CHANGE_NAMED,

@@ -75,14 +75,14 @@ class RateLimiter:
         self._burst = burst
         self._buckets: dict[str, tuple[float, float]] = {}
 
-    def take(self, name: str, per_s: float, mono_s: float) -> None:
-        """Consume one token from a credential's bucket, which refills at `per_s`; raise a 429 `Problem` if it is empty."""
+    def take(self, name: str, per_s: float, mono_s: float, count: int = 1) -> None:
+        """Consume tokens from a credential's bucket, which refills at `per_s`; raise a 429 `Problem` if it has too few."""
         burst = max(self._burst, per_s)
         tokens, since_s = self._buckets.get(name, (burst, mono_s))
         tokens = min(burst, tokens + (mono_s - since_s) * per_s)
-        self._buckets[name] = (tokens - 1 if tokens >= 1 else tokens), mono_s
-        if tokens < 1:
-            wait_s = ceil((1 - tokens) / per_s)
+        self._buckets[name] = (tokens - count if tokens >= count else tokens), mono_s
+        if tokens < count:
+            wait_s = ceil((count - tokens) / per_s)
             detail = (
                 f"Rate limit: {name!r} requested more than {burst:.0f} changes in a short time; retry in {wait_s} s."
             )

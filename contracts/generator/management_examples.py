@@ -81,6 +81,7 @@ BODIES: Final[dict[str, dict[str, Any]]] = {
     "/v1/endpoints/delete": CDN,
     "/v1/endpoints/enable": CDN,
     "/v1/jobs": {"namespace": "ops", "id": "Order-42", "call": {"task": "charge"}, "delay_ms": 60_000},
+    "/v1/jobs/batch": {"jobs": [{"namespace": "ops", "id": "Order-43", "call": {"task": "charge"}}]},
     "/v1/jobs/reschedule": {"namespace": "ops", "id": "Order-42", "delay_ms": 86_400_000},
     "/v1/jobs/cancel": {"namespace": "ops", "id": "Order-42"},
     "/v1/cancel": {"run_id": "r1"},

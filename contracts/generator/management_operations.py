@@ -207,6 +207,13 @@ OPERATIONS: Final = {
         "409 422",
         description="The 409 `job_outcome_unknown` has the outcome `unknown` and is final. See `fencepost docs reference/jobs`.",
     ),
+    ("POST", "/v1/jobs/batch"): _change(
+        "submit_jobs",
+        "Submit up to 200 one-off jobs",
+        "409",
+        description="Each job is decided as by a single request. Batches may share an Idempotency-Key; a job that was"
+        " already decided under it gets the same result again.",
+    ),
     ("POST", "/v1/jobs/reschedule"): _change("reschedule_job", "Postpone a one-off job that is not due yet"),
     ("POST", "/v1/jobs/cancel"): _change("cancel_job", "Cancel a one-off job"),
     ("POST", "/v1/cancel"): _change(

@@ -2149,6 +2149,68 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/jobs/batch:
+    post:
+      operationId: submit_jobs
+      summary: Submit up to 200 one-off jobs
+      description: Each job is decided as by a single request. Batches may share an Idempotency-Key; a job that
+        was already decided under it gets the same result again. Returns 403 for a namespace outside the credential's
+        scope.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - name: base64_args
+        in: query
+        required: false
+        description: The arguments that hold bytes as Base64, separated by commas. A new job is refused with `base64_not_decoded`
+          if a connected worker would take that text for the bytes.
+        schema:
+          type: string
+          minLength: 1
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/JobBatchBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/JobBatchResult'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/jobs/reschedule:
     post:
       operationId: reschedule_job
@@ -5866,6 +5928,28 @@ components:
       - state
       - refusal
       - again
+    JobBatchBody:
+      description: Body of POST /v1/jobs/batch.
+      type: object
+      required:
+      - jobs
+      additionalProperties: false
+      properties:
+        jobs:
+          type: array
+          items:
+            $ref: '#/components/schemas/JobBody'
+          maxItems: 200
+    JobBatchResult:
+      description: The results of a batch of jobs, in the order of the request.
+      type: object
+      required:
+      - results
+      properties:
+        results:
+          type: array
+          items:
+            $ref: '#/components/schemas/SubmissionResult'
     JobBody:
       description: 'Body of POST /v1/jobs: one of `call` and `webhook`, and at most one of `at` and `delay_ms`.
         The timestamp in the Idempotency-Key is the time of the first try, so retries must reuse the key.'
@@ -8506,6 +8590,42 @@ components:
           type:
           - string
           - 'null'
+    SubmissionError:
+      description: The error with which POST /v1/jobs would have answered.
+      type: object
+      required:
+      - status
+      - code
+      - detail
+      - certainty
+      properties:
+        status:
+          description: its HTTP status.
+          type: integer
+        code:
+          type:
+          - string
+          - 'null'
+        detail:
+          type: string
+        certainty:
+          description: '`unknown` if an earlier try may have created the job.'
+          type: string
+    SubmissionResult:
+      description: What happened to one job of a batch. Exactly one field is null.
+      type: object
+      properties:
+        job:
+          anyOf:
+          - $ref: '#/components/schemas/JobChanged'
+          - type: 'null'
+        error:
+          anyOf:
+          - $ref: '#/components/schemas/SubmissionError'
+          - type: 'null'
+      required:
+      - job
+      - error
     SurveyForm:
       description: Results of the owner's last pass over schedules and waiting runs.
       type: object

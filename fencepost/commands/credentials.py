@@ -101,7 +101,12 @@ def _add_limits(parser: Parser, *, require_targets: bool) -> None:
         required=require_targets,
         help="targets that it may schedule: kinds such as task, task:NAME, webhook:ENDPOINT (names may end in *), or all",
     )
-    parser.add_argument("--rate-limit", metavar="N", type=_rate_limit_argument, help="changes per second (default: 20)")
+    parser.add_argument(
+        "--rate-limit",
+        metavar="N",
+        type=_rate_limit_argument,
+        help="changes per second, including jobs (default: 20, and 1,000 jobs)",
+    )
 
 
 def _targets_argument(text: str) -> list[str] | None:

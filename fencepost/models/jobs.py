@@ -11,6 +11,7 @@ from fencepost.models.definitions import RetryBody
 from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
 
 MAX_JOB_ID_CHARS: Final = 200
+MAX_SUBMITTED: Final = 200
 DEFAULT_JOB_RETENTION_S: Final = 7 * 86_400
 ALL_JOBS: Final = "*/job:*"
 """Stands for every one-off job among the schedules that a list of runs excludes."""
@@ -139,11 +140,45 @@ class JobChanged(Struct, frozen=True, kw_only=True):
     maybe_delivered: bool = False
 
 
+class JobBatchBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/jobs/batch."""
+
+    jobs: Annotated[list[JobBody], Meta(max_length=MAX_SUBMITTED)]
+
+
+class SubmissionError(Struct, frozen=True, kw_only=True):
+    """The error with which POST /v1/jobs would have answered.
+
+    Attributes:
+        status: its HTTP status.
+        certainty: `unknown` if an earlier try may have created the job.
+    """
+
+    status: int
+    code: str | None
+    detail: str
+    certainty: str
+
+
+class SubmissionResult(Struct, frozen=True, kw_only=True):
+    """What happened to one job of a batch. Exactly one field is null."""
+
+    job: JobChanged | None = None
+    error: SubmissionError | None = None
+
+
+class JobBatchResult(Struct, frozen=True):
+    """The results of a batch of jobs, in the order of the request."""
+
+    results: list[SubmissionResult]
+
+
 AMBIGUOUS_NAME: Final = "ambiguous_name"
 """The error code for a name that both a schedule and a job have."""
 JOB_HAS_NO_RUN: Final = "job_has_no_run"
 """The error code for the run of a job that is not due yet, or was cancelled before that."""
 
 SUBMIT_JOB: Final = Mutation("/v1/jobs", JobBody, JobChanged)
+SUBMIT_JOBS: Final = Mutation("/v1/jobs/batch", JobBatchBody, JobBatchResult)
 RESCHEDULE_JOB: Final = Mutation("/v1/jobs/reschedule", RescheduleBody, JobChanged, Subject.JOB)
 CANCEL_JOB: Final = Mutation("/v1/jobs/cancel", JobName, JobChanged, Subject.JOB)

@@ -229,6 +229,10 @@ async def attestations(at: Rig, incident: IncidentDriver) -> None:
 
 
 async def batches(at, runs):
+    job = {"namespace": "demo", "id": "batched", "call": {"task": "charge"}, "delay_ms": 3_600_000}
+    await at.ask(200, "POST /v1/jobs/batch", {"jobs": [job, {"id": ""}]})
+    with patch.object(at.voter.owner, "submit", side_effect=NotApplied(NotAppliedReason.STORE_LOW)):
+        await at.ask(409, "POST /v1/jobs/batch", {"jobs": [job]})
     await at.ask(200, "GET /v1/matches?action=rerun&state=Cancelled,Succeeded")
     await at.ask(404, "GET /v1/matches?action=cancel&schedule=no/such")
     for action, run_id in (("rerun", runs["waiting"]), ("cancel", runs["failed"])):

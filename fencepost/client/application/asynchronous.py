@@ -11,7 +11,6 @@ from fencepost.client.aio import run_steps
 from fencepost.client.application.arguments import Duration, RetryOn
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.bulk import BulkOptions, Filters
-from fencepost.client.application.operations import JobOptions
 from fencepost.client.application.results import (
     ApplyResult,
     BulkResult,
@@ -26,6 +25,7 @@ from fencepost.client.application.results import (
     TriggerResult,
 )
 from fencepost.client.application.session_pool import SessionPool
+from fencepost.client.application.submissions import CallOptions, JobOptions, NewJob, handles_of
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.failover import Steps
 from fencepost.models.common import JobStateName
@@ -112,6 +112,30 @@ class AsyncClient(BaseClient[SessionPool]):
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
         )
         return self._submitted(await self._run(steps))
+
+    async def submit_many(
+        self,
+        jobs: Mapping[str, TaskCall | NewJob],
+        *,
+        namespace: str,
+        delay: Duration | None = None,
+        at: datetime | None = None,
+        deadline: Duration | None = None,
+        run_timeout: Duration | None = None,
+        retry: Mapping[str, object] | None = None,
+        retry_on: RetryOn | None = None,
+        on_unknown: Literal["hold", "prove", "release"] | None = None,
+        pool: str | None = None,
+        retention: Duration | None = None,
+        key: str | None = None,
+    ) -> dict[str, AsyncJob]:
+        """Submit many one-off jobs, 200 per request, and return their handles by ID.
+
+        See `Client.submit_many`.
+        """
+        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key)
+        steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
+        return self._all_submitted(await self._run(steps))
 
     async def submit_webhook(
         self,
@@ -360,6 +384,9 @@ class AsyncClient(BaseClient[SessionPool]):
         return AsyncJob(
             self, job.namespace, job.id, job.created, _existed=True, warnings=warnings, state=job.state, at=job.at
         )
+
+    def _all_submitted(self, results: Mapping[str, JobChange | Exception]) -> dict[str, AsyncJob]:
+        return handles_of(results, self._submitted)
 
     def _create_pool(self) -> SessionPool:
         return SessionPool(self._config)

@@ -12,7 +12,6 @@ from fencepost.client.application.arguments import Duration, RetryOn
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.bulk import BulkOptions, Filters
 from fencepost.client.application.connection_pool import ConnectionPool
-from fencepost.client.application.operations import JobOptions
 from fencepost.client.application.results import (
     ApplyResult,
     BulkResult,
@@ -26,6 +25,7 @@ from fencepost.client.application.results import (
     ScheduleStatus,
     TriggerResult,
 )
+from fencepost.client.application.submissions import CallOptions, JobOptions, NewJob, handles_of
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.failover import Steps
 from fencepost.client.sync import run_steps
@@ -137,6 +137,41 @@ class Client(BaseClient[ConnectionPool]):
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
         )
         return self._submitted(self._run(steps))
+
+    def submit_many(
+        self,
+        jobs: Mapping[str, TaskCall | NewJob],
+        *,
+        namespace: str,
+        delay: Duration | None = None,
+        at: datetime | None = None,
+        deadline: Duration | None = None,
+        run_timeout: Duration | None = None,
+        retry: Mapping[str, object] | None = None,
+        retry_on: RetryOn | None = None,
+        on_unknown: Literal["hold", "prove", "release"] | None = None,
+        pool: str | None = None,
+        retention: Duration | None = None,
+        key: str | None = None,
+    ) -> dict[str, Job]:
+        """Submit many one-off jobs, 200 per request, and return their handles by ID.
+
+        Each job is deduplicated and decided as by `submit`, whose options apply to all. The call is not atomic, and
+        the client's timeout applies to each request.
+
+        Args:
+            jobs: maps each job's ID to `fencepost.call(...)` or a `NewJob`.
+
+        Raises:
+            BatchError: some jobs were refused. The others were submitted.
+            OutcomeUnknown: the call was interrupted. Repeat it with the error's `key`.
+
+        Example:
+            client.submit_many({f"Order-{n}": fencepost.call(charge, order=n) for n in orders}, namespace="shop")
+        """
+        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key)
+        steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
+        return self._all_submitted(self._run(steps))
 
     def submit_webhook(
         self,
@@ -421,6 +456,9 @@ class Client(BaseClient[ConnectionPool]):
         return Job(
             self, job.namespace, job.id, job.created, _existed=True, warnings=warnings, state=job.state, at=job.at
         )
+
+    def _all_submitted(self, results: Mapping[str, JobChange | Exception]) -> dict[str, Job]:
+        return handles_of(results, self._submitted)
 
     def _create_pool(self) -> ConnectionPool:
         return ConnectionPool(self._config)

@@ -1,5 +1,8 @@
 """Exceptions of the public client. `NotDone` and `OutcomeUnknown` never overlap."""
 
+from collections.abc import Mapping
+from typing import Any
+
 
 class ClientError(Exception):
     """Base class of the client's errors.
@@ -56,6 +59,21 @@ class OutcomeUnknown(ClientError):
     ) -> None:
         super().__init__(message, code=code, status=status)
         self.key = key
+
+
+class BatchError(ClientError):
+    """Some jobs of `submit_many` have an error. All the others were submitted.
+
+    Attributes:
+        jobs: the handles of the others, by ID.
+        errors: by ID, what `submit` would have raised. Repeating the call cannot resolve an `OutcomeUnknown` here.
+    """
+
+    def __init__(
+        self, message: str, *, jobs: Mapping[str, Any] | None = None, errors: Mapping[str, Exception] | None = None
+    ) -> None:
+        super().__init__(message)
+        self.jobs, self.errors = dict(jobs or {}), dict(errors or {})
 
 
 class WaitTimeout(ClientError, TimeoutError):

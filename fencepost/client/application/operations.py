@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import lru_cache
 from http import HTTPStatus
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Final, Literal, TypeVar
 
 import msgspec
 
@@ -26,21 +26,42 @@ from fencepost.client.application.arguments import (
     without_none,
 )
 from fencepost.client.application.bulk import BulkOptions, Filters, bulk_steps
-from fencepost.client.application.errors import Conflict, NotFound, OutcomeUnknown, Refused, Unavailable, WaitTimeout
-from fencepost.client.application.retries import Retrier
+from fencepost.client.application.errors import (
+    Conflict,
+    NotDone,
+    NotFound,
+    OutcomeUnknown,
+    Refused,
+    Unavailable,
+    WaitTimeout,
+)
+from fencepost.client.application.retries import Retrier, checked_key, new_key
+from fencepost.client.application.submissions import (
+    CallOptions,
+    JobOptions,
+    NewJob,
+    TaskJob,
+    batches_of,
+    checked_jobs,
+    job_body,
+    outcome_of,
+    task_job,
+)
 from fencepost.client.application.task_arguments import base64_arguments
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import equals_json, to_json
 from fencepost.client.bulk import BulkResult
 from fencepost.client.failover import Steps
 from fencepost.models.calls import Change, Read
-from fencepost.models.common import JobStateName, ScheduleName
+from fencepost.models.common import LOST_RESULT_CODES, JobStateName, ScheduleName
 from fencepost.models.definitions import Applied
 from fencepost.models.jobs import (
     BASE64_NOT_DECODED,
     CANCEL_JOB,
     RESCHEDULE_JOB,
     SUBMIT_JOB,
+    SUBMIT_JOBS,
+    JobBatchResult,
     JobChanged,
     JobForm,
     JobName,
@@ -61,6 +82,7 @@ from fencepost.models.schedules import (
     ScheduleSwitched,
     Triggered,
 )
+from fencepost.models.uuid7 import derive_key
 from fencepost.worker.task import interruptible_run
 from fencepost.worker.task_policy import policy_of, with_task_defaults
 
@@ -75,20 +97,6 @@ _CONFLICT: Final = (
     "job {name!r} exists and has a different task, arguments or timeout; it may be the same work, so compare it with"
     " `job_status` before you submit anything again"
 )
-
-
-class JobOptions(NamedTuple):
-    """The arguments that both kinds of submission share; see `Client.submit`."""
-
-    namespace: str
-    id: str
-    delay: Duration | None = None
-    at: datetime | None = None
-    deadline: Duration | None = None
-    retry: Mapping[str, object] | None = None
-    pool: str | None = None
-    retention: Duration | None = None
-    key: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,10 +115,61 @@ class Operations:
         retry_on: RetryOn | None = None,
         on_unknown: Literal["hold", "prove", "release"] | None = None,
     ) -> Steps[JobChanged]:
-        timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
-        call = to_call(task, args) | {"timeout_ms": timeout_ms} | to_retry_on(retry_on)
-        submission = self._submit({"call": call, "on_unknown": on_unknown}, options, base64_arguments(call["args"]))
-        return self._accept_equal_job(submission, call, options)
+        return self._submit_call(task_job(task, options, CallOptions(run_timeout, retry_on, on_unknown), args))
+
+    def _submit_call(self, job: TaskJob, *, is_new: bool = False) -> Steps[JobChanged]:
+        return self._accept_equal_job(
+            self._submit(job.body, job.options.key, job.base64_args, is_new=is_new), job.call, job.options
+        )
+
+    def submit_many(
+        self, jobs: Mapping[str, TaskCall | NewJob], shared: JobOptions, call_options: CallOptions
+    ) -> Steps[dict[str, JobChanged | Exception]]:
+        """Return each job's result or final error. Raises `NotDone` only if no job was submitted."""
+        key = new_key() if shared.key is None else checked_key(shared.key)
+        prepared = []
+        for job_id, job in checked_jobs(jobs):
+            options = shared._replace(id=job_id, key=derive_key(key, job_id))
+            if job.delay is not None or job.at is not None:
+                options = options._replace(delay=job.delay, at=job.at)
+            prepared.append(task_job(job.task, options, call_options, job.args))
+        results: dict[str, JobChanged | Exception] = {}
+        try:
+            for batch in batches_of(prepared):
+                yield from self._submit_batch(batch, key, results, is_new=shared.key is None)
+        except (NotDone, OutcomeUnknown) as error:
+            if isinstance(error, NotDone) and not results:
+                raise
+            message = f"only {len(results)} of {len(prepared)} jobs have a result; repeat the call with key={key!r}"
+            raise OutcomeUnknown(f"{message}: {error}", key=key, code=error.code, status=error.status) from error
+        return {job_id: results[job_id] for job_id in jobs}
+
+    def _submit_batch(
+        self, batch: Sequence[TaskJob], key: str, results: dict[str, JobChanged | Exception], *, is_new: bool
+    ) -> Steps[None]:
+        """Add the jobs' results to `results`. Voters up to 0.4 lack the route, and get one request per job."""
+        body = b'{"jobs":[%b]}' % b",".join(job.body for job in batch)
+        call = Change(SUBMIT_JOBS.path, JobBatchResult, {"base64_args": ",".join(batch[0].base64_args) or None}, body)
+        try:
+            decided = (yield from self.retrier.change(call, key, is_new=is_new)).results
+            results.update((each.job.id, each.job) for each in decided if each.job)  # before a further request can fail
+            submissions = [
+                self._accept_equal_job(_logging_warnings(outcome_of(result)), job.call, job.options)
+                for job, result in zip(batch, decided, strict=True)
+            ]
+        except (Refused, OutcomeUnknown) as fault:
+            if fault.status != HTTPStatus.NOT_FOUND:
+                raise
+            submissions = [self._submit_call(job, is_new=isinstance(fault, Refused)) for job in batch]
+        for job, submission in zip(batch, submissions, strict=True):
+            try:
+                results[job.options.id] = yield from submission
+            except (Refused, TypeError) as error:
+                results[job.options.id] = error
+            except OutcomeUnknown as error:
+                if error.code not in LOST_RESULT_CODES:
+                    raise
+                results[job.options.id] = error
 
     def _accept_equal_job(
         self, submission: Steps[JobChanged], call: Mapping[str, object], options: JobOptions
@@ -143,36 +202,31 @@ class Operations:
         self, endpoint: str, options: JobOptions, *, body: object = "{}", method: str | None = None
     ) -> Steps[JobChanged]:
         webhook = {"endpoint": endpoint, "body": to_webhook_body(body), "method": method}
-        return self._submit({"webhook": without_none(webhook)}, options)
+        return self._submit(job_body({"webhook": without_none(webhook)}, options), options.key)
 
     def _submit(
-        self, target: Mapping[str, object], options: JobOptions, base64_args: Sequence[str] = ()
+        self, body: bytes, key: str | None, base64_args: Sequence[str] = (), *, is_new: bool = False
     ) -> Steps[JobChanged]:
-        body = {
-            **target,
-            **{name: getattr(options, name) for name in ("namespace", "id", "retry", "pool")},
-            "at": to_timestamp("at", options.at),
-            "delay_ms": to_whole_units("delay", options.delay, per_second=1_000),
-            "deadline_s": to_whole_units("deadline", options.deadline),
-            "retention_s": to_whole_units("retention", options.retention),
-        }
-        encoded = to_json(with_durations(with_task_defaults(without_none(body)), allow_null=True))
-        call = Change(SUBMIT_JOB.path, JobChanged, body=encoded.encode())
-        return _logging_warnings(self._change_checking_bytes(call, base64_args, options.key))
+        call = Change(SUBMIT_JOB.path, JobChanged, body=body)
+        return _logging_warnings(self._change_checking_bytes(call, base64_args, key, is_new=is_new))
 
-    def _change_checking_bytes(self, call: Change[T], base64_args: Sequence[str], key: str | None) -> Steps[T]:
+    def _change_checking_bytes(
+        self, call: Change[T], base64_args: Sequence[str], key: str | None, *, is_new: bool = False
+    ) -> Steps[T]:
         """Have the owner check that workers decode these arguments, or warn if it cannot. Raises TypeError if they do not."""
         if not base64_args:
-            return (yield from self.retrier.change(call, key))
+            return (yield from self.retrier.change(call, key, is_new=is_new))
         try:
-            return (yield from self.retrier.change(call.with_query(base64_args=",".join(base64_args)), key))
+            return (
+                yield from self.retrier.change(call.with_query(base64_args=",".join(base64_args)), key, is_new=is_new)
+            )
         except (Refused, OutcomeUnknown) as fault:
             if isinstance(fault, Refused) and fault.code == BASE64_NOT_DECODED:
                 raise TypeError(str(fault)) from None
             if fault.status != HTTPStatus.BAD_REQUEST:  # how voters up to 0.3 reject the parameter
                 raise
-            key = fault.key if isinstance(fault, OutcomeUnknown) else key
-        changed = yield from self.retrier.change(call, key)
+            key, is_new = (fault.key, False) if isinstance(fault, OutcomeUnknown) else (key, is_new)
+        changed = yield from self.retrier.change(call, key, is_new=is_new)
         _log_once("%s", describe_unchecked_bytes(base64_args, "the owner runs an earlier release"))
         return changed
 

@@ -39,6 +39,8 @@ MAX_BACKOFF_S: Final = 2.0
 MAX_TRY_S: Final = 10.0
 MIN_LAST_TRY_S: Final = 1.0
 """Time allowed to a try just before the deadline, which would otherwise turn "not done" into "unknown"."""
+MAX_SPREAD_S: Final = 0.5
+"""Changes that waited out a 429 resume within this long, so that the next 429 stops most before they are sent."""
 AVOID_S: Final = 30.0
 """How long an address that failed is tried after those that relay to the owner."""
 _REFUSALS: Final[dict[int, type[Refused]]] = {HTTPStatus.NOT_FOUND: NotFound, HTTPStatus.CONFLICT: Conflict}
@@ -47,6 +49,19 @@ _REFUSALS: Final[dict[int, type[Refused]]] = {HTTPStatus.NOT_FOUND: NotFound, HT
 def new_key() -> str:
     """Return a new idempotency key: a UUIDv7 of the current time, unique across threads and forks."""
     return uuid7(time.time_ns() // 1_000_000, secrets.SystemRandom())
+
+
+def refusal_of(message: str, code: str | None, status: int) -> Refused:
+    """Return the exception for a voter's final refusal."""
+    kind = QuotaExceeded if code == "too_many_jobs" else _REFUSALS.get(status, Refused)
+    return kind(message, code=code, status=status)
+
+
+def checked_key(key: object) -> str:
+    """Return a caller's idempotency key, or raise ValueError. A database may return a stored one as a UUID."""
+    if uuid7_ms(str(key)) is None:
+        raise ValueError("key must be a lower-case UUIDv7; use fencepost.new_key() or OutcomeUnknown.key")
+    return str(key)
 
 
 @dataclass
@@ -114,8 +129,7 @@ class _Tries(Generic[T]):
         if self.maybe_done and problem.code in LOST_RESULT_CODES:  # older voters report these as `not_done`
             advice = "the change may have taken effect; check its effects, and use a new key only if it is still needed"
             raise OutcomeUnknown(f"{advice}. Last error: {message}", key=self.key, code=problem.code, status=status)
-        refusal = QuotaExceeded if problem.code == "too_many_jobs" else _REFUSALS.get(status, Refused)
-        self.cause = refusal(message, code=problem.code, status=status)
+        self.cause = refusal_of(message, problem.code, status)
         if problem.again:
             raise self.cause
         if self.maybe_done and problem.again is False and not self.is_confirming:
@@ -136,7 +150,7 @@ class _Tries(Generic[T]):
 class Retrier:
     """Plans the requests of each call, and remembers which address to try first.
 
-    Its only mutable state is a hint updated by single assignments, so threads and forks share it without a lock.
+    Its only mutable state is hints updated by single assignments, so threads and forks share it without a lock.
     """
 
     def __init__(
@@ -151,6 +165,7 @@ class Retrier:
         self.mono_s = mono_s
         self._timeout_s = timeout_s
         self._avoid_until_s = dict.fromkeys(urls, -math.inf)
+        self._throttle = (-math.inf, "")  # until when a 429 asked to wait, and its message
 
     def read(self, call: Call[T], within_s: float = math.inf) -> Steps[Result[T]]:
         """Fetch an up-to-date result within the client's timeout and `within_s`, or raise `NotDone`."""
@@ -162,9 +177,7 @@ class Retrier:
         None generates a key. A given `key` must be a UUIDv7, or this raises ValueError. Unless `is_new`, the change may
         have been sent under it before.
         """
-        key = None if key is None else str(key)  # a database may return a stored key as a UUID
-        if key is not None and uuid7_ms(key) is None:
-            raise ValueError("key must be a lower-case UUIDv7; use fencepost.new_key() or OutcomeUnknown.key")
+        key = None if key is None else checked_key(key)
         tries = _Tries(
             call, key or new_key(), self.mono_s() + self._timeout_s, maybe_done=key is not None and not is_new
         )
@@ -176,13 +189,23 @@ class Retrier:
         Raises `tries.final_error()` if the next delay would reach the deadline.
         """
         backoff_s = FIRST_BACKOFF_S
+        yield from self._wait_out_throttle(tries)
         while (result := (yield from self._try_each_address(tries))) is None:
             delay_s = tries.retry_after_s + backoff_s * self._uniform(0.5, 1)
             if self.mono_s() + delay_s >= tries.deadline_s:
                 raise tries.final_error()
             yield delay_s
             backoff_s, tries.retry_after_s = min(2 * backoff_s, MAX_BACKOFF_S), 0.0
+            yield from self._wait_out_throttle(tries)
         return result
+
+    def _wait_out_throttle(self, tries: _Tries[T]) -> Steps[None]:
+        """Delay a change for as long as a 429 has asked any of this client's changes to wait."""
+        while tries.key is not None and (throttle := self._throttle)[0] > (now_s := self.mono_s()):
+            if throttle[0] >= tries.deadline_s:
+                tries.cause = Unavailable(throttle[1], code="too_many_requests", status=HTTPStatus.TOO_MANY_REQUESTS)
+                raise tries.final_error()
+            yield throttle[0] - now_s + self._uniform(0, MAX_SPREAD_S)
 
     def _try_each_address(self, tries: _Tries[T]) -> Steps[Result[T] | None]:
         """Try each address at most once, updating their order. Raises if all reachable ones reject the token.
@@ -198,6 +221,8 @@ class Retrier:
                     return result
                 if not response.is_from_intermediary:
                     statuses.add(response.status)
+                if response.status == HTTPStatus.TOO_MANY_REQUESTS and tries.key is not None:
+                    self._throttle = max(self._throttle, (self.mono_s() + response.retry_after_s, str(tries.cause)))
             # The owner enforces rate limits, so another address would only repeat the 429.
             if HTTPStatus.TOO_MANY_REQUESTS in statuses or self.mono_s() >= tries.deadline_s:
                 return None

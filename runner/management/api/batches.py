@@ -21,7 +21,7 @@ from fencepost.models.uuid7 import derive_key
 from fencepost.runner.checkpoint.apply import cancel, reopen
 from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
@@ -91,12 +91,12 @@ async def submit_batch(voter: Voter, request: Request, items: Sequence[Item], *,
     """
     operation, principal = operation_of(request), request.principal
     ops = [_with_own_key(each, operation) for each in items]
-    async with voter.batch_lock:
+    async with voter.batch_turns.take(principal.account):
         if not await voter.confirm_leadership():
             raise unavailable("This voter could not confirm that it still leads")
         check = partial(_known_results, request=operation, ops=ops, principal=principal, permanent=permanent)
         known = await voter.node.read(partial(check, version=voter.node.status().cluster_version))
-        submitted = iter(await _submit(voter, [op for op, result in zip(ops, known, strict=True) if result is None]))
+        submitted = iter(await submit_all(voter, [op for op, result in zip(ops, known, strict=True) if result is None]))
     results = [result or next(submitted) for result in known]
     if lost := next((each.reason for each in results if each.reason in LOST_RESULT_CODES), None):
         raise refusal_problem(lost)
@@ -123,7 +123,7 @@ def _known_results(
     ]
 
 
-async def _submit(voter: Voter, ops: Sequence[Item]) -> Sequence[OpResult]:
+async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[OpResult]:
     """Submit operations, which may commit in several commands."""
     try:
         return await voter.owner.submit_all(ops) if ops else ()

@@ -1,18 +1,19 @@
 """Interfaces to the owner's loop, the Raft node and other voters."""
 
-import asyncio
 import sqlite3
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from fencepost.cluster.api.relay import RelayRequest
-from fencepost.cluster.http.auth import Authenticator
+from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.management.api.batch_turns import BatchTurns
 from fencepost.runner.owner.epoch_history import RollbackReport
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup, Survey
 from fencepost.runner.ports import Node
@@ -268,8 +269,20 @@ class Voter(Protocol):
         ...
 
     @property
-    def batch_lock(self) -> asyncio.Lock:
-        """Held while a bulk action's batch is submitted, so that many of them cannot fill the owner's queue."""
+    def batch_turns(self) -> BatchTurns:
+        """Taken while a batch is submitted."""
+        ...
+
+    def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> None:
+        """Charge submitted jobs, or else one change, to a credential; raise a 429 if they exceed its limit."""
+        ...
+
+    def with_quota(self, op: SubmitJob) -> SubmitJob:
+        """Return a submission with its namespace's configured quota."""
+        ...
+
+    def new_id(self) -> str:
+        """Return a new UUIDv7."""
         ...
 
     async def confirm_leadership(self) -> bool:

@@ -21,12 +21,14 @@ from fencepost.cluster.http.load_limits import LoopBudget, RateLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Randomness
 from fencepost.log import get_logger
+from fencepost.models.jobs import SUBMIT_JOB, SUBMIT_JOBS
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
+from fencepost.runner.management.api.batch_turns import BatchTurns
 from fencepost.runner.management.api.idempotency_key import (
     is_future_key,
     operation_of,
@@ -58,7 +60,10 @@ UNAVAILABLE: Final = 503
 LARGE_BODY_BYTES: Final = 4_096
 CHANGE_BURST: Final = 500
 CHANGES_PER_S: Final = 20.0
-"""Default sustained rate limit per credential, after its burst. A million changes a day are 12 per second."""
+"""Default sustained rate limit per credential, after its burst."""
+SUBMISSION_BURST: Final = 10_000
+SUBMISSIONS_PER_S: Final = 1_000.0
+"""The separate default for submitted jobs: about what a cluster can run. Quotas bound their storage."""
 LOW_DISK_CHANGES_PER_S: Final = 0.1
 """The rate for namespace-scoped credentials while disks are nearly full; a few MiB per day."""
 
@@ -76,6 +81,7 @@ class Management:
         bearers: the accepted bearer tokens.
         join_config: the configuration for joining hosts.
         changes: the rate limiter for changes.
+        submissions: the one for jobs of credentials that have no limit of their own.
         read_budget: shares read time fairly between credentials.
         certificates: returns each certificate's expiry time, by holder.
     """
@@ -91,12 +97,13 @@ class Management:
     bearers: Authenticator
     join_config: JoinConfig
     changes: RateLimiter = field(default_factory=partial(RateLimiter, CHANGE_BURST))
+    submissions: RateLimiter = field(default_factory=partial(RateLimiter, SUBMISSION_BURST))
     read_budget: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
     log_url: str | None = None
     job_quotas: JobQuotas = field(default_factory=JobQuotas)
     failures: FailureCache = field(default_factory=FailureCache)
-    batch_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    batch_turns: BatchTurns = field(default_factory=BatchTurns)
     dropped_log_lines: Callable[[], int] = int
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:
@@ -221,7 +228,8 @@ class Management:
         operation = operation_of(request)
         if is_future_key(operation, self.clock.wall_ms()):
             await self.node.read(partial(reject_future_key, operation=operation))
-        self._enforce_rate_limit(request.principal)
+        if request.path != SUBMIT_JOBS.path:  # a batch is charged for those of its jobs that are new
+            self.enforce_rate_limit(request.principal, jobs=int(request.path == SUBMIT_JOB.path))
         return operation
 
     async def _submit_change(self, endpoint: Endpoint, parsed: Change | DeferredChange, request: Request) -> Reply:
@@ -262,15 +270,19 @@ class Management:
             fields["warnings"] = warnings
         return result_reply(result, model, fields)
 
-    def _enforce_rate_limit(self, principal: Principal) -> None:
-        """Charge one change to the credential's rate limit, or raise a 429. Standard input is exempt.
+    def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> None:
+        """Charge submitted jobs, or else one change, to the credential's rate limit, or raise a 429. Standard input is exempt.
 
         While disks are nearly full, namespace-scoped credentials are limited to `LOW_DISK_CHANGES_PER_S`.
         """
-        if principal is not LOCAL:
-            is_disk_low = principal.namespaces is not None and not has_disk_space(self.node.status())
+        if principal is LOCAL:
+            return
+        is_disk_low = principal.namespaces is not None and not has_disk_space(self.node.status())
+        if jobs and principal.rate_limit is None and not is_disk_low:
+            self.submissions.take(principal.account, SUBMISSIONS_PER_S, self.clock.mono_s(), jobs)
+        else:
             per_s = LOW_DISK_CHANGES_PER_S if is_disk_low else principal.rate_limit or CHANGES_PER_S
-            self.changes.take(principal.account, per_s, self.clock.mono_s())
+            self.changes.take(principal.account, per_s, self.clock.mono_s(), max(jobs, 1))
 
     async def _build_op(
         self, endpoint: Endpoint, parsed: Change | DeferredChange, operation: Operation, request: Request
@@ -282,16 +294,19 @@ class Management:
         """
         if isinstance(parsed, DeferredChange):
             change = await self._resolve_deferred(parsed, operation, request.principal)
-            op = await self.reader(request.principal).run_budgeted(partial(change.build, operation, self._new_id))
+            op = await self.reader(request.principal).run_budgeted(partial(change.build, operation, self.new_id))
         else:
-            change, op = parsed, parsed.build(operation, self._new_id)
-        if type(op) is SubmitJob and op.bounded:
-            op = structs.replace(op, quota=self.job_quotas.of(op.spec.namespace))
+            change, op = parsed, parsed.build(operation, self.new_id)
+        if type(op) is SubmitJob:
+            op = self.with_quota(op)
         if (precondition := endpoint.precondition) is not None:
             await self.node.read(lambda db: precondition(db, self, request.principal, op))
         return change, op
 
-    def _new_id(self) -> str:
+    def with_quota(self, op: SubmitJob) -> SubmitJob:
+        return structs.replace(op, quota=self.job_quotas.of(op.spec.namespace)) if op.bounded else op
+
+    def new_id(self) -> str:
         return uuid7(self.clock.wall_ms(), self.randomness)
 
     async def _relay(self, request: Request) -> Reply:

@@ -7,13 +7,14 @@ import pytest
 from msgspec import structs
 
 from fencepost.runner.admission.listing import Listing
+from fencepost.runner.checkpoint.tables import claimable, set_aside
 from fencepost.runner.workers.registry import WorkerRegistry
 from fencepost.runner.workers.run_order import NamespaceQueue
 from fencepost.worker import worker
 from fencepost.worker.admission import reporter
 from fencepost.worker.admission.poller import Capacity, Poller
 from fencepost.worker.protocol import Reports
-from tests.explore.simulate.backlog.plans import draw_backlog
+from tests.explore.simulate.backlog.plans import BLOCKED_JOBS, draw_backlog
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
@@ -71,6 +72,33 @@ def use_older_worker(monkeypatch):
     monkeypatch.setattr(reporter, "Reports", lambda *fields: Reports(*fields[:5]))
     monkeypatch.setattr(Poller, "on_update_delivered", lambda *_: None)
     monkeypatch.setattr(Capacity, "is_outdated_by", lambda old, new: old.update.slots == 0 < new.update.slots)
+
+
+def batch_between_blocked_backlogs(jobs):
+    batch = ("tasks", 6, "quick", None)
+    steps = [
+        ("cluster", 1, 2, 64),
+        ("blocked", jobs, "task"),
+        ("blocked", jobs, "arguments"),
+        batch,
+        ("failover",),
+        batch,
+    ]
+    return Plan(0, "backlog", actions=tuple(Action(n, kind, tuple(args)) for n, (kind, *args) in enumerate(steps)))
+
+
+@pytest.mark.slow
+def test_backlogs_beyond_every_scan_limit_idle_no_slot():
+    assert max(claimable.MAX_RUNS, set_aside.MAX_PASSED_OVER) < BLOCKED_JOBS
+    assert not violations_of(batch_between_blocked_backlogs(BLOCKED_JOBS))
+
+
+def test_invariant_27_fails_if_a_scan_that_gave_up_awaits_the_next_turn(monkeypatch):
+    monkeypatch.setattr(set_aside, "MAX_PASSED_OVER", 1)
+    monkeypatch.setattr(set_aside, "MIN_PASSED_OVER", 1)
+    assert not violations_of(batch_between_blocked_backlogs(30))
+    monkeypatch.setattr(set_aside.SetAside, "is_behind", property(lambda _: False, lambda *_: None), raising=False)
+    assert violations_of(batch_between_blocked_backlogs(30)).startswith("invariant 27:")
 
 
 def test_a_reserved_slot_does_not_idle_the_others():

@@ -47,6 +47,9 @@ CHANGES: Final[dict[str, Any]] = {
         "to": "2026-01-01T00:00:00Z",
     },
     "/v1/jobs": {"namespace": "NS", "id": "Order-42", "call": {"task": "charge"}, "delay_ms": 3_600_000},
+    "/v1/jobs/batch": {
+        "jobs": [{"namespace": "NS", "id": "Order-43", "call": {"task": "charge"}, "delay_ms": 3_600_000}]
+    },
     "/v1/jobs/reschedule": {"namespace": "NS", "id": "Order-42", "delay_ms": 7_200_000},
     "/v1/jobs/cancel": {"namespace": "NS", "id": "Order-42"},
     "/v1/cancel": {"run_id": "RUN"},

@@ -77,6 +77,25 @@ def test_an_id_is_deduplicated_whether_the_task_is_a_call_or_a_name(client, shop
     assert raised.value.code == "job_conflict"
 
 
+def test_each_job_of_a_batch_has_its_own_result(client, shop, space):
+    client.submit(fencepost.call(shop.charge, 1), namespace=space, id="same", delay=3600)
+    client.submit(fencepost.call(shop.charge, 1), namespace=space, id="other", delay=3600)
+    jobs = {
+        "same": fencepost.call(shop.charge, 1),
+        "other": fencepost.call(shop.charge, 2),
+        "bad\nid": fencepost.call(shop.charge, 3),
+        "later": fencepost.NewJob("shop.charge", {"order": 4}, delay=3600),
+        "now": fencepost.call(shop.charge, 5),
+    }
+    with pytest.raises(fencepost.BatchError, match="2 of 5 jobs") as raised:
+        client.submit_many(jobs, namespace=space)
+    assert {name: job.created for name, job in raised.value.jobs.items()} == {"same": False, "later": True, "now": True}
+    assert [type(each) for each in raised.value.errors.values()] == [fencepost.Conflict, fencepost.Refused]
+    (attempt,) = attempts(client, client.job("now", namespace=space))
+    assert "returned ('now', 5," in attempt.evidence
+    assert client.job("later", namespace=space).status().state == "Scheduled"
+
+
 def test_a_repeated_submission_shows_the_existing_state_and_due_time(client, shop, space):
     call, at = fencepost.call(shop.charge, 42), datetime.now(UTC).replace(microsecond=0) + timedelta(hours=1)
     job = client.submit(call, namespace=space, id="a", at=at)

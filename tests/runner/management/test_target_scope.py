@@ -108,7 +108,14 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
         if method == "POST" and "operator" in access.roles and access.scope is not NamespaceScope.CLUSTER_WIDE
     }
     others = {"/v1/redeliver", "/v1/endpoints/delete", "/v1/endpoints/enable"}
-    others |= {"/v1/jobs", "/v1/jobs/cancel", "/v1/jobs/reschedule", "/v1/cancel/batch", "/v1/rerun/batch"}
+    others |= {
+        "/v1/jobs",
+        "/v1/jobs/batch",
+        "/v1/jobs/cancel",
+        "/v1/jobs/reschedule",
+        "/v1/cancel/batch",
+        "/v1/rerun/batch",
+    }
     assert routes == changes_of("", "").keys() | others
 
 
@@ -216,6 +223,8 @@ async def test_one_off_jobs_obey_the_scope(api):
     for target in (FORBIDDEN["task"], FORBIDDEN["webhook"]):
         assert await api.violation("/v1/jobs", mine | target) == "target"
     assert await api.violation("/v1/jobs", mine | WITH_SECRET) == "secret"
+    batch = await api.done("/v1/jobs/batch", {"jobs": [mine | FORBIDDEN["task"]]}, APP)
+    assert batch["results"][0]["error"]["status"] == 403
     await api.done("/v1/jobs", theirs | later | FORBIDDEN["task"])
     assert await api.violation("/v1/jobs/cancel", theirs) == "target"
     await api.done("/v1/jobs", mine | later | CHARGE, APP)

@@ -60,21 +60,26 @@ def post_job(request: Request) -> ParsedRequest:
     options = decode_query(request, SubmitQuery)
     body = parameters.decode_body(request, JobBody, partial(decode_any_spelling, struct=JobBody))
     require_access(request.principal, body.namespace)
-    try:
-        spec = job_spec(body, 0 if body.at is None else parameters.parse_timestamp(body.at, "at"))
-    except InvalidDefinition as error:
-        raise _invalid_job(error) from error
-    delay_ms = (body.delay_ms or 0) if body.at is None else None
+    spec, delay_ms = checked_submission(body)
     bounded = request.principal.namespaces is not None
     change = Change(
         lambda operation, new_id: SubmitJob(operation, replace(spec, schedule_id=new_id()), delay_ms, bounded),
-        warnings=partial(_submission_warnings, spec, body),
+        warnings=partial(submission_warnings, spec, body),
         review_refusal=partial(review_conflict, spec),
     )
     if options.base64_args is None:
         return change
     check = partial(_unless_misread, change=change, spec=spec, base64_args=options.base64_args.split(","))
     return DeferredChange(lambda _: Read(check, needs_fleet=True), retry=lambda _: change)
+
+
+def checked_submission(body: JobBody) -> tuple[ScheduleSpec, int | None]:
+    """Return a job's definition and its delay, which is None if it has a time; raise a `Problem` if it is invalid."""
+    try:
+        spec = job_spec(body, 0 if body.at is None else parameters.parse_timestamp(body.at, "at"))
+    except InvalidDefinition as error:
+        raise _invalid_job(error) from error
+    return spec, (body.delay_ms or 0) if body.at is None else None
 
 
 def review_conflict(spec: ScheduleSpec, db: sqlite3.Connection, refusal: OpResult, fleet: Fleet) -> OpResult:
@@ -122,7 +127,7 @@ def get_job(request: Request, query: JobQuery) -> ParsedRequest:
     return Read(find, needs_diagnosis=True)
 
 
-def _submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
+def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
     """Warn if a new job lacks its task's defaults, or no worker could start it. The worker may be deployed next."""
     if not result.get("created"):
         return []

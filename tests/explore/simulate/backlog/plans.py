@@ -5,6 +5,7 @@ from random import Random
 from tests.explore.simulate.plan import Action, Plan
 
 INCIDENT_S = 200
+BLOCKED_JOBS = 1_100
 
 
 def draw_backlog(seed):
@@ -12,7 +13,8 @@ def draw_backlog(seed):
     workers, slots = random.choice((1, 2)), random.choice((1, 2, 4))
     limit = random.choice((workers * slots, max(1, workers * slots - 1), 64))
     actions = [Action(0, "cluster", (workers, slots, limit))]
-    for n, incident in enumerate((*random.sample((_crash, _hang, _batch, _bad_deliveries), 3), _neighbor)):
+    incidents = (*random.sample((_crash, _hang, _batch, _bad_deliveries), 3), _neighbor)
+    for n, incident in enumerate((*incidents, _blocked) if seed % 10 == 9 else incidents):
         start_s = 1 + n * INCIDENT_S
         steps = incident(random, min(limit, workers * slots))
         if random.random() < 0.3:
@@ -43,6 +45,13 @@ def _neighbor(random, capacity):
     hanging = random.randrange(max(capacity - 2, 1))
     steps = [(0, "other_namespace"), (1, "tasks", hanging, "hangs", None)]
     return [*steps, (random.randrange(2, 20), "tasks", capacity * 4, "quick", None), (60, "tasks", 1, "quick", None)]
+
+
+def _blocked(random, capacity):
+    """Batches run between backlogs that no worker accepts, which exceed every limit of a scan."""
+    backlogs = [("blocked", BLOCKED_JOBS, cause) for cause in random.sample(("task", "arguments"), 2)]
+    batch = ("tasks", capacity * 4, "quick", None)
+    return [(0, *backlogs[0]), (1, *batch), (2, *backlogs[1]), (3, *batch), (random.randrange(60, 120), *batch)]
 
 
 def _bad_deliveries(random, _capacity):

@@ -61,6 +61,11 @@ class BacklogScenario(Deployment):
         if deadline_s is None:
             self.oracle.tasks_submitted(tokens)  # only now, because no permit is granted during an action
 
+    async def do_blocked(self, jobs, cause):
+        """Submit jobs for a task that no worker has, or with arguments that no worker accepts."""
+        for n in range(jobs):
+            await self._submit(call={"task": "gone" if cause == "task" else "async", "args": {"removed": n}})
+
     async def do_schedule(self, enabled):
         call = {"task": "async", "args": {"token": 0, "script": ["quick"]}}
         if enabled:

@@ -25,6 +25,7 @@ from fencepost import (
 )
 from fencepost.client.application.operations import JobOptions, Operations, _log_once
 from fencepost.client.application.retries import Retrier
+from fencepost.client.application.submissions import CallOptions, NewJob
 from fencepost.client.failover import Response, ResponseLost
 from fencepost.models.jobs import JobBody, JobChanged, JobForm
 from fencepost.runner.management.definitions.spelling import DURATION_KEYS, decode_any_spelling, decode_apply
@@ -80,6 +81,50 @@ def test_retries_fail_over_with_the_same_key_and_body():
     assert script.submit(delay=60).created
     ((key, _),) = {(each.headers["Idempotency-Key"], each.body) for each in script.sent}
     assert (script.addresses, UUID(key).version) == ("abcab", 7)
+
+
+def submit_many(script, count, key=None):
+    jobs = {f"j{n}": NewJob("charge", {"order": n}) for n in range(count)}
+    return script.run(
+        script.operations.submit_many(jobs, JobOptions("shop", "", key=key), CallOptions(None, None, None))
+    )
+
+
+def decided(numbers):
+    results = [{"job": complete(JobChanged, {"id": f"j{n}", "created": True})} for n in numbers]
+    return Response(200, {}, json.dumps({"results": results}).encode())
+
+
+def test_an_interrupted_batch_is_repeated_under_its_key():
+    script = Script(decided(range(200)), DOWN)
+    with pytest.raises(OutcomeUnknown, match="only 200 of 201 jobs") as raised:
+        submit_many(script, 201)
+    repeat = Script(decided(range(200)), decided([200]))
+    assert list(submit_many(repeat, 201, raised.value.key)) == [f"j{n}" for n in range(201)]
+    assert {each.headers["Idempotency-Key"] for each in script.sent + repeat.sent} == {raised.value.key}
+    assert [each.body for each in repeat.sent] == [each.body for each in script.sent[:2]]
+
+
+def test_a_batch_that_reached_no_voter_is_not_done():
+    with pytest.raises(Unavailable):
+        submit_many(Script(DOWN), 201)
+
+
+def test_a_batch_is_sent_job_by_job_to_voters_that_lack_the_route():
+    script = Script(error(404), ok(created=True), error(409, code="too_many_jobs"))
+    results = submit_many(script, 2)
+    assert (results["j0"].created, type(results["j1"]).__name__) == (True, "QuotaExceeded")
+    assert len({each.headers["Idempotency-Key"] for each in script.sent}) == 3
+
+
+def test_changes_wait_together_after_a_429_but_reads_do_not():
+    script = Script(ok())
+    refused = script.operations.submit("charge", JobOptions("shop", "first"))
+    next(refused)
+    assert refused.send(error(429, headers={"retry-after": "7"})) >= 7
+    assert not isinstance(next(script.operations.job_status("shop", "first")), float)
+    script.submit()
+    assert (len(script.sent), int(script.now_s)) == (1, 7)
 
 
 def test_retry_after_is_honored_without_asking_other_addresses():

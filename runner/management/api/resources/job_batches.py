@@ -1,0 +1,159 @@
+"""Submits a batch of one-off jobs as the operations that single requests use.
+
+Each job's idempotency key derives from the request's key and the job's name, so a batch can be repeated, divided or
+reordered under one key.
+"""
+
+import hashlib
+import sqlite3
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from dataclasses import replace as copy_with
+from functools import partial
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Raw, Struct
+from msgspec.structs import replace
+
+from fencepost.cluster.http.listener import Reply, Request
+from fencepost.cluster.http.problem import Problem
+from fencepost.models.jobs import (
+    MAX_SUBMITTED,
+    SUBMIT_JOBS,
+    JobBatchResult,
+    JobBody,
+    JobChanged,
+    SubmissionError,
+    SubmissionResult,
+)
+from fencepost.models.queries import SubmitQuery
+from fencepost.models.uuid7 import derive_key
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.management.api.apply import check_base64
+from fencepost.runner.management.api.batches import submit_all
+from fencepost.runner.management.api.idempotency_key import operation_of
+from fencepost.runner.management.api.parameters import decode_body, decode_query
+from fencepost.runner.management.api.permissions import require_access
+from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.replies import json_reply, refusal_problem
+from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest
+from fencepost.runner.management.api.resources.jobs import checked_submission, review_conflict, submission_warnings
+from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.definitions.spelling import decode_any_spelling
+from fencepost.runner.schedule_spec import ScheduleSpec
+from fencepost.runner.workers.fleet import Fleet
+from fencepost.worker.protocol import TaskTarget
+
+router: Final = Router()
+
+
+class _RawBatch(Struct, forbid_unknown_fields=True):
+    """A `JobBatchBody` whose jobs are validated one by one."""
+
+    jobs: Annotated[list[Raw], Meta(max_length=MAX_SUBMITTED)]
+
+
+@dataclass(slots=True)
+class _Job:
+    """A valid job of a batch.
+
+    Attributes:
+        digest: of its JSON.
+        outcome: None until it is decided.
+    """
+
+    body: JobBody
+    spec: ScheduleSpec
+    delay_ms: int | None
+    digest: str
+    outcome: OpResult | Problem | None = None
+    warning: str | None = None
+
+    def operation(self, request: Operation) -> Operation:
+        key = derive_key(request.key, f"submit {self.spec.namespace}/{self.spec.name}")
+        return replace(request, key=key, digest=self.digest)
+
+
+@router.post(SUBMIT_JOBS, query=SubmitQuery)
+def post_job_batch(request: Request) -> ParsedRequest:
+    base64_args = decode_query(request, SubmitQuery).base64_args
+    items = [_parse_job(request, bytes(raw)) for raw in decode_body(request, _RawBatch).jobs]
+    for namespace in {each.body.namespace for each in items if isinstance(each, _Job)}:
+        require_access(request.principal, namespace)
+    submit = partial(_submit, request=request, items=items, base64_args=base64_args.split(",") if base64_args else ())
+    return OwnerRequest(submit, is_change=True)
+
+
+def _parse_job(request: Request, raw: bytes) -> _Job | Problem:
+    try:
+        body = decode_body(copy_with(request, body=raw), JobBody, partial(decode_any_spelling, struct=JobBody))
+        return _Job(body, *checked_submission(body), hashlib.sha256(raw).hexdigest())
+    except Problem as problem:
+        return problem
+
+
+async def _submit(
+    voter: Voter, *, request: Request, items: Sequence[_Job | Problem], base64_args: Collection[str]
+) -> Reply:
+    """Submit the jobs that have no result yet. Only those count toward the rate limit, so a repeat makes progress."""
+    operation, principal = operation_of(request), request.principal
+    valid = [each for each in items if isinstance(each, _Job)]
+    async with voter.batch_turns.take(principal.account):
+        await voter.node.read(lambda db: _decide_known(db, valid, operation, base64_args, voter.owner.fleet()))
+        if new := [each for each in valid if each.outcome is None]:
+            voter.enforce_rate_limit(principal, jobs=len(new))
+        bounded = principal.namespaces is not None
+        ops = (
+            SubmitJob(each.operation(operation), replace(each.spec, schedule_id=voter.new_id()), each.delay_ms, bounded)
+            for each in new
+        )
+        for job, result in zip(new, await submit_all(voter, list(map(voter.with_quota, ops))), strict=True):
+            job.outcome = result
+    fleet = voter.owner.fleet()
+    if any(isinstance(each.outcome, OpResult) and each.outcome.kind == "refused" for each in valid):
+        await voter.node.read(partial(_review_conflicts, valid=valid, fleet=fleet))
+    return json_reply(JobBatchResult([_result_of(each, fleet) for each in items]))
+
+
+def _decide_known(
+    db: sqlite3.Connection, valid: Sequence[_Job], request: Operation, base64_args: Collection[str], fleet: Fleet
+) -> None:
+    """Set the outcome of each job that has a stored result, or whose bytes a worker would misread."""
+    for job in valid:
+        spec = job.spec
+        if (stored := queries.stored_result(db, job.operation(request).key)) is not None:
+            job.outcome = (
+                replace(stored[1], again=True) if stored[0] == job.digest else OpResult("refused", "key_reused")
+            )
+        elif base64_args and isinstance(spec.target, TaskTarget) and not jobs.by_name(db, spec.namespace, spec.name):
+            try:
+                job.warning = check_base64(fleet, spec.target, spec.pool, spec.namespace, base64_args)
+            except Problem as problem:
+                job.outcome = problem
+
+
+def _review_conflicts(db: sqlite3.Connection, *, valid: Sequence[_Job], fleet: Fleet) -> None:
+    for job in valid:
+        if isinstance(job.outcome, OpResult):
+            job.outcome = review_conflict(job.spec, db, job.outcome, fleet)
+
+
+def _result_of(item: _Job | Problem, fleet: Fleet) -> SubmissionResult:
+    outcome = item.outcome if isinstance(item, _Job) else item
+    assert outcome is not None, "every job was decided"
+    if isinstance(item, _Job) and isinstance(outcome, OpResult) and outcome.kind == "done":
+        warnings = submission_warnings(item.spec, item.body, outcome.detail, fleet)
+        warnings += [] if item.warning is None else [item.warning]
+        fields = {**outcome.detail, "again": outcome.again, **({"warnings": warnings} if warnings else {})}
+        return SubmissionResult(job=msgspec.convert(fields, JobChanged))
+    problem = (
+        outcome if isinstance(outcome, Problem) else refusal_problem(outcome.reason or outcome.kind, outcome.detail)
+    )
+    error = SubmissionError(
+        status=problem.status, code=problem.code, detail=problem.detail, certainty=problem.certainty
+    )
+    return SubmissionResult(error=error)
