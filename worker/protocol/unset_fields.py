@@ -1,7 +1,7 @@
 """Reads `TaskTarget.unset`, which marks the fields of pydantic models that held their default when a call was made.
 
 It is a tree with the keys of `args`, and list indexes as text. A leaf says what a release up to 0.4 gets, which cannot
-mark a field as unset. The state machine calls `for_older_release`, so its result must never change.
+mark a field as unset. The state machine calls these functions, so their results must never change.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -11,7 +11,8 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from fencepost.worker.protocol.targets import TaskTarget
+from fencepost.worker.protocol.frozen_target import target_digest
+from fencepost.worker.protocol.targets import Target, TaskTarget
 
 OMIT: Final = "omit"
 """The submitter had imported the task, whose own default was this value."""
@@ -78,3 +79,12 @@ def for_older_release(call: TaskTarget) -> TaskTarget:
     if call.unset is UNSET:
         return call
     return replace(call, args=arguments_for_older_release(call.args, call.unset), unset=UNSET)
+
+
+def equivalent_digests(target: Target) -> list[str]:
+    """Return a target's digest, and those under which releases 0.3 and 0.4 stored the same call."""
+    if not isinstance(target, TaskTarget) or target.unset is UNSET:
+        return [target_digest(target)]
+    earlier = (target.args, without_fields(target.args, target.unset, lambda *_: True))
+    forms = (target, *(replace(target, args=args, unset=UNSET) for args in earlier))
+    return list(dict.fromkeys(map(target_digest, forms)))

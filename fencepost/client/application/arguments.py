@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, TypeAlias
 
 from fencepost.client.application.task_arguments import encode_arguments
-from fencepost.client.application.task_call import TaskCall, check_current
+from fencepost.client.application.task_call import TaskCall, check_current, warn_about_task
 from fencepost.client.application.unset_fields import with_unset_fields
 from fencepost.client.application.values import to_json
 from fencepost.worker.task_policy import duration_seconds, exception_names
@@ -110,6 +110,7 @@ def to_call(task: object, args: object) -> dict[str, object]:
         raise TypeError(f"task must be the task's name, such as 'billing.charge', or fencepost.call(...), not {kind}")
     if args is not None and not isinstance(args, Mapping):
         raise TypeError(f"args must map parameter names to values, such as {{'order': 42}}, not {type(args).__name__}")
+    warn_about_task(task)
     return {"task": task, "args": encode_arguments(task, args or {})}
 
 

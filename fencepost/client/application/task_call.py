@@ -3,12 +3,13 @@
 import inspect
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Concatenate, ParamSpec, overload
 
 from fencepost.worker.run_parameter import task_parameters
 from fencepost.worker.task import Function, Run, behind_async_to_sync, registered
 from fencepost.worker.task_registrations import log_once, registration_of
-from fencepost.worker.task_warnings import dropped_decorator_warning, missing_attempts_warning
+from fencepost.worker.task_warnings import dropped_decorator_warning, missing_attempts_warning, task_warnings
 
 P = ParamSpec("P")
 
@@ -59,6 +60,18 @@ def check_current(task: TaskCall) -> None:
     """Raise TypeError if a call would run another function than the one it was made for."""
     if is_replaced(task) and (current := registration_of(task.task)) is not None:
         raise TypeError(f"this call would run another function, because {current.conflict}")
+
+
+def warn_about_task(name: str) -> None:
+    """Log the warnings about a task that is submitted, if this process has imported it."""
+    if number := _registration_number(name):
+        _warn_about_registration(name, number)
+
+
+@lru_cache(maxsize=1_024)
+def _warn_about_registration(name: str, _number: int) -> None:
+    for warning in task_warnings(name, resolve_celery=False) if name in registered() else ():
+        log_once(warning)
 
 
 def _registration_number(name: str) -> int:

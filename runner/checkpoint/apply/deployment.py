@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.tables.schedule_lists import Summary
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
-from fencepost.worker.protocol.frozen_target import target_digest
+from fencepost.worker.protocol.unset_fields import equivalent_digests
 
 MAX_DELETIONS: Final = 1_000
 """Per command. The result counts the rest, which the same apply deletes when it is repeated."""
@@ -133,7 +133,8 @@ def _arrivals_by_digest(
     arrivals = defaultdict[str, list[ScheduleSpec]](list)
     for spec in specs:
         if not (spec.is_rule or _continues_live_row(spec, rows)):
-            arrivals[target_digest(default_target(spec))].append(spec)
+            for digest in equivalent_digests(default_target(spec)):
+                arrivals[digest].append(spec)
     return arrivals
 
 

@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, FullName, Owner, ScheduleSpec
-from fencepost.worker.protocol.frozen_target import target_digest
+from fencepost.worker.protocol.unset_fields import equivalent_digests
 
 RENAME_CONFLICT: Final = "rename_conflict"
 MAX_FORMER_NAMES: Final = 16
@@ -91,7 +91,7 @@ def _is_rollback(spec: ScheduleSpec, owner: Owner | None, row: Schedule, declare
     """Return whether a definition under a row's former name is that schedule, and not another that reuses the name."""
     if row.spec.full_name in declared or row.spec.is_rule or (owner is not None and owner.source == "client"):
         return False
-    return (owner is not None and owner == row.owner) or row.digest == target_digest(default_target(spec))
+    return (owner is not None and owner == row.owner) or row.digest in equivalent_digests(default_target(spec))
 
 
 def conflict(spec: ScheduleSpec, other: str) -> OpResult:

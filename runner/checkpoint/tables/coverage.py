@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUM
 from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST, RESTORES
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, At, ScheduleSpec
-from fencepost.worker.protocol.frozen_target import target_digest
+from fencepost.worker.protocol.unset_fields import equivalent_digests
 
 # The audit event of a deletion outlives the schedule's row, under every cluster version.
 _DELETED: Final = "SELECT 1 FROM events WHERE op = 'delete' AND why = ? AND at_ms >= ? AND at_ms < ? LIMIT 1"
@@ -128,9 +128,17 @@ def first_run_of_target(
     The search is limited to the namespace of `spec` if `same_namespace` is set or the target uses an endpoint.
     """
     is_scoped = same_namespace or spec.endpoint is not None  # endpoints are per namespace
+    namespace, digests = spec.namespace if is_scoped else None, equivalent_digests(default_target(spec))
+    found = (_first_run_of_digest(db, head, digest, namespace, times_ms) for digest in digests)
+    return min(filter(None, found), key=itemgetter(0), default=None)
+
+
+def _first_run_of_digest(
+    db: sqlite3.Connection, head: Head, digest: str, namespace: str | None, times_ms: Sequence[int]
+) -> tuple[int, str] | None:
     values = {
-        "digest": target_digest(default_target(spec)),
-        "namespace": spec.namespace if is_scoped else None,
+        "digest": digest,
+        "namespace": namespace,
         "at": times_ms[0],
         "times": msgspec.json.encode(times_ms).decode(),
         "low": RunCursor(times_ms[0], 0, "").first_run_id,

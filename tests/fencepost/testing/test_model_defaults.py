@@ -8,7 +8,14 @@ import pydantic
 import pytest
 
 import fencepost
+from fencepost.client import api
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
+from fencepost.schedules.file_text import file_text
 from fencepost.worker import task as registry
+from fencepost.worker.protocol import TaskTarget
+from tests.support.checkpoint import owned_checkpoint, spec
 
 JOB = {"namespace": "shop", "id": "a"}
 
@@ -172,3 +179,37 @@ def test_malformed_marks_are_refused(client, unset):
     call = {"task": "pay", "args": {"p": {}}, "unset": unset}
     with pytest.raises(fencepost.Refused, match=r"call\.unset"):
         client.apply({"schedules": [{"namespace": "shop", "name": "pay", "every": "1h", "call": call}]})
+
+
+@pytest.mark.parametrize("earlier", [{"amount": 5}, {"amount": 5, "currency": "EUR"}])
+def test_a_one_shot_of_an_earlier_release_does_not_run_again_under_a_new_name(client, earlier):
+    model = pydantic.create_model("Pay", amount=(int, ...), currency=(str, "EUR"))
+    received, once = deploy(model), {"task": "pay", "at": "2026-01-01T00:01:00Z"}
+    client.put_schedule("shop/old", args={"p": earlier}, **once)
+    client.advance(120)
+    with pytest.raises(fencepost.Conflict) as raised:
+        client.put_schedule("shop/new", args={"p": model(amount=5)}, **once)
+    assert (raised.value.code, len(received)) == ("already_ran", 1)
+
+
+def test_a_batch_recognizes_an_earlier_submission(client):
+    received = deploy(Pay)
+    submit(client, {"amount": 5})
+    client.submit_many({each: fencepost.NewJob("pay", args={"p": Pay(amount=5)}) for each in "ab"}, namespace="shop")
+    client.advance(1)
+    assert [each.model_fields_set for each in received] == [{"amount"}] * 2
+
+
+def test_a_submission_and_its_claim_need_not_wait_for_cluster_version_5():
+    call = TaskTarget("pay", {"p": {"a": 1, "b": 2, "c": 3}}, unset={"p": {"b": "omit", "c": "send"}})
+    submission = SubmitJob(owned_checkpoint().operation(), spec(target=call), 0, bounded=False)
+    assert downgrade(submission, 4).spec.target == TaskTarget("pay", {"p": {"a": 1, "c": 3}})
+    assert downgrade(submission, 5) == submission
+    assert required_version(downgrade(ClaimOp("r", 1, "w", "i", "l", (), without_unset=True), 4)) <= 4
+
+
+def test_a_schedule_with_unset_fields_is_exported_as_it_was_applied(client, tmp_path):
+    as_schedule(client, Order(lines={7: [Pay(amount=1)]}))
+    stored = client._run(client._operations.retrier.read(api.definition("shop/pay"))).json
+    (tmp_path / "pay.toml").write_text(file_text(stored))
+    assert client.load_schedules(tmp_path / "pay.toml").schedules[0].outcome == "unchanged"

@@ -11,6 +11,7 @@ from types import ModuleType
 import pytest
 
 import fencepost
+from fencepost.client.application.arguments import to_call
 from fencepost.main import main
 from fencepost.worker.task_warnings import task_warnings
 
@@ -250,3 +251,9 @@ def test_every_duration_takes_the_same_forms(client, duration):
 def test_a_duration_without_a_unit_is_refused(client):
     with pytest.raises(ValueError, match="delay is '20': the unit is missing"):
         client.submit("work", delay="20", **JOB)
+
+
+def test_a_submission_by_name_reports_a_decorator_above_an_imported_task(load, caplog):
+    load(MODULE.format(decorators=f"@atomic()\n{TASK}"))
+    to_call("book", None)
+    assert "move @fencepost.task above" in caplog.text
