@@ -50,12 +50,12 @@ class Secret(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def decode(cls, text: str, source: str) -> Self:
-        """Decode a secret, ignoring whitespace, invisible characters, quotes and a leading `VARIABLE=`.
+        """Decode a secret, ignoring whitespace, invisible characters, and a dotenv file's `VARIABLE=`, quotes and comments.
 
         Raises:
             InputError: the text is invalid. The message calls it `source`.
         """
-        word = "".join(char for char in text if char.isprintable() and not char.isspace())
+        word = "".join(char for char in re.sub(r"#[^\r\n]*", "", text) if char.isprintable() and not char.isspace())
         word = re.sub(rf"^(export)?{cls.VARIABLE}=", "", word).strip("\"'")
         prefix, fix = f"fencepost-{cls.KIND}-", f"use the line that `{cls.PRINTED_BY}` printed"
         if not word.startswith(prefix):

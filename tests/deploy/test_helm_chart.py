@@ -2,10 +2,11 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import tomllib
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 
 import pytest
@@ -18,6 +19,7 @@ from tests.support.kube_api import shared_api_server
 from tests.support.kubelet import Kubelet
 from tests.support.pods import MARKS
 from tests.support.processes import HANG_S, ROOT, Cluster, wait_for
+from tests.support.production import Application, cluster_with_api
 from tests.support.releases import export_source
 from tests.support.system_calls import skip_unless_ci
 
@@ -93,6 +95,20 @@ def test_the_grace_period_reaches_the_pod_and_the_worker():
     voter, worker = (each["spec"]["template"]["spec"] for each in objects if each["kind"] == "StatefulSet")
     assert (voter["terminationGracePeriodSeconds"], worker["terminationGracePeriodSeconds"]) == (40, 600)
     assert {"name": "GRACE_PERIOD_S", "value": "600"} in worker["initContainers"][0]["env"]
+
+
+def test_the_notes_print_secrets_that_work(tmp_path):
+    api = shared_api_server()
+    with cluster_with_api(tmp_path) as cluster, closing(Application(cluster, tmp_path / "shop")) as app:
+        console = {"tlsSecret": "tls", "url": f"https://127.0.0.1:{cluster.base + 401}", "api": True}
+        words = ("install", "fencepost", CHART, f"--namespace={api.new_namespace()}", "--dry-run=client")
+        done = helm(api.admin_kubeconfig, *words, values=REQUIRED_VALUES | {"console": console})
+        notes = done.stdout.partition("NOTES:")[2].replace("/tmp/ca.pem", "copy.pem")
+        shutil.copy(cluster.dir / "console.pem", app.folder / "ca.pem")
+        scripts = re.findall(r"(?s) -- (sh -c .*?)\n\n", notes)
+        worker, client = (app.run_on_voter(each).stdout for each in scripts)
+        app.start_worker("fencepost worker", FENCEPOST_WORKER_SECRET=worker)
+        assert "Scope of shop: namespace shop" in app.run("fencepost status", FENCEPOST_CLIENT_SECRET=client).stdout
 
 
 class Release:

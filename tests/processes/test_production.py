@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from fencepost.config.secret import ClientSecret, WorkerSecret
 from fencepost.tls.authority import Authority, new_key_and_csr
 from tests.support.certificates import YEAR_MS, now_ms
+from tests.support.pid_namespaces import require_pid_namespaces
 from tests.support.processes import HANG_S, wait_for
 from tests.support.production import CLIENT, HOSTS, PAGE, WORKER, Application, cluster_with_api, commands, example
 from tests.support.receiver import write_secret
@@ -70,8 +71,23 @@ def stuck():
 for name in ("thread", "isolated", "stuck"):
     fencepost.schedule(f"{os.environ['SHOP_NAMESPACE']}/{name}", fencepost.call(globals()[name]), manual=True)
 """
+MANAGE = """
+import os, sys
+from django.core.management import execute_from_command_line
+
+os.environ.setdefault("DJANGO_SETTINGS_MODULE", "settings")
+execute_from_command_line(sys.argv)
+"""
+READ_ONLY = """
+mount --bind "$HOME" "$HOME"
+mount --bind "$TMPDIR" "$TMPDIR"
+mount -o remount,bind,ro "$HOME"
+mount -o remount,bind,ro /
+cd "$TMPDIR"
+PYTHONPATH=$PYTHONPATH:$HOME exec "$@"
+"""
 EMBEDDED = "import fencepost, jobs, signal; fencepost.serving().start(); signal.pause()"
-(RUN_WORKER, _), (APPLY, _) = (
+(RUN_WORKER, RUN_DJANGO_WORKER), (APPLY, APPLY_DJANGO) = (
     commands(PAGE, each) for each in ("2. Run a worker", "3. Apply the schedules at each release")
 )
 
@@ -130,6 +146,31 @@ def test_four_steps_reach_production_and_staging_stays_apart(app):
     assert app.lines("sent") == ["shop", "shop-staging"]
     app.run(APPLY, status=1, **{CLIENT: staging[CLIENT]})  # without SHOP_NAMESPACE, it names production's schedule
     assert not [*app.folder.rglob("*.toml")]
+
+
+@pytest.mark.host
+@pytest.mark.gate
+def test_a_django_project_takes_the_same_steps(app):
+    (app.folder / "jobs.py").rename(app.folder / "shop/tasks.py")
+    app.write(
+        {"manage.py": MANAGE, "shop/__init__.py": "", "settings.py": 'INSTALLED_APPS = ["shop", "fencepost.django"]'}
+    )
+    secrets, namespace = app.issue("django"), {"SHOP_NAMESPACE": "django"}
+    app.start_worker(RUN_DJANGO_WORKER, **namespace, **{WORKER: secrets[WORKER]})
+    app.run(APPLY_DJANGO, **namespace, **{CLIENT: secrets[CLIENT]})
+    assert attempts_of(app, app.trigger("django/invoices"), "Succeeded") == ["Succeeded"]
+    assert app.lines("sent") == ["django"]
+
+
+@pytest.mark.extended
+def test_a_read_only_container_needs_one_writable_directory(app):
+    require_pid_namespaces()
+    variables = deploy(app, "read-only")
+    app.write({"mounted": variables.pop(WORKER), "container.sh": READ_ONLY})
+    line = f"unshare --mount sh -e container.sh {RUN_WORKER}"
+    app.start_worker(line, **variables, FENCEPOST_WORKER_SECRET_FILE=str(app.folder / "mounted"))
+    assert attempts_of(app, app.trigger("read-only/invoices"), "Succeeded") == ["Succeeded"]
+    assert app.lines("tmp/sent") == ["read-only"]
 
 
 def test_a_rollout_is_retried_on_a_new_directory_but_an_exception_is_not(app):

@@ -54,7 +54,7 @@ def test_a_secret_alone_configures_instances(tmp_path):
         f"{SECRET}\r\n".encode("utf-8-sig"),
         f"{SECRET}\r\n".encode("utf-16"),
         "\n  ".join(textwrap.wrap(SECRET, 40)).encode(),
-        f'export {WORKER}="{SECRET}"\n'.encode(),
+        f'# für shop\nexport {WORKER}="{SECRET}"  # production\n'.encode(),
         f"{SECRET}\xa0".encode("latin-1"),
     ],
 )
