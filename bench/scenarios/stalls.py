@@ -23,6 +23,7 @@ CONCURRENT_APPLIES: Final = 8
 PAST_SCHEDULES: Final = 40
 """With `MAX_WAITING` times each, these fill a request body."""
 BACKFILLS: Final = 60
+DEPLOY: Final = "/v1/apply?source=code&set=billing&prune=true"
 
 Request = tuple[str, object]
 """A path and a body."""
@@ -57,6 +58,11 @@ def _cases(voters: runners.Runners) -> Iterator[tuple[str, Sequence[Request]]]:
     yield "Apply 1,000 schedules", [("/v1/apply", _daily("a", 1))]
     yield "Apply them unchanged", [("/v1/apply", _daily("a", 1))]
     yield "Edit all of them", [("/v1/apply", _daily("a", 2))]
+    yield "Apply them as a set", [(DEPLOY, _daily("a", 2))]
+    yield "Rename all of them", [(DEPLOY, _daily("renamed", 2))]
+    yield "Roll back the renames, with an edit", [(DEPLOY, _daily("a", 3))]
+    yield "Prune them and create 1,000 others", [(DEPLOY, _daily("other", 4))]
+    yield "Roll that back", [(DEPLOY, _daily("a", 3))]
     yield (
         f"{CONCURRENT_APPLIES} concurrent applies of 1,000",
         [("/v1/apply", _daily(f"b{n}", 1)) for n in range(CONCURRENT_APPLIES)],
