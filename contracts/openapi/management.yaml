@@ -4051,14 +4051,10 @@ components:
           items:
             type: string
         deleted:
-          description: what was pruned, up to 1,000 definitions.
+          description: what was pruned.
           type: array
           items:
             $ref: '#/components/schemas/PrunedSchedule'
-        remaining:
-          description: how many more are to be pruned; repeat the request with a new key. null has a new schedule's
-            target.
-          type: integer
     AppliedSchedule:
       description: The effect of an apply on one schedule or notification rule.
       type: object

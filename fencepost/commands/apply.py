@@ -16,7 +16,7 @@ from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
 from fencepost.client.application.declared_schedules import declared_entries
-from fencepost.client.formatting import cell, plural
+from fencepost.client.formatting import cell
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.commands import apply_before_sets
@@ -100,23 +100,16 @@ def _send(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Ex
         deletes = shell.client.read(preview, key).value.deletes or []
         _confirm_prune(deletes, shell)
         change = change.with_query(max_deletions=len(deletes))
-    applied = _submit(change, key, arguments.because, shell)
-    while remaining := applied and applied.remaining:  # more than fit in one command
-        try:
-            applied = _submit(change.with_query(max_deletions=remaining), shell.new_key(), arguments.because, shell)
-        except Failure as error:
-            shell.warn(f"applied, but {plural(remaining, 'definition is', 'definitions are')} not pruned: {error}")
-            return Exit.REFUSED
+    _submit(change, key, arguments.because, shell)
     return Exit.DONE
 
 
-def _submit(change: Change[Applied], key: str, because: str | None, shell: Shell) -> Applied | None:
+def _submit(change: Change[Applied], key: str, because: str | None, shell: Shell) -> None:
     """Send an apply, and print its result and the unfinished runs of what it pruned."""
     applied = shell.submit(Namespace(key=key, because=because), change)[1].value_or_none
     for each in (applied and applied.deleted) or ():
         for line in change_text.unfinished_runs(f"{each.namespace}/{each.name}", each):
             shell.warn(line)
-    return applied
 
 
 def _send_before_sets(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:

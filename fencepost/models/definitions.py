@@ -322,8 +322,7 @@ class Applied(Decided):
 
     Attributes:
         warnings: targets that some or all workers cannot currently run.
-        deleted: what was pruned, up to 1,000 definitions.
-        remaining: how many more are to be pruned; repeat the request with a new key. None has a new schedule's target.
+        deleted: what was pruned.
     """
 
     pools: list[str]
@@ -331,7 +330,6 @@ class Applied(Decided):
     schedules: list[AppliedSchedule]
     warnings: list[str] | UnsetType = UNSET
     deleted: list[PrunedSchedule] | UnsetType = UNSET
-    remaining: int | UnsetType = UNSET
 
 
 APPLY: Final = Mutation("/v1/apply", ApplyBody, Applied)

@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
 from fencepost.runner.checkpoint.states.run import expiry_ms
-from fencepost.runner.checkpoint.tables import coverage, jobs, queries
+from fencepost.runner.checkpoint.tables import coverage, jobs, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.claimable import (
     ONLY_NOTIFICATIONS,
     Claimable,
@@ -213,13 +213,13 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         for namespace, due in query.paced.items()
         for schedule_id in due[slots.for_new_runs(namespace, Lane.SCHEDULE) :]
     }
-    edited = {name: queries.schedule_named(db, *name) for name in sorted(query.edited)}
+    edited = schedule_lists.by_name(db, sorted(query.edited))
     due_jobs, submitted = _find_jobs(db, query, memory, slots, head), _predict_submitted(db, query, slots, head)
     claims = min(len(claimable) + len(query.schedules) + len(due_jobs.claimable) + len(submitted), query.budget)
     attempts = tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values()))
     return TurnView(
         head=head,
-        edited={name: row for name, row in edited.items() if row is not None},
+        edited=edited,
         attested_runs={run_id: queries.attempts(db, run_id) for run_id in sorted(query.attested_runs)},
         enabled=queries.enabled_ids(db, query.enabled_after, MAX_LISTED) if query.enabled else {},
         schedules=_load_schedules(db, (each for each in query.schedules if each not in held_back), memory),

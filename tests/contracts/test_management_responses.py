@@ -411,7 +411,6 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         for member in form.get("properties", ())
     }
     documented_fields -= {
-        "Applied.remaining",
         "Problem.holds",
         "Problem.quota",
         "Redelivered.more_from",

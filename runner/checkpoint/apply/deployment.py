@@ -19,8 +19,10 @@ from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
 from fencepost.worker.protocol.unset_fields import equivalent_digests
 
-MAX_DELETIONS: Final = 1_000
-"""Per command. The result counts the rest, which the same apply deletes when it is repeated."""
+MAX_ROWS: Final = 1_050
+"""The definitions that one command may apply and prune together."""
+DELETIONS_PER_STEP: Final = 500
+"""A larger apply first prunes in steps of this size, so that no old schedule runs beside a new one."""
 
 HAS_DEPENDANTS: Final = "has_dependants"
 PROBABLE_RENAME: Final = "probable_rename"
@@ -36,8 +38,9 @@ class Deployment:
     Attributes:
         rows: the row that each definition continues, by the definition's name.
         displaced: the tombstones that have a renamed schedule's new name. Each takes its old name instead.
-        removed: what this command prunes.
-        remaining: what is left for a further command to prune.
+        removed: what it prunes, or at least `MAX_ROWS` of that.
+        remaining: the rest of what it prunes.
+        first_step: if it is too large for one command, what to prune before anything else is changed.
         unowned: omitted schedules in the pruned namespaces that stay because they have no recorded owner.
     """
 
@@ -45,7 +48,12 @@ class Deployment:
     displaced: list[Schedule] = field(default_factory=list)
     removed: list[Schedule] = field(default_factory=list)
     remaining: list[Summary] = field(default_factory=list)
+    first_step: list[Schedule] = field(default_factory=list)
     unowned: list[Summary] = field(default_factory=list)
+
+    @property
+    def pruned_names(self) -> set[FullName]:
+        return {*(row.spec.full_name for row in self.removed), *(row.full_name for row in self.remaining)}
 
     @property
     def new_names(self) -> dict[FullName, str]:
@@ -80,10 +88,16 @@ def _select_removals(db: sqlite3.Connection, op: Apply, pruning: Pruning, found:
     for each in found.unowned:
         for spec in (spec for spec in arrivals.get(each.digest, ()) if spec.namespace == each.namespace):
             return _refusal(POSSIBLE_DUPLICATE, spec, each.full_name)
-    if len(omitted) > MAX_DELETIONS and (refusal := _defer_surplus(db, omitted, arrivals, found)):
-        return refusal
-    rows = schedule_lists.by_id(db, [each.schedule_id for each in omitted[:MAX_DELETIONS]])
-    found.removed = _rename_twins(db, rows, arrivals, found)
+    # An upstream has to wait for its dependants, which this apply may be about to edit.
+    upstreams = _upstreams(db, omitted) if len(op.schedules) + len(omitted) > MAX_ROWS else set()
+    omitted.sort(key=lambda row: (row.full_name in upstreams, row.digest in arrivals))
+    found.remaining = [row for row in omitted[MAX_ROWS:] if row.digest not in arrivals]
+    loaded = [*omitted[:MAX_ROWS], *(row for row in omitted[MAX_ROWS:] if row.digest in arrivals)]
+    found.removed = _rename_twins(db, schedule_lists.by_id(db, [row.schedule_id for row in loaded]), arrivals, found)
+    if len(op.schedules) + len(found.removed) + len(found.remaining) > MAX_ROWS:
+        found.first_step = [row for row in found.removed if row.spec.full_name not in upstreams][:DELETIONS_PER_STEP]
+    if found.remaining and not found.first_step:
+        return OpResult("refused", TOO_MANY_DELETIONS)
     if pruning.limit is not None and len(found.removed) + len(found.remaining) > pruning.limit:
         return OpResult("refused", UNCONFIRMED_DELETIONS)
     for row in (row for row in found.removed if not row.spec.is_rule):
@@ -138,23 +152,10 @@ def _arrivals_by_digest(
     return arrivals
 
 
-def _defer_surplus(
-    db: sqlite3.Connection, omitted: list[Summary], arrivals: Container[str], found: Deployment
-) -> OpResult | None:
-    """Sort first what must go with this command, and leave what follows `MAX_DELETIONS` to a further one.
-
-    A schedule must not outlive its upstream, nor run beside a new one with its target.
-    """
-    namespaces = {each.namespace for each in omitted}
-    links = (ids for namespace in namespaces for ids in queries.dependants(db, namespace).values())
-    dependants = {schedule_id for ids in links for schedule_id in ids.values()}
-
-    def can_wait(row: Summary) -> bool:
-        return row.digest not in arrivals and row.schedule_id not in dependants
-
-    omitted.sort(key=can_wait)
-    found.remaining = omitted[MAX_DELETIONS:]
-    return None if can_wait(found.remaining[0]) else OpResult("refused", TOO_MANY_DELETIONS)
+def _upstreams(db: sqlite3.Connection, rows: Iterable[Summary]) -> set[FullName]:
+    """Return the schedules that others run after, in the namespaces of these rows."""
+    namespaces = {row.namespace for row in rows}
+    return {(namespace, name) for namespace in namespaces for name in queries.dependants(db, namespace)}
 
 
 def _rename_twins(
@@ -195,7 +196,7 @@ def find_orphan(
         specs: the definitions that the apply stores.
         gone: the names that it prunes or renames.
     """
-    pruned = {*(row.spec.full_name for row in found.removed), *(row.full_name for row in found.remaining)}
+    pruned = found.pruned_names
     links = {
         (namespace, name): upstream
         for namespace in sorted({namespace for namespace, _ in pruned})

@@ -40,6 +40,8 @@ def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResu
     if (reason := lost_result_reason(commit.head, minted_ms)) is not None:
         return OpResult("refused", reason)
     result = change()
+    if result.kind == "partial":  # its key stays unused until the last step
+        return result
     # If the client's clock is ahead, retention counts from the key's own timestamp.
     row = (operation.key, operation.digest, _encoder.encode(result), max(commit.now_ms, minted_ms))
     commit.cache.db.execute("INSERT INTO operations (key, digest, result, kept_from_ms) VALUES (?, ?, ?, ?)", row)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import Final, Literal, get_args, get_origin, get_type_hints
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import asdict, replace
 
 from fencepost.models.facts import Fact
@@ -355,7 +355,14 @@ def _integers_in_range(value: object) -> bool:
 
 
 _INTEGER_TYPES: Final = (int, int | None)
-_NON_INTEGER_TYPES: Final = (str, str | None, bool, tuple[str, ...], tuple[str, ...] | None)
+_NON_INTEGER_TYPES: Final = (
+    str,
+    str | None,
+    bool,
+    tuple[str, ...],
+    tuple[str, ...] | None,
+    tuple[tuple[str, str], ...] | UnsetType,
+)
 
 
 @cache

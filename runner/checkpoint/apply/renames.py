@@ -33,14 +33,21 @@ def declared_former_names(op: Apply, spec: ScheduleSpec) -> tuple[str, ...]:
     return op.renamed_from.get(f"{spec.namespace}/{spec.name}", ()) if op.renamed_from else ()
 
 
-def former_names_after(op: Apply, spec: ScheduleSpec, stored: Schedule | None) -> str | None:
-    """Return the column `former_names` after a definition is applied."""
-    if stored is None:
-        return " ".join(declared_former_names(op, spec)) or None
-    if stored.spec.name == spec.name and not op.renamed_from:
-        return stored.former_names
-    known = dict.fromkeys((stored.spec.name, *declared_former_names(op, spec), *stored.earlier_names))
-    return " ".join([name for name in known if name != spec.name][:MAX_FORMER_NAMES]) or None
+def former_names_after(op: Apply, spec: ScheduleSpec, stored: Schedule | None, owner: Owner | None) -> str | None:
+    """Return the column `former_names` after `owner` applies a definition: an `_entry` for each name, newest first."""
+    stated = declared_former_names(op, spec)
+    if not stated and (stored is None or stored.spec.name == spec.name):
+        return None if stored is None else stored.former_names
+    entries = {} if stored is None else {stored.spec.name: _entry(stored.spec.name, stored.owner or owner)}
+    for entry in (*((stored and stored.former_names) or "").split(), *(_entry(name, owner) for name in stated)):
+        entries.setdefault(entry.partition(":")[0], entry)
+    entries.pop(spec.name, None)
+    return " ".join([*entries.values()][:MAX_FORMER_NAMES]) or None
+
+
+def _entry(name: str, owner: Owner | None) -> str:
+    """Return `NAME[:SOURCE[:SET]]`. A rollback applies a name as its former owner, whoever has edited the row since."""
+    return ":".join(filter(None, (name, *(owner or ()))))
 
 
 def find_renamed(
@@ -91,7 +98,10 @@ def _is_rollback(spec: ScheduleSpec, owner: Owner | None, row: Schedule, declare
     """Return whether a definition under a row's former name is that schedule, and not another that reuses the name."""
     if row.spec.full_name in declared or row.spec.is_rule or (owner is not None and owner.source == "client"):
         return False
-    return (owner is not None and owner == row.owner) or row.digest in equivalent_digests(default_target(spec))
+    is_owner = owner is not None and (
+        owner == row.owner or _entry(spec.name, owner) in (row.former_names or "").split()
+    )
+    return is_owner or row.digest in equivalent_digests(default_target(spec))
 
 
 def conflict(spec: ScheduleSpec, other: str) -> OpResult:

@@ -135,7 +135,7 @@ def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
 
 def _check_dependencies(commit: Commit, edits: Sequence[Edit], found: Deployment) -> OpResult | None:
     """Return the refusal of the first invalid dependency that an apply would leave, or None."""
-    db, gone = commit.tables, {*found.new_names, *(row.spec.full_name for row in found.removed)}
+    db, gone = commit.tables, {*found.new_names, *found.pruned_names}
     if found.removed and (orphan := find_orphan(db, found, [edit.spec for edit in edits], gone)):
         return orphan
     error = dependencies.find_invalid_dependency(db, [(edit.spec, edit.stored) for edit in edits], gone)
@@ -143,33 +143,43 @@ def _check_dependencies(commit: Commit, edits: Sequence[Edit], found: Deployment
 
 
 def apply(commit: Commit, op: Apply) -> OpResult:
-    """Store, prune and audit definitions: all of them, or none if `check_apply` refuses one."""
+    """Store, prune and audit definitions: all of them, or none if `check_apply` refuses one.
+
+    One that is too large only prunes a part, and returns `partial`. It is checked as a whole each time.
+    """
     plan, principal = check_apply(commit, op), op.operation.principal
     if isinstance(plan, OpResult):
         return plan
+    found = plan.deployment
+    if found.first_step:
+        return OpResult("partial", detail={"deleted": _prune(commit, found.first_step, principal)})
     for pool in plan.pools:
         commit.db.execute(_PUT_POOL, (pool.name, pool.limit, commit.revision))
         commit.mark_changed(f"pool:{pool.name}")
     if limits := {pool.name: pool.limit for pool in plan.pools}:
         commit.audit(Cause(principal, "apply", fact=Fact("pools", limits=limits)), to_state="changed")
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
-    found = plan.deployment
     write_schedules.rename_tombstones(commit, found.displaced, None)
     outcomes = write_schedules.put_schedules(commit, plan.edits, principal)
     freed = {row.spec.full_name: found.rows[row.spec.full_name].spec.name for row in found.displaced}
     write_schedules.rename_tombstones(commit, found.displaced, freed)
     detail: dict[str, Any] = {"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes}
     if found.removed:
-        detail["deleted"] = [_describe_pruned(commit, row) for row in found.removed]
-        write_schedules.prune_schedules(commit, found.removed, principal)
-    return OpResult("done", detail=detail | ({"remaining": len(found.remaining)} if found.remaining else {}))
+        detail["deleted"] = _prune(commit, found.removed, principal)
+    return OpResult("done", detail=detail)
 
 
-def _describe_pruned(commit: Commit, row: Schedule) -> dict[str, Any]:
-    """Return the entry of a pruned schedule in an apply's result."""
-    entry = {"namespace": row.spec.namespace, "name": row.spec.name, "schedule_id": row.schedule_id}
-    is_busy = queries.has_open_run(commit.tables, row.schedule_id)
-    return entry | (count_runs(commit, row.schedule_id) if is_busy else {}) | ({"held": True} if row.is_held else {})
+def _prune(commit: Commit, rows: Sequence[Schedule], principal: str) -> list[dict[str, Any]]:
+    """Prune schedules, and return their entries in an apply's result."""
+    busy = schedule_lists.with_open_runs(commit.tables, [row.schedule_id for row in rows])
+    entries = [
+        {"namespace": row.spec.namespace, "name": row.spec.name, "schedule_id": row.schedule_id}
+        | (count_runs(commit, row.schedule_id) if row.schedule_id in busy else {})
+        | ({"held": True} if row.is_held else {})
+        for row in rows
+    ]
+    write_schedules.prune_schedules(commit, rows, principal)
+    return entries
 
 
 def trigger(commit: Commit, op: Trigger) -> OpResult:
@@ -298,7 +308,7 @@ def _build_edit(
         # Following a renamed upstream is not a new dependency, which would drop the occurrences that wait for it.
         if new_names and "trigger" in keys and renames.follow_upstream(stored.spec, new_names).trigger == spec.trigger:
             stored = msgspec.structs.replace(stored, spec=renames.follow_upstream(stored.spec, new_names))
-    former_names = renames.former_names_after(op, spec, stored)
+    former_names = renames.former_names_after(op, spec, stored, owner)
     return Edit(spec, stored, target_bytes(default_target(spec)), keys, owner, former_names)
 
 

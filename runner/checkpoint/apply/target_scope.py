@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Redeliver, 
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, Schedule
-from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables import jobs, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 from fencepost.worker.protocol.kinds import kind_of, kind_of_run, required_capability
@@ -49,6 +49,7 @@ class ScopeCheck:
     def __init__(self, commit: Commit, targets: Sequence[str]) -> None:
         self._commit, self._db, self._targets = commit, commit.tables, targets
         self._checked: set[str] = set()
+        self._idle: set[str] = set()  # known to have no unfinished run
         self._dependants: dict[str, dict[str, dict[str, str]]] = {}
 
     def check_change(self, op: ops.Op) -> OpResult | None:  # noqa: PLR0911 - one per operation
@@ -85,6 +86,8 @@ class ScopeCheck:
         found = match_rows(self._commit, op)
         if isinstance(found, OpResult):
             return found
+        ids = [row.schedule_id for row in (*found.rows.values(), *found.removed)]
+        self._idle = set(ids) - schedule_lists.with_open_runs(self._db, ids)
         definitions = (self._check_definition(each, found.rows.get(each.full_name)) for each in op.schedules)
         return _first_refusal(chain(definitions, map(self._check_schedule, (*found.displaced, *found.removed))))
 
@@ -119,7 +122,8 @@ class ScopeCheck:
         self._checked.add(row.schedule_id)
         if self._is_forbidden(row):
             return _scope_refusal(violation, row.spec)
-        has_open_run = queries.has_open_run(self._db, row.schedule_id)  # far cheaper than DISTINCT
+        # This is far cheaper than DISTINCT.
+        has_open_run = row.schedule_id not in self._idle and queries.has_open_run(self._db, row.schedule_id)
         for needs, endpoint in self._db.execute(_OPEN_TARGETS, (row.schedule_id,)).fetchall() if has_open_run else ():
             if not matches(self._targets, kind_of_run(needs, endpoint), endpoint or needs):
                 return _scope_refusal("unfinished_run", row.spec)

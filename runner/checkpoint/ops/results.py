@@ -15,6 +15,7 @@ Kind = Literal[
     "recorded",
     "evidence",  # stored as evidence, without a state change
     "no_such_run",
+    "partial",  # a step of a change that is too large for one command; it must be submitted again
 ]
 
 

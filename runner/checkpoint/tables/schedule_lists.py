@@ -148,7 +148,7 @@ def by_former_name(db: sqlite3.Connection, names: Collection[FullName]) -> dict[
         schedule_id
         for namespace, wanted in ((namespace, set(each)) for namespace, each in _by_namespace(names))
         for schedule_id, former in db.execute(f"{query} AND former_names IS NOT NULL", (namespace,))
-        if not wanted.isdisjoint(former.split())
+        if not wanted.isdisjoint(each.partition(":")[0] for each in former.split())
     ]
     found: dict[FullName, list[Schedule]] = {}
     for row in by_id(db, ids):
@@ -197,6 +197,14 @@ def summaries(db: sqlite3.Connection, namespaces: Sequence[str]) -> Iterator[Sum
     among = "deleted_ms IS NULL AND namespace IN (SELECT value FROM json_each(?)) ORDER BY namespace, name"
     for kind in (f"schedules_listed WHERE {IS_SCHEDULE}", f"schedules_listening WHERE {IS_RULE}"):
         yield from starmap(Summary, db.execute(f"{select} INDEXED BY {kind} AND {among}", (json.dumps(namespaces),)))
+
+
+def with_open_runs(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> set[str]:
+    """Return those of the IDs whose schedule has an unfinished run."""
+    has_run = "EXISTS (SELECT 1 FROM runs WHERE schedule_id = value AND ended_ms IS NULL)"
+    return {
+        row[0] for row in db.execute(f"SELECT value FROM json_each(?) WHERE {has_run}", (json.dumps(schedule_ids),))
+    }
 
 
 def ids_in_use(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> set[str]:

@@ -29,8 +29,6 @@ def preview(principal: Principal, op: Apply, warnings: list[str]) -> Read:
         protect_global_rules(db, None, principal, op)
         specs = tuple(replace(spec, schedule_id=str(UUID(int=n))) for n, spec in enumerate(op.schedules))
         plan = dry_run(commit, replace(op, schedules=specs), principal, _check_listing_names)
-        deletes = [*(row.spec.full_name for row in plan.deployment.removed)]
-        deletes += (row.full_name for row in plan.deployment.remaining)
         renames = {_full_name(edit.spec): edit.stored for edit in plan.edits if edit.renamed_from}
         names, limits = defaultdict[str, list[str]](list), queries.pool_limits(db)
         for edit in plan.edits:
@@ -51,7 +49,7 @@ def preview(principal: Principal, op: Apply, warnings: list[str]) -> Read:
             new_endpoints=[_full_name(spec) for spec, stored in plan.endpoints if stored is None],
             warnings=warnings,
             renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
-            deletes=sorted(map("/".join, deletes)) or UNSET,
+            deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,
         )
 
     return Read(query, needs_commit=True)

@@ -25,6 +25,7 @@ from fencepost.models.jobs import SUBMIT_JOB, SUBMIT_JOBS
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
@@ -255,7 +256,7 @@ class Management:
         join_fields = change.join_fields(self.join_config)
         log = _log.bind(principal=request.principal.name, path=request.path, key=operation.key)
         try:
-            result = await self.owner.submit(op)
+            result = await self._submit_in_steps(op)
         except NotApplied as error:
             log.info("change not done", why=error.why.value)
             raise not_applied(error) from error
@@ -269,6 +270,22 @@ class Management:
         if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
             fields["warnings"] = warnings
         return result_reply(result, model, fields)
+
+    async def _submit_in_steps(self, op: Op) -> OpResult:
+        """Submit an operation until it is decided. The result of a large apply covers what its earlier steps pruned."""
+        pruned: list[object] = []
+        try:
+            while (result := await self.owner.submit(op)).kind == "partial":
+                pruned += result.detail["deleted"]
+        except NotApplied as error:
+            if pruned:
+                raise outcome_unknown(f"{len(pruned)} definitions are pruned, but the apply is unfinished") from error
+            raise
+        if not pruned:
+            return result
+        deleted = {"deleted": [*pruned, *result.detail.get("deleted", ())]}
+        more = deleted if result.kind == "done" else {"already_pruned": len(pruned)}
+        return structs.replace(result, detail=result.detail | more)
 
     def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> None:
         """Charge submitted jobs, or else one change, to the credential's rate limit, or raise a 429. Standard input is exempt.

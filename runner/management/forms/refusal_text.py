@@ -9,7 +9,7 @@ from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
-from fencepost.runner.checkpoint.apply.deployment import MAX_DELETIONS
+from fencepost.runner.checkpoint.apply.deployment import MAX_ROWS
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.forms.advice import Advice
@@ -210,7 +210,7 @@ _ADVICE: Final = {
         "the cluster has reached its credential limit", "remove unused ones with {}", "fencepost credential revoke"
     ),
     "too_many_deletions": Advice(
-        f"more than {MAX_DELETIONS} schedules to prune run after another or have a new schedule's target",
+        f"more than {MAX_ROWS} schedules to prune have dependants",
         "prune one namespace at a time, or first remove some with {}",
         "fencepost delete",
     ),
@@ -247,6 +247,7 @@ _NOTES: Final = {
     "after": "the permit expires at {}",
     "holds": "{}",
     "defined": "defined: {}",
+    "already_pruned": "earlier steps of this apply pruned {} definitions, which applying them again restores",
     "conflicts_with": "the other schedule is {}",
     "runs_after": "it runs after {}, which would be pruned",
     "same_target_as": "the old schedule is {}",

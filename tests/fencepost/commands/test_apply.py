@@ -4,8 +4,9 @@ import json
 
 import pytest
 
+from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.auth import Principal
-from fencepost.errors import InputError
+from fencepost.errors import InputError, Uncertain
 from fencepost.runner.checkpoint.apply import deployment
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.tables import queries
@@ -143,18 +144,44 @@ def test_nothing_is_deleted_without_confirmation(site):
     assert site.names() == {"keep"}
 
 
-def test_a_large_pruning_first_deletes_what_must_not_outlive_the_apply(site, monkeypatch):
-    monkeypatch.setattr(deployment, "MAX_DELETIONS", 2)
-    old = [*map(hourly, "abc"), hourly("y", after="a"), hourly("z", "pay")]
-    site.deploy(code=old)
-    new = hourly("new", "pay", cron="30 * * * *")
-    refused = site.send(new, hourly("c2", "c"), source="code", prune="true")
-    assert refused["code"] == "too_many_deletions"
-    reply = site.send(new, source="code", prune="true")
-    assert (reply["remaining"], site.names()) == (3, {"a", "b", "c", "new"})
-    assert site.deploy(code=[new], options="--prune --dry-run", status=10).count("would delete") == 3
-    site.deploy(code=[new])
-    assert site.names() == {"new"}
+@pytest.fixture
+def steps(site, monkeypatch):
+    """Make an apply of over three rows a large one, and return the live names after each of the next commands."""
+    monkeypatch.setattr(deployment, "MAX_ROWS", 3)
+    monkeypatch.setattr(deployment, "DELETIONS_PER_STEP", 2)
+    site.deploy(code=[*map(hourly, "abcd"), hourly("e", after="a"), hourly("z", "pay")])
+    names, commit = [], site.live.commit
+    monkeypatch.setattr(site.live, "commit", lambda op: (commit(op), names.append("".join(sorted(site.names()))))[0])
+    return names
+
+
+def test_a_large_apply_prunes_first_so_that_no_old_schedule_runs_beside_a_new_one(site, steps):
+    new = [hourly("n"), hourly("y", "pay")]
+    assert site.deploy(code=new, options="--prune --dry-run", status=10).count("would delete") == 5
+    output = site.deploy(code=new)
+    assert (output.count("deleted: "), "demo/y changed, renamed from demo/z" in output) == (5, True)
+    assert steps == ["adez", "az", "ny"]
+
+
+def test_a_large_apply_that_is_invalid_prunes_nothing(site, steps):
+    site.deploy(code=[hourly("n", pool="missing")], status=1)
+    assert steps == ["abcdez"]
+
+
+def test_a_large_apply_that_is_interrupted_is_reported_as_unknown_and_continues_under_its_key(site, steps, monkeypatch):
+    key, submit = site.key(), site.live.submit
+
+    async def lose_ownership(op):
+        if len(steps) == 1:
+            raise NotApplied(NotAppliedReason.NOT_LEADER)
+        return await submit(op)
+
+    monkeypatch.setattr(site.live, "submit", lose_ownership)
+    with pytest.raises(Uncertain, match="2 definitions are pruned"):
+        site.deploy(code=[KEEP], options=f"--prune --yes --key {key}")
+    monkeypatch.setattr(site.live, "submit", submit)
+    site.deploy(code=[KEEP], options=f"--prune --yes --key {key}")
+    assert site.names() == {"keep"}
 
 
 @pytest.mark.parametrize(("pause", "expected"), [("", []), (f"--until {at(3.5)}", [5, 6]), (f"--until {at(5.5)}", [6])])

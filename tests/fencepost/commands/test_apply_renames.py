@@ -78,6 +78,15 @@ def test_a_rollback_may_skip_names_and_come_from_an_older_client(site):
     assert (site.names(), site.row("old").schedule_id, site.row("old").enabled) == ({"old"}, schedule_id, False)
 
 
+@pytest.mark.parametrize("source", ["client", "file"])
+def test_a_rollback_finds_a_schedule_that_was_edited_by_hand_after_its_rename(site, source):
+    site.deploy(code=[OLD])
+    site.deploy(code=[NEW])
+    site.send(hourly("new", "hot fix"), source=source)
+    site.deploy(code=[OLD])
+    assert site.names() == {"old"}
+
+
 def test_a_schedule_that_was_created_under_its_new_name_can_be_rolled_back(site):
     site.deploy(code=[NEW])
     site.cli("disable demo/new")
