@@ -75,7 +75,7 @@ def source_query(declared: int | None, *, has_files: bool) -> dict[str, str | in
 
 def may_lack_ownership(error: Failure) -> bool:
     """Return whether a refused apply may succeed without its source, set and pruning, which need cluster version 5."""
-    return error.code == "upgrade_pending" or (isinstance(error, BadRequest) and error.code is None)
+    return error.code == "upgrade_pending" or (isinstance(error, BadRequest) and error.code in {None, "bad_request"})
 
 
 def preview_backfill(body: BackfillBody) -> Read[BackfillForm]:
