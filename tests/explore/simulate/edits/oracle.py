@@ -11,6 +11,9 @@ class Oracle:
         self.counts, self._now_s, self._report = Counter(), now_s, report
         self._launches, self._triggers, self._applied_s = {}, {}, {}
 
+    def launches(self):
+        return [each for launches in self._launches.values() for each in launches]
+
     def applied(self, token):
         self._applied_s[token] = self._now_s()
 
