@@ -19,7 +19,7 @@ from tests.support.kube_api import shared_api_server
 from tests.support.kubelet import Kubelet
 from tests.support.pods import MARKS
 from tests.support.processes import HANG_S, ROOT, Cluster, wait_for
-from tests.support.production import Application, cluster_with_api
+from tests.support.production import Application, cluster_with_api, example
 from tests.support.releases import export_source
 from tests.support.system_calls import skip_unless_ci
 
@@ -95,6 +95,12 @@ def test_the_grace_period_reaches_the_pod_and_the_worker():
     voter, worker = (each["spec"]["template"]["spec"] for each in objects if each["kind"] == "StatefulSet")
     assert (voter["terminationGracePeriodSeconds"], worker["terminationGracePeriodSeconds"]) == (40, 600)
     assert {"name": "GRACE_PERIOD_S", "value": "600"} in worker["initContainers"][0]["env"]
+
+
+def test_the_guides_deployment_of_an_applications_worker_is_valid():
+    api, deployment = shared_api_server(), yaml.safe_load(example("jobs/deploy-an-application.md", "deployment.yaml"))
+    deployment["metadata"]["namespace"] = api.new_namespace()
+    assert "initContainers" not in api.create(deployment, dry_run=True)["spec"]["template"]["spec"]
 
 
 def test_the_notes_print_secrets_that_work(tmp_path):

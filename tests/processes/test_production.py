@@ -289,6 +289,15 @@ def test_instances_start_from_an_old_secret_with_an_expired_certificate_and_a_mo
     wait_for("the warning", lambda: "the worker secret has outdated addresses" in app.log.read_text())
 
 
+@pytest.mark.extended
+def test_a_secret_that_could_not_be_printed_is_replaced_as_advised(app):
+    issue = commands(PAGE, "1. Issue the secrets")[1].replace("shop", "lost")
+    advice = app.run_on_voter(f"{issue} > /dev/full", status=1).stderr.split("`")[1]
+    assert "a client secret needs --url" in app.run_on_voter(advice, status=2).stderr
+    secret = app.run_on_voter(advice + issue.partition("--print-secret")[2]).stdout
+    app.run("fencepost schedules", **{CLIENT: secret})
+
+
 def test_a_secret_holds_nothing_of_the_voters(app):
     secrets, folder = app.issue("contents"), app.cluster.dir / "credentials"
     decoded = [WorkerSecret.decode(secrets[WORKER], ""), ClientSecret.decode(secrets[CLIENT], "")]
