@@ -250,7 +250,8 @@ class Management:
             change, op = await self._build_op(endpoint, parsed, operation, request)
         model = endpoint.responses[0]  # any other is that of a dry run
         if (known_refusal := endpoint.known_refusal) is not None and await self.confirm_leadership():
-            refused = await self.node.read(lambda db: known_refusal(db, op))
+            version = self.node.status().cluster_version
+            refused = await self.node.read(lambda db: known_refusal(db, op, version))
             if refused is not None:
                 return result_reply(refused, model)
         join_fields = change.join_fields(self.join_config)

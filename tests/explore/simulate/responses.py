@@ -14,6 +14,7 @@ from tests.explore.simulate.guests import UNAUTHORIZED
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
+OVERRIDABLE = ("has_succeeded", "may_have_run")
 NOT_FOUND = 404
 
 
@@ -168,7 +169,10 @@ class ResponseChecker:
                 no_run = (
                     mutation.responses[0].get("status") == NOT_FOUND and self._world.scope_of(mutation.who) is not None
                 )
-                may_be_absent = forgotten or no_run or mutation.key in self._expired
+                # Before cluster version 5, the API itself refuses a rerun that lacks an override.
+                is_foreseen = mutation.path == "/v1/rerun" and mutation.responses[0].get("reason") in OVERRIDABLE
+                is_foreseen = is_foreseen and self._world.plan.version is not None
+                may_be_absent = forgotten or no_run or is_foreseen or mutation.key in self._expired
                 expect(is_stored or may_be_absent, f"{name} has forgotten {mutation}")
                 self._check_effect(name, db, mutation)
             elif not mutation.responses and not mutation.uncertain:

@@ -85,8 +85,6 @@ from fencepost.runner.workers.attempt_history import retried_failures
 
 router: Final = Router()
 
-_OLDER_RERUN_RULES: Final = Feature.REPORTED_RESULTS.since - 1
-
 
 @router.get(LIST_RUNS)
 def get_runs(request: Request, query: RunsQuery) -> ParsedRequest:
@@ -127,12 +125,14 @@ def get_history(request: Request, query: HistoryQuery) -> ParsedRequest:
     return Read(partial(count_history, principal=request.principal, until_ms=until_ms, span_s=span_s, spans=spans))
 
 
-def _known_rerun_refusal(db: sqlite3.Connection, op: Rerun) -> OpResult | None:
+def _known_rerun_refusal(db: sqlite3.Connection, op: Rerun, version: int) -> OpResult | None:
     """Return a new request's refusal for want of an override, which a cluster version before 5 may not give."""
+    if Feature.REPORTED_RESULTS.is_in(version):
+        return None
     commit = Commit.read_only(db, 0, VERSION)
     is_lost = lost_result_reason(commit.head, key_time_ms(op.operation.key, default_ms=commit.now_ms)) is not None
     refusal = None if is_lost or queries.stored_result(db, op.operation.key) else check_rerun(commit, op)
-    is_new_rule = refusal is not None and check_rerun(Commit.read_only(db, 0, _OLDER_RERUN_RULES), op) is None
+    is_new_rule = refusal is not None and check_rerun(Commit.read_only(db, 0, version), op) is None
     return refusal if is_new_rule else None
 
 
