@@ -42,7 +42,7 @@ def test_a_missing_directory_is_not_a_full_disk(tmp_path):
 
 async def test_a_running_worker_names_a_full_disk_when_a_write_fails(monkeypatch, tmp_path):
     with closing(Ledger.open(tmp_path, worker="w1", clock=SystemClock(), randomness=Random(0))) as ledger:
-        ledger._db.execute("PRAGMA query_only = ON")
+        ledger._db.connection.execute("PRAGMA query_only = ON")
         pretend_disk(monkeypatch, f_bavail=0)
         with pytest.raises(LedgerBroken, match=f"disk full: 0 KiB free on the file system of {tmp_path};"):
             ledger.adopt_lineage(Lineage("cluster", 1), "")

@@ -272,8 +272,8 @@ def record_cluster(folder, out):
 def record_compact_ledger(data_dir, out):
     """Save a worker's ledger with its settled rows compacted, and those rows."""
     with closing(open_ledger(data_dir, worker="worker1")) as ledger:
-        assert asyncio.run(ledger.compact_oldest(keep=0, limit=100)) > 0
-        rows = ledger.compact_rows(after=None, limit=100)
+        assert asyncio.run(ledger.retention.compact_oldest(keep=0, limit=100)) > 0
+        rows = ledger.retention.compact_rows(after=None, limit=100)
     write_json(out / "compact-rows.json", [(row.binding.run_id, row.binding.attempt, row.token) for row in rows])
     with tarfile.open(out / "compact-ledger.tar.xz", "w:xz") as archive:
         archive.add(data_dir, "worker1")

@@ -100,7 +100,7 @@ def test_a_short_disk_evicts_only_until_it_has_room(store, left):
 
 def test_eviction_is_recorded_in_a_compact_row(store):
     store.retain(OutputLimits(), "ab")
-    assert store.loop.run_until_complete(store.ledger.compact_oldest(keep=0, limit=9)) == 2
+    assert store.loop.run_until_complete(store.ledger.retention.compact_oldest(keep=0, limit=9)) == 2
     assert store.retain(OutputLimits(max_files=2)) == "b"
     assert [store.ledger.row(run_id, 1).outcome.output_loss for run_id in "ab"] == [EVICTED, ""]
 

@@ -317,7 +317,7 @@ def test_a_broken_ledger_stops_the_worker(loop: VirtualLoop, world: World) -> No
 
     async def scenario() -> None:
         with world.worker() as worker:
-            worker._ledger._db.execute("PRAGMA query_only = ON")
+            worker._ledger._db.connection.execute("PRAGMA query_only = ON")
             await worker.run()
 
     with pytest.raises(LedgerBroken, match="readonly"):
@@ -334,7 +334,7 @@ def test_a_failed_sync_that_nothing_waits_for_stops_an_idle_worker(loop, world, 
             running = asyncio.ensure_future(worker.run())
             await asyncio.sleep(1)
             monkeypatch.setattr(Syncer, "_sync", fail)
-            await worker._ledger.store_sweep(worker._ledger.sweep())
+            await worker._ledger.retention.store_sweep(worker._ledger.retention.sweep())
             await asyncio.wait_for(running, 1)
 
     with pytest.raises(LedgerBroken, match="Input/output error"):

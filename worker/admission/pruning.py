@@ -47,6 +47,7 @@ class LedgerPruner:
     ) -> None:
         """`delete_files` deletes an attempt's files, and is called before its row is deleted."""
         self._ledger = ledger
+        self._retention = ledger.retention
         self._delete_files = delete_files
         self._admission = admission
         self._incarnation = incarnation
@@ -56,7 +57,7 @@ class LedgerPruner:
     async def run(self) -> None:
         """Until cancelled, compact old rows, and delete the rows and files of attempts whose runs were pruned."""
         while True:
-            while await self._ledger.compact_oldest(keep=MAX_FULL_ROWS, limit=COMPACT_BATCH) == COMPACT_BATCH:  # noqa: ASYNC110 - paces the batches
+            while await self._retention.compact_oldest(keep=MAX_FULL_ROWS, limit=COMPACT_BATCH) == COMPACT_BATCH:  # noqa: ASYNC110 - paces the batches
                 await asyncio.sleep(SHORT_DELAY_S)
             await asyncio.sleep(await self._prune())
 
@@ -78,7 +79,7 @@ class LedgerPruner:
     async def _prune_full_rows(self) -> bool:
         """Resend a batch of old reports, and delete or extend their rows; return whether there were any."""
         before_ms = self._clock.wall_ms() - int(self._timing.retention_s * 1_000)
-        rows = self._ledger.answered_rows(before_ms=before_ms, limit=BATCH)
+        rows = self._retention.answered_rows(before_ms=before_ms, limit=BATCH)
         await self._delete_attempts([row for row in rows if row.answer == GONE])
         asked = [row for row in rows if row.answer != GONE]
         answers = await self._resend([last_report(row) for row in asked])
@@ -92,14 +93,14 @@ class LedgerPruner:
 
         Such a row has no report to repeat. It requests a permit instead, which its blank binding can never get.
         """
-        if not self._ledger.has_compact_rows:
+        if not self._retention.has_compact_rows:
             return False
-        sweep, now_ms = self._ledger.sweep(), self._clock.wall_ms()
+        sweep, now_ms = self._retention.sweep(), self._clock.wall_ms()
         if sweep.after is None:
             if 0 <= now_ms - sweep.started_ms < self._timing.retention_s * 1_000:
                 return False
             sweep = Sweep(sweep.number + 1, now_ms)
-        rows = self._ledger.compact_rows(after=sweep.after, limit=COMPACT_BATCH)
+        rows = self._retention.compact_rows(after=sweep.after, limit=COMPACT_BATCH)
         asked = [row for row in rows if _is_checked_in(sweep, row)][:BATCH]
         if asked:
             requests = [PermitRequest(row.binding, row.reservation) for row in asked]
@@ -107,7 +108,7 @@ class LedgerPruner:
             answers = zip(asked, await self._admission.permits(message), strict=True)
             await self._delete_attempts([row for row, answer in answers if GONE in {answer.kind, answer.reason}])
         checked = asked if len(asked) == BATCH else rows
-        await self._ledger.store_sweep(Sweep(sweep.number, sweep.started_ms, _key(checked[-1]) if checked else None))
+        await self._retention.store_sweep(Sweep(sweep.number, sweep.started_ms, _key(checked[-1]) if checked else None))
         return bool(rows)
 
     async def _delete_attempts(self, rows: Sequence[LedgerRow]) -> None:
@@ -116,7 +117,7 @@ class LedgerPruner:
             return
         for row in rows:
             self._delete_files(*_key(row))
-        await self._ledger.delete_rows([_key(row) for row in rows])
+        await self._retention.delete_rows([_key(row) for row in rows])
         _log.debug("ledger_pruned", rows=len(rows))
 
     def _lineage(self) -> tuple[str, int]:

@@ -21,6 +21,7 @@ SCHEMA: Final = (
     "CREATE TABLE IF NOT EXISTS compact (run BLOB NOT NULL, attempt INTEGER NOT NULL, body BLOB NOT NULL,"
     " sum INTEGER NOT NULL, PRIMARY KEY (run, attempt)) WITHOUT ROWID"
 )
+PUT: Final = "INSERT OR REPLACE INTO compact VALUES (?, ?, ?, ?)"
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 RunKey = bytes | str

@@ -7,12 +7,11 @@ Rows follow only `row.TRANSITIONS`, so a restart can never make a consumed permi
 
 import asyncio
 import os
-import sqlite3
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections import ChainMap
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Final, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -21,38 +20,37 @@ from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine import forks
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger import compact
+from fencepost.worker.ledger.commit_plan import Commands, plan_commit
+from fencepost.worker.ledger.database import LedgerDatabase
 from fencepost.worker.ledger.disk_thread import DiskRunner, InlineRunner
 from fencepost.worker.ledger.file import (
     COLUMNS,
     OpenLedgerFile,
-    decode_valid_rows,
     encode_row,
-    mark_if_corrupt,
     open_file,
     update_metadata_checksum,
-    write_failure,
     write_witnessed,
 )
 from fencepost.worker.ledger.lineage import Lineage, advance
+from fencepost.worker.ledger.retention import LedgerRetention
 from fencepost.worker.ledger.row import (
     Command,
     Consume,
     Decision,
     Denied,
     Fence,
+    Key,
     LedgerRow,
     RowState,
     StoreReceipt,
-    must_sync,
-    step,
 )
 from fencepost.worker.ledger.syncer import Syncer
 from fencepost.worker.outcome import Receipt
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol.history import HistoryMark, RollbackProof, Witnessed
 
-Key = tuple[str, int]
-_Commands = Sequence[tuple[Key, Command]]
+__all__ = ["Key", "Ledger"]
+
 _Committed = tuple[list[Decision], int]
 """The decisions, and the number of the commit that must be durable before they are returned (0: none)."""
 
@@ -67,12 +65,6 @@ _SELECT_BY_KEYS: Final = (
     " WHERE run_id = json_extract(value, '$[0]') AND attempt = json_extract(value, '$[1]')"
 )
 _SELECT_BY_RUNS: Final = f"SELECT {COLUMNS} FROM json_each(?) CROSS JOIN attempt WHERE run_id = value"
-_SELECT_EXCESS: Final = (
-    f"SELECT {COLUMNS} FROM attempt WHERE state != 'lost' AND answered_ms <= (SELECT answered_ms FROM attempt"
-    " WHERE answered_ms IS NOT NULL ORDER BY answered_ms DESC LIMIT 1 OFFSET ?) ORDER BY answered_ms LIMIT ?"
-)
-_PUT_COMPACT: Final = "INSERT OR REPLACE INTO compact VALUES (?, ?, ?, ?)"
-_DELETE: Final = "DELETE FROM attempt WHERE run_id = ? AND attempt = ?"
 
 
 class Ledger:
@@ -88,7 +80,7 @@ class Ledger:
         life: the start counter, including this start; it orders incarnations.
         lineage: the ledger's cluster and the highest generation seen.
         witnessed: the history seen in that generation. It is on disk before any launch that follows from it.
-        has_compact_rows: False only if there is none.
+        retention: compacts and deletes acknowledged rows.
     """
 
     def __init__(self, file: OpenLedgerFile, clock: Clock, worker: str, runner: DiskRunner) -> None:
@@ -98,18 +90,18 @@ class Ledger:
         self.life = file.life
         self.lineage = self._stored_lineage = file.lineage
         self.witnessed = self._stored_witnessed = file.witnessed
-        self.has_compact_rows = file.db.execute("SELECT 1 FROM compact").fetchone() is not None
-        self._db = file.db
-        self._data_dir = Path(file.db.execute("PRAGMA database_list").fetchone()[2]).parent
         self._locks = list(file.locks)
         forks.close_in_children(self, Ledger._close_locks)
         self._clock = clock
         self._unanswered = {(row.binding.run_id, row.binding.attempt): row for row in file.unanswered}
         self._lost = {(row.binding.run_id, row.binding.attempt): row for row in file.lost}
         self._unsynced: dict[Key, LedgerRow] = {}  # committed, and withheld from the caches until they are durable
-        self._queued: list[tuple[_Commands, asyncio.Future[_Committed]]] = []
+        self._queued: list[tuple[Commands, asyncio.Future[_Committed]]] = []
         self._must_store_metadata = False
-        self._syncer = Syncer(self._data_dir / "ledger.db", runner, self._commit_queued)
+        data_dir = Path(file.db.execute("PRAGMA database_list").fetchone()[2]).parent
+        self._syncer = Syncer(data_dir / "ledger.db", runner, self._commit_queued)
+        self._db = LedgerDatabase(file.db, data_dir, self._syncer)
+        self.retention = LedgerRetention(self._db, self._syncer, ChainMap(self._unsynced, self._unanswered), self._lost)
         self._subscribers: list[set[Key]] = []
 
     @classmethod
@@ -137,14 +129,14 @@ class Ledger:
     def close(self, *, keep_lock: bool = False) -> None:
         """Close the database and release the lock; with `keep_lock`, hold it until the process exits. Idempotent."""
         self._syncer.close()
-        self._db.close()
+        self._db.connection.close()
         if not keep_lock:
             self._close_locks()
 
     async def aclose(self, *, keep_lock: bool = False) -> None:
         """Like `close`, but without blocking the event loop unless cancelled. Call it at most once."""
         try:
-            await self._syncer.run_last(self._db.close)
+            await self._syncer.run_last(self._db.connection.close)
         finally:
             self.close(keep_lock=keep_lock)
 
@@ -158,20 +150,22 @@ class Ledger:
         known = self._unanswered.get((run_id, attempt))
         if known is not None:
             return known
-        found = self._select_rows(f"SELECT {COLUMNS} FROM attempt WHERE run_id = ? AND attempt = ?", (run_id, attempt))
-        found = found or [row for row in self._compact_rows_of([run_id]) if row.binding.attempt == attempt]
+        found = self._db.select_rows(
+            f"SELECT {COLUMNS} FROM attempt WHERE run_id = ? AND attempt = ?", (run_id, attempt)
+        )
+        found = found or [row for row in self.retention.compact_rows_of([run_id]) if row.binding.attempt == attempt]
         return found[0] if found else None
 
     def rows_of_runs(self, run_ids: Iterable[str]) -> list[LedgerRow]:
         """Return the rows of all attempts of these runs."""
         listed = list(run_ids)
-        full = self._select_rows(_SELECT_BY_RUNS, (msgspec.json.encode(listed).decode(),)) if listed else []
-        return [*full, *self._compact_rows_of(listed)]
+        full = self._db.select_rows(_SELECT_BY_RUNS, (msgspec.json.encode(listed).decode(),)) if listed else []
+        return [*full, *self.retention.compact_rows_of(listed)]
 
     def is_empty(self) -> bool:
         """Return whether the file has no row, not even a corrupt one."""
-        with self._reporting_failure():
-            return self._db.execute("SELECT 1 FROM attempt UNION ALL SELECT 1 FROM compact LIMIT 1").fetchone() is None
+        with self._db.reporting_failure() as db:
+            return db.execute("SELECT 1 FROM attempt UNION ALL SELECT 1 FROM compact LIMIT 1").fetchone() is None
 
     def is_settled(self, key: Key) -> bool:
         """Return whether an attempt has nothing left to report, and is known to have stopped. True without a row."""
@@ -205,7 +199,7 @@ class Ledger:
         """Apply one command to one row (see `steps`)."""
         return (await self.steps([((run_id, attempt), command)]))[0]
 
-    async def steps(self, commands: _Commands) -> list[Decision]:
+    async def steps(self, commands: Commands) -> list[Decision]:
         """Apply commands in order, in one transaction; return their decisions once those that `must_sync` are durable.
 
         Concurrent calls share a commit and a sync. The commands take effect even if the caller is cancelled.
@@ -285,62 +279,14 @@ class Ledger:
             self._store_metadata()
             self._syncer.start_sync()
 
-    def answered_rows(self, *, before_ms: int, limit: int) -> list[LedgerRow]:
-        """Return up to `limit` rows that were last acknowledged before `before_ms`, oldest first."""
-        query = f"SELECT {COLUMNS} FROM attempt WHERE answered_ms < ? ORDER BY answered_ms, run_id, attempt LIMIT ?"
-        return self._select_rows(query, (before_ms, limit))
-
-    async def compact_oldest(self, *, keep: int, limit: int) -> int:
-        """Compact up to `limit` acknowledged rows beyond the `keep` newest, except lost ones; return how many."""
-        await self._syncer.wait_writable()
-        rows = self._select_rows(_SELECT_EXCESS, (keep, limit))
-        if rows:
-            with self._transaction():
-                self._db.executemany(_PUT_COMPACT, map(compact.encode, rows))
-                self._db.executemany(_DELETE, [(row.binding.run_id, row.binding.attempt) for row in rows])
-            self.has_compact_rows = True
-        return len(rows)
-
-    def compact_rows(self, *, after: Key | None, limit: int) -> list[LedgerRow]:
-        """Return up to `limit` compact rows that follow a key, or the first ones."""
-        run_id, attempt = after or ("", 0)
-        query = "SELECT * FROM compact WHERE (run, attempt) > (?, ?) ORDER BY run, attempt LIMIT ?"
-        return self._select_rows(query, (compact.run_key(run_id), attempt, limit), compact.decode_valid_rows)
-
-    def sweep(self) -> compact.Sweep:
-        """Return the stored progress of the pass over the compact rows."""
-        with self._reporting_failure():
-            (value,) = self._db.execute("SELECT value FROM ledger WHERE name = 'sweep'").fetchone() or ("{}",)
-        return msgspec.json.decode(value, type=compact.Sweep)
-
-    async def store_sweep(self, sweep: compact.Sweep) -> None:
-        """Store that progress, so that frequent restarts do not keep a pass from finishing."""
-        await self._syncer.wait_writable()
-        with self._transaction():
-            value = msgspec.json.encode(sweep).decode()
-            self._db.execute("INSERT OR REPLACE INTO ledger VALUES ('sweep', ?)", (value,))
-            update_metadata_checksum(self._db)
-
-    async def delete_rows(self, keys: Iterable[Key]) -> None:
-        """Delete rows, except those with an unacknowledged report, and their old versions in the WAL."""
-        await self._syncer.wait_writable()
-        deletable = [key for key in keys if key not in self._unanswered and key not in self._unsynced]
-        with self._transaction():
-            self._db.executemany(_DELETE, deletable)
-            compacted = [(compact.run_key(run_id), attempt) for run_id, attempt in deletable]
-            self._db.executemany("DELETE FROM compact WHERE run = ? AND attempt = ?", compacted)
-        for key in deletable:
-            self._lost.pop(key, None)
-        await self._syncer.truncate_wal()
-
     def _store_metadata(self) -> None:
-        """Commit `lineage` and `witnessed` now, or as soon as a running checkpoint has finished."""
+        """Commit `lineage` and `witnessed` now, or as soon as a running WAL checkpoint has finished."""
         self._must_store_metadata = True
         self._commit_queued()
         self._syncer.raise_if_failed()
 
     def _commit_queued(self) -> None:
-        """Commit all queued commands and wake their callers, unless a checkpoint is running: its end calls this."""
+        """Commit all queued commands and wake their callers. During a WAL checkpoint, this is deferred to its end."""
         if self._syncer.is_checkpointing:
             return
         queued, self._queued = self._queued, []
@@ -356,22 +302,14 @@ class Ledger:
             if not committed.done():
                 committed.set_result(answer)
 
-    def _commit(self, calls: Sequence[_Commands]) -> list[_Committed]:
-        """Apply the commands of several calls in one transaction, and start a sync if any of them needs one."""
+    def _commit(self, calls: Sequence[Commands]) -> list[_Committed]:
+        """Carry out `plan_commit`: write its rows in one transaction, and start a sync if any is withheld."""
         self._syncer.raise_if_failed()
         now_ms = self._clock.wall_ms()
         acknowledged = self._load_acknowledged(key for commands in calls for key, _ in commands)
-        rows, withheld, decisions = dict[Key, LedgerRow](), set[Key](), list[list[Decision]]()
-        for commands in calls:
-            decisions.append([])
-            for key, command in commands:
-                before = rows.get(key) or self._unsynced.get(key) or self._unanswered.get(key) or acknowledged.get(key)
-                after, decision = step(before, command, now_ms=now_ms)
-                decisions[-1].append(decision)
-                if after is not None and after != before:
-                    rows[key] = after
-                if key in self._unsynced or (key in rows and must_sync(after, command)):
-                    withheld.add(key)
+        rows, withheld, results = plan_commit(
+            calls, lambda key: self._unanswered.get(key) or acknowledged.get(key), self._unsynced, now_ms=now_ms
+        )
         if rows or self._must_store_metadata:
             self._write(rows, None if self.lineage == self._stored_lineage else self.lineage)
         commit = self._syncer.written
@@ -381,33 +319,32 @@ class Ledger:
             self._unsynced.update(unsynced)
             self._syncer.after_sync(partial(self._publish, unsynced))
             self._syncer.start_sync()
-        commits = (commit if any(key in withheld for key, _ in commands) else 0 for commands in calls)
-        return list(zip(decisions, commits, strict=True))
+        return [(decisions, commit if awaits_sync else 0) for decisions, awaits_sync in results]
 
     def _load_acknowledged(self, keys: Iterable[Key]) -> dict[Key, LedgerRow]:
         """Read, in one query, the stored rows of those `keys` that are not cached."""
         uncached = [key for key in keys if key not in self._unanswered]
-        found = self._select_rows(_SELECT_BY_KEYS, (msgspec.json.encode(uncached).decode(),)) if uncached else ()
-        compacted = self._compact_rows_of(run_id for run_id, _ in uncached)
+        found = self._db.select_rows(_SELECT_BY_KEYS, (msgspec.json.encode(uncached).decode(),)) if uncached else ()
+        compacted = self.retention.compact_rows_of(run_id for run_id, _ in uncached)
         return {(row.binding.run_id, row.binding.attempt): row for row in (*compacted, *found)}
 
     def _write(self, rows: Mapping[Key, LedgerRow], lineage: Lineage | None = None) -> None:
         """Commit rows, `witnessed` and an optional lineage together."""
-        with self._transaction():
+        with self._db.transaction() as db:
             if lineage is not None:
                 metadata = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]
-                self._db.executemany("UPDATE ledger SET value = ? WHERE name = ?", metadata)
+                db.executemany("UPDATE ledger SET value = ? WHERE name = ?", metadata)
             if lineage is not None or self.witnessed != self._stored_witnessed:
-                write_witnessed(self._db, (lineage or self.lineage).generation, self.witnessed)
-                update_metadata_checksum(self._db)
+                write_witnessed(db, (lineage or self.lineage).generation, self.witnessed)
+                update_metadata_checksum(db)
             if compacted := [compact.encode(row) for row in rows.values() if row.is_compact]:
-                self._db.executemany(_PUT_COMPACT, compacted)
+                db.executemany(compact.PUT, compacted)
             stored = [encode_row(*key, row) for key, row in rows.items() if not row.is_compact]
             was_open = rows.keys() <= self._unanswered.keys() and self._unsynced.keys().isdisjoint(rows)
             stay_open = was_open and all(row.answered_ms is None for row in rows.values())
             updates = ((state, body, checksum, *key) for *key, state, _, body, checksum in stored)
-            if not stay_open or self._db.executemany(_UPDATE_OPEN, updates).rowcount != len(stored):
-                self._db.executemany(_UPSERT, stored)
+            if not stay_open or db.executemany(_UPDATE_OPEN, updates).rowcount != len(stored):
+                db.executemany(_UPSERT, stored)
         self._stored_witnessed, self._stored_lineage, self._must_store_metadata = self.witnessed, self.lineage, False
 
     def _publish(self, rows: Mapping[Key, LedgerRow]) -> None:
@@ -424,35 +361,3 @@ class Ledger:
                 self._unanswered[key] = row
             else:
                 self._unanswered.pop(key, None)
-
-    def _compact_rows_of(self, run_ids: Iterable[str]) -> list[LedgerRow]:
-        runs = [(compact.run_key(run_id),) for run_id in set(run_ids)] if self.has_compact_rows else ()
-        query = "SELECT * FROM compact WHERE run = ?"
-        return [row for run in runs for row in self._select_rows(query, run, compact.decode_valid_rows)]
-
-    def _select_rows(
-        self, query: str, values: tuple[object, ...], decode: Callable[[Any], list[LedgerRow]] = decode_valid_rows
-    ) -> list[LedgerRow]:
-        """Run a query, logging and skipping corrupt rows; raise LedgerBroken if reading or decoding fails."""
-        try:
-            return decode(self._db.execute(query, values))
-        except (sqlite3.Error, msgspec.MsgspecError) as fault:
-            mark_if_corrupt(self._data_dir, fault)
-            raise LedgerBroken(f"the ledger cannot be read: {fault}") from fault
-
-    @contextmanager
-    def _transaction(self) -> Iterator[None]:
-        """Begin and commit a write transaction; an SQLite error raises `LedgerBroken`. Never rolls back."""
-        self._syncer.raise_if_failed()
-        with self._reporting_failure():
-            self._db.execute("BEGIN IMMEDIATE")
-            yield
-            self._db.execute("COMMIT")
-        self._syncer.record_commit()
-
-    @contextmanager
-    def _reporting_failure(self) -> Iterator[None]:
-        try:
-            yield
-        except sqlite3.Error as fault:
-            raise write_failure(self._data_dir, fault) from fault

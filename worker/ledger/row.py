@@ -17,6 +17,9 @@ from fencepost.worker.protocol import Binding, Claim
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 from fencepost.worker.protocol.slots import KindName
 
+Key = tuple[str, int]
+"""A run ID and an attempt number."""
+
 MAX_EVIDENCE: Final = 1024
 _ENDS_WITH_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if not row.runs_elsewhere)
 EVICTED: Final = (

@@ -153,9 +153,9 @@ class WorkerProcess:
         )
         self.ledger._syncer._max_wal_bytes = random.choice(WAL_BYTES)
         world.checker.stored[self.ledger.id].append(self.ledger.subscribe())
-        self._db = self.ledger._db
+        self._db = self.ledger._db.connection
         self.disk.attach(self._db)
-        self.ledger._db = LedgerFile(self._db, self.fuse)
+        self.ledger._db.connection = LedgerFile(self._db, self.fuse)
 
     def check_reservations(self, requests: Iterable[dict[str, Any]]) -> None:
         """Check that this incarnation requests its permits only for durable reservations."""
@@ -216,7 +216,7 @@ class WorkerProcess:
 
     def close(self, surviving_files: dict[str, bytes]) -> None:
         """Close the ledger, bypassing crash injection, and replace its files with those that a power loss has left."""
-        self.ledger._db = self._db
+        self.ledger._db.connection = self._db
         self.ledger.close()
         for name, content in surviving_files.items():
             (self.folder / name).write_bytes(content)

@@ -111,7 +111,7 @@ class Place:
             self.loop.run_until_complete(self.ledger.step(run_id, 1, Acknowledge(answer)))
 
     def rows(self) -> list[str]:
-        found = self.ledger._db.execute("SELECT run_id FROM attempt ORDER BY run_id").fetchall()
+        found = self.ledger._db.connection.execute("SELECT run_id FROM attempt ORDER BY run_id").fetchall()
         return [run_id for (run_id,) in found]
 
 

@@ -39,7 +39,7 @@ def settle(loop, ledger, runs, evidence=lambda _: ""):
 
 def compact_all(loop, world):
     with closing(world.open()) as ledger:
-        assert loop.run_until_complete(ledger.compact_oldest(keep=0, limit=10_000))
+        assert loop.run_until_complete(ledger.retention.compact_oldest(keep=0, limit=10_000))
 
 
 def run_ids(count):
@@ -106,7 +106,7 @@ def test_no_text_of_a_deleted_row_remains_in_free_pages_or_the_wal(loop, world):
         for at in range(0, len(runs), 50):
             settle(loop, ledger, runs[at : at + 50], lambda run_id: "private " * 9 if run_id in pruned else "kept")
         for at in range(0, 1_500, 250):
-            loop.run_until_complete(ledger.delete_rows([(run_id, 1) for run_id in runs[at : at + 250]]))
+            loop.run_until_complete(ledger.retention.delete_rows([(run_id, 1) for run_id in runs[at : at + 250]]))
         stored = b"".join(path.read_bytes() for path in world.data_dir.iterdir())
     assert (stored.count(b"private"), stored.count(b"kept") >= 500) == (0, True)
 

@@ -67,9 +67,9 @@ async def test_only_its_owner_can_read_the_files(folder: Path) -> None:
 
 def test_sqlite_neither_syncs_nor_checkpoints_in_a_commit(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
-    (level,) = ledger._db.execute("PRAGMA synchronous").fetchone()
-    (mode,) = ledger._db.execute("PRAGMA journal_mode").fetchone()
-    (pages,) = ledger._db.execute("PRAGMA wal_autocheckpoint").fetchone()
+    (level,) = ledger._db.connection.execute("PRAGMA synchronous").fetchone()
+    (mode,) = ledger._db.connection.execute("PRAGMA journal_mode").fetchone()
+    (pages,) = ledger._db.connection.execute("PRAGMA wal_autocheckpoint").fetchone()
     assert (level, mode, pages) == (1, "wal", 0)
     ledger.close()
 
@@ -103,7 +103,9 @@ async def test_a_fence_or_a_stop_before_consumption_leaves_no_capability(folder:
 async def test_a_failed_write_breaks_the_ledger_and_gives_no_capability(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
-    ledger._db.execute("CREATE TEMP TRIGGER full BEFORE UPDATE ON main.attempt BEGIN SELECT RAISE(FAIL, 'full'); END")
+    ledger._db.connection.execute(
+        "CREATE TEMP TRIGGER full BEFORE UPDATE ON main.attempt BEGIN SELECT RAISE(FAIL, 'full'); END"
+    )
     with pytest.raises(LedgerBroken, match="full"):
         await ledger.consume("r1", 1, CONSUME, asked_mono_s=0)
     ledger.close()
@@ -127,7 +129,9 @@ def bindings(count: int) -> list[Binding]:
 async def test_concurrent_steps_share_one_commit_and_wait_for_it(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     commits: list[str] = []
-    ledger._db.set_trace_callback(lambda statement: commits.append(statement) if statement == "COMMIT" else None)
+    ledger._db.connection.set_trace_callback(
+        lambda statement: commits.append(statement) if statement == "COMMIT" else None
+    )
 
     async def launch(binding: Binding) -> None:
         await ledger.step(binding.run_id, 1, Reserve(binding, "x1"))
@@ -157,7 +161,7 @@ async def test_several_attempts_share_a_page_of_the_file(folder: Path) -> None:
 async def test_a_failed_write_fails_all_waiters(folder: Path) -> None:
     ledger = open_ledger(folder / "w1")
     await ledger.steps([((binding.run_id, 1), Reserve(binding, "x1")) for binding in bindings(3)])
-    ledger._db.execute("PRAGMA query_only = ON")
+    ledger._db.connection.execute("PRAGMA query_only = ON")
     asked = (ledger.consume(binding.run_id, 1, CONSUME, asked_mono_s=0) for binding in bindings(3))
     found = await asyncio.gather(*asked, return_exceptions=True)
     assert [type(each) for each in found] == [LedgerBroken] * 3
@@ -217,9 +221,9 @@ async def test_only_old_acknowledged_rows_are_offered_and_deleted(folder: Path) 
     await ledger.step("r1", 1, Acknowledge("fenced"))
     clock.now_ms = 6_000
     await ledger.step("r1", 2, Acknowledge("fenced"))
-    assert [row.answered_ms for row in ledger.answered_rows(before_ms=6_000, limit=10)] == [5_000]
-    assert [row.answered_ms for row in ledger.answered_rows(before_ms=9_000, limit=1)] == [5_000]
-    await ledger.delete_rows([("r1", 1), ("r1", 3), ("r1", 9)])
+    assert [row.answered_ms for row in ledger.retention.answered_rows(before_ms=6_000, limit=10)] == [5_000]
+    assert [row.answered_ms for row in ledger.retention.answered_rows(before_ms=9_000, limit=1)] == [5_000]
+    await ledger.retention.delete_rows([("r1", 1), ("r1", 3), ("r1", 9)])
     assert [ledger.row("r1", n) is not None for n in (1, 2, 3)] == [False, True, True], "the third has still to report"
     assert [row.binding.run_id for row in ledger.unanswered()] == ["r1"]
     ledger.close()
@@ -296,7 +300,7 @@ async def test_a_ledger_with_a_row_that_cannot_be_read_is_refused_unchanged(
 ) -> None:
     ledger = open_ledger(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
-    ledger._db.execute(f"UPDATE attempt SET {change}, sum = NULL")
+    ledger._db.connection.execute(f"UPDATE attempt SET {change}, sum = NULL")
     ledger.close()
     before = contents(folder / "w1")
     with pytest.raises(Unfit, match=why):

@@ -166,7 +166,7 @@ async def test_a_failed_sync_gives_no_capability(ledger, disk):
 async def test_a_restore_learned_during_a_checkpoint_precedes_a_queued_consumption(ledger, disk, folder):
     reserve(ledger, "r1")
     await disk.finish()
-    deleting = asyncio.ensure_future(ledger.delete_rows([]))
+    deleting = asyncio.ensure_future(ledger.retention.delete_rows([]))
     consuming = asyncio.ensure_future(ledger.consume("r1", 1, CONSUME, asked_mono_s=0))
     await settle()
     newer = Lineage(BINDING.cluster_id, BINDING.generation + 1)
