@@ -58,10 +58,11 @@ TAKES_EFFECT_AFTER = {
     "backfill": ("running", "clock accept"),
     "backfill --force": ("succeeded", "restore an old backup"),
     "cancel": ("running",),
+    "cancel --schedule": ("running",),
     "rerun": ("failed",),
     "rerun all": ("failed",),
     "rerun --succeeded": ("succeeded",),
-    "rerun --force": ("failed", "restore"),
+    "rerun --force": ("failed", "restore", REPORT),
     "rerun all --state Quiesced": ("attested, but complete",),
     **dict.fromkeys(("attest", "attest --host", "attest --worker"), ("unknown, but complete",)),
 }
@@ -69,6 +70,7 @@ CHANGES_NOTHING = {"submit again"}
 
 VERSION_4_DEFECTS = {
     ("unknown after a crash", "rename"): "rule 2: launched despite an Unknown hold",
+    ("running", "rename", "trigger"): "rule 2: launched despite the overlap policy",
     ("running and paused", "prune", "roll back"): "rule 2: a pause was changed",
     ("attested, but complete", "rerun", "freeze"): "rule 1: repeated a reported success without its override",
     ("failed, clock behind", "clock rewind", "rerun all"): "rule 3: a run holds its slot until a rewound time",
@@ -77,9 +79,9 @@ VERSION_4_DEFECTS = {
 }
 
 SAMPLE = [
+    *VERSION_4_DEFECTS,
     ("unknown after a crash", "rename", "trigger"),
     ("running and paused", "rename and edit", "roll back"),
-    ("running and paused", "prune", "roll back"),
     ("succeeded", "rename", "backfill"),
     ("succeeded", "deploy others", "apply"),
     ("succeeded", "put_schedule", "prune"),
@@ -89,6 +91,12 @@ SAMPLE = [
     ("succeeded", "rerun --succeeded", REPORT, "rerun"),
     ("unknown, but complete", "cancel", REPORT, "rerun"),
     ("awaiting a retry", "pause --hold", "restore"),
+    ("restored while running", "attest", "rerun"),
+    ("restored without its rerun", "rename", "rerun all"),
+    ("failed, rewound", "rerun all", "cancel --schedule"),
+    ("scheduled, rewound", "cancel all"),
+    ("stranded", "rename and edit"),
+    ("skipped", "rerun", "backfill"),
 ]
 
 

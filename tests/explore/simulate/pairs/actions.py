@@ -5,6 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
+import fencepost
 from tests.explore.simulate.operations.scenario import STATEMENT
 from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.pairs import interfaces
@@ -23,6 +24,10 @@ JOB = "order-1"
 POSTPONE_S = 100
 _STATEMENT = [word for option, text in STATEMENT.items() for word in (f"--{option}", text)]
 _OVERRIDES = {"succeeded": {SUCCEEDED, RESTORED}, "force": {RESTORED}}
+
+
+def _full_name(entry):
+    return f"{entry['namespace']}/{entry['name']}"
 
 
 class Operator:
@@ -69,9 +74,23 @@ class Operator:
     async def _apply(self, command, declarations, other_tables):
         if not self.uses_python:
             tables = other_tables | {"schedule": [file_table(*each) for each in declarations.items()]}
-            return await self._command(command, "-f", self.project.write_file(tables))
+            return await self._preview_and_apply(command, "-f", self.project.write_file(tables))
         with interfaces.declared(declarations):
-            return await self._command(command, "--tasks", interfaces.MODULE)
+            return await self._preview_and_apply(command, "--tasks", interfaces.MODULE)
+
+    async def _preview_and_apply(self, command, *words):
+        """Apply and, if that prunes, require its dry run to show the same refusal, or renames and deletions."""
+        if "--prune" not in command:
+            return await self._command(command, *words)
+        preview = (await self._command(command, *words, "--dry-run")).value
+        outcome = await self._command(command, *words)
+        shown = preview and (set(preview.get("renames", ())), set(preview.get("deletes", ())))
+        made = outcome.value and (
+            {_full_name(each) for each in outcome.value["schedules"] if "renamed_from" in each},
+            set(map(_full_name, outcome.value.get("deleted", ()))),
+        )
+        self._oracle.require(shown == made, f"rule 3: the dry run differs from the apply: {shown}, not {made}")
+        return outcome
 
     async def _deploy(self, release, command="apply --prune --yes"):
         """Deploy a release. A new name states the old one unless nothing else changes, or the cluster had it before."""
@@ -165,6 +184,16 @@ class Operator:
             self._oracle.requested("submit", work)
             self._oracle.due_s[work] = sent_s + (delay_s or 0)
 
+    async def submit_many(self):
+        """Submit the first job again, in one batch with a new one."""
+        self._jobs += 1
+        settings = {each: self.project.settings(f"job:{each}") for each in (JOB, f"order-{self._jobs}")}
+        jobs = {job_id: fencepost.NewJob(each.pop("task"), args=each.pop("args")) for job_id, each in settings.items()}
+        outcome = await self._call("submit_many", jobs, namespace=NAMESPACE, **settings[JOB])
+        for job_id, job in outcome.value.items() if outcome.succeeded else ():
+            if job.created:
+                self._oracle.requested("submit_many", f"job:{job_id}")
+
     async def reschedule(self):
         job, sent_s = f"{NAMESPACE}/{JOB}", self._cluster.clock.mono_s()
         if self.uses_python:
@@ -209,6 +238,12 @@ class Operator:
         states = ("Scheduled", "Pending") if pending else ("Scheduled", "Pending", "Active")
         succeeded, changed = await self._bulk("cancel", "--pending" * pending, {"state": states} if pending else {})
         self._oracle.cancelled(changed | set(map(work_of, self.listing.in_state(*states) if succeeded else ())))
+
+    async def cancel_schedule(self):
+        """Cancel the schedule's runs, including those from before a rename."""
+        succeeded, changed = await self._bulk("cancel", f"--schedule {self._schedule}", {"schedule": self._schedule})
+        matches = map(work_of, self.listing.in_state("Pending", "Active") if succeeded else ())
+        self._oracle.cancelled(changed | {each for each in matches if each.startswith(SCHEDULE)})
 
     async def rerun_all(self, state=None):
         since = datetime.fromtimestamp(self._cluster.now_s(), UTC) - timedelta(days=30)
@@ -292,10 +327,12 @@ ACTIONS = {
     "backfill --force": lambda operator: operator.backfill("--force"),
     "submit": Operator.submit,
     "submit again": partial(Operator.submit, job_id=JOB),
+    "submit_many": Operator.submit_many,
     "reschedule": Operator.reschedule,
     "cancel": Operator.cancel,
     "cancel all": Operator.cancel_all,
     "cancel all --pending": partial(Operator.cancel_all, pending=True),
+    "cancel --schedule": Operator.cancel_schedule,
     "rerun": Operator.rerun,
     "rerun --succeeded": partial(Operator.rerun, succeeded=True),
     "rerun --force": partial(Operator.rerun, force=True),

@@ -36,6 +36,7 @@ class Launch:
 
     Attributes:
         is_listed: a poll of its worker, which is still connected, has shown it to the current owner.
+        holds_slot: no attestation or restore has let the schedule's next run start beside it.
         waived: the overrides under which it has been repeated.
     """
 
@@ -45,6 +46,7 @@ class Launch:
     due_s: float
     reported: str = UNKNOWN
     is_listed: bool = False
+    holds_slot: bool = True
     waived: set = field(default_factory=set)
 
     @property
@@ -167,6 +169,8 @@ class Oracle:
 
     def attested(self, run_id):
         self.holds.pop(run_id, None)
+        for launch in self._launches:
+            launch.holds_slot &= launch.execution.run_id != run_id
 
     def clock_jumped(self):
         """Jobs may now be due, and the catch-up window of other work may have closed."""
@@ -185,6 +189,7 @@ class Oracle:
         self._launches = [each for each in self._launches if each in reported or each.due_s <= now_s]
         for launch in self._launches:
             launch.reported = reported.get(launch, UNKNOWN)
+            launch.holds_slot &= launch.work in unfinished
             if launch.work not in unfinished and launch.reported != SUCCEEDED:
                 launch.reported = RESTORED
 
@@ -227,6 +232,9 @@ class Oracle:
         self.require(not (intent.pause == "held" or (intent.pause and is_new)), f"rule 2: a pause was lost: {work}")
         self.require(intent.is_defined or not is_new, f"rule 3: a removed schedule ran: {work}")
         self.require(not self._held(), f"rule 2: launched despite an Unknown hold: {work}, held by {self._held()}")
+        running = [each.work for each in self._launches if each.holds_slot and each.execution.end is None]
+        beside = [each for each in running if each.startswith(SCHEDULE)]
+        self.require(not beside, f"rule 2: launched despite the overlap policy: {work}, beside {beside}")
 
     def inspect(self, listing):
         """Check a `Listing` that was taken between two commands."""

@@ -14,12 +14,15 @@ _LAUNCH = (*_START, *_WAIT)
 _FINISH = (*_LAUNCH, ("wait", 21))
 _LOSE = (*_LAUNCH, ("cut_off", "w1"), ("wait", 40))
 _CANCEL = (*_LAUNCH, ("operator", "cancel"))
+_BACK_UP, _RESTORE = (("backup", "recent"),), (("operator", "restore"), (REPORT,))
 _BEHIND = (("correct_clock",),)
 _REWIND = (*_BEHIND, ("operator", "clock rewind"))
 
 _BASIC = {
     "scheduled": ({"delay_s": 45}, _START),
     "pending": ({}, _WAIT),
+    "stranded": ({"task": "removed"}, _LAUNCH),
+    "skipped": ({}, (*_WAIT, ("operator", "clock accept"), *_START)),
     "cancelled before its launch": ({}, (*_WAIT, ("operator", "cancel"), *_START)),
     "running": ({"script": ["overruns"]}, _LAUNCH),
     "running, with a dependant": ({"script": ["finishes"], "has_dependant": True}, _LAUNCH),
@@ -37,16 +40,17 @@ _BASIC = {
     "unknown after a crash": ({"script": ["overruns"]}, (*_LAUNCH, ("kill", "w1"), ("wait", 35))),
     "attested, but complete": ({"script": ["finishes"]}, (*_LOSE, ("operator", "attest"))),
     "attested, but running": ({"script": ["overruns"]}, (*_LOSE, ("operator", "attest"))),
-    "restored while running": (
-        {"script": ["overruns"]},
-        (*_WAIT, ("backup", "recent"), *_START, ("operator", "restore")),
+    "restored while running": ({"script": ["overruns"]}, (*_WAIT, *_BACK_UP, *_START, *_RESTORE)),
+    "restored without its rerun": (
+        {"script": ["fails late"]},
+        (*_FINISH, *_BACK_UP, ("operator", "rerun"), *_WAIT, *_RESTORE),
     ),
 }
 
 
 def _steps(name, *, before=(), after=()):
     settings, steps = _BASIC[name]
-    return (*before, ("set_up", settings), *steps, *after, ("backup", "recent"))
+    return (*before, ("set_up", settings), *steps, *after, *_BACK_UP)
 
 
 def _under_wrong_clock(name, after):

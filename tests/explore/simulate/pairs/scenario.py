@@ -48,11 +48,12 @@ class PairScenario(Deployment):
             self.application = Shop(self.cluster.now_s, self)
             self.interfaces = Interfaces(self.cluster, self.life.context, self.note)
             self._backups, self._is_clock_wrong, self._tried, self._has_changed = {}, False, 0, False
+            self._workers_due_s = 0
             await self.cluster.start()
             for action in self.plan.actions:
                 self.note(f"action {action.kind} {action.args}")
                 await getattr(self, f"do_{action.kind}")(*action.args)
-            awaits_report = bool(self.cluster.cut_off or self._running() or not self.hosts)
+            awaits_report = bool(self.cluster.cut_off or self._running() or not self.hosts or self._restore_wait_s())
             self.last_step = LastStep(self._tried, self._has_changed, awaits_report)
             await self._finish()
             self.cluster.stop()
@@ -128,9 +129,13 @@ class PairScenario(Deployment):
         self.oracle.contact_lost(worker)
 
     async def do_report(self):
-        """Deliver the late report: start or reconnect the worker or, if it is in contact, let its work finish."""
-        if self.cluster.cut_off or "w1" not in self.hosts:
+        """Deliver the late report: start or reconnect the worker or, if it is in contact, let its work finish.
+
+        After a restore, it only waits until the owner accepts attestations and reruns.
+        """
+        if self.cluster.cut_off or "w1" not in self.hosts or self._restore_wait_s():
             await self._reconnect()
+            await asyncio.sleep(self._restore_wait_s())
         else:
             await self._wait_until(lambda: not self._running(), PERIOD_S)
         await asyncio.sleep(SETTLE_S)
@@ -159,7 +164,12 @@ class PairScenario(Deployment):
         self.cluster.restore(image)
         self.oracle.restored(snapshot)
         await self.cluster.start()
+        self._workers_due_s = self.cluster.clock.mono_s() + self.timing.contact_s + 1
         await asyncio.sleep(1)
+
+    def _restore_wait_s(self):
+        """Return how much longer the owner of a restored cluster waits for workers to poll."""
+        return max(self._workers_due_s - self.cluster.clock.mono_s(), 0)
 
     # Clocks.
 
