@@ -12,14 +12,19 @@ from fencepost.cluster.http.access import VOTERS, Access, NamespaceScope
 from fencepost.cluster.http.auth import INVITED
 
 VIEWER: Final = "viewer"
-ROLES: Final = ("operator", "recovery", VIEWER, "worker", "cluster", INVITED)
+INSPECTOR: Final = "inspector"
+"""A viewer that may also read job output."""
+READ_ONLY_ROLES: Final = frozenset({VIEWER, INSPECTOR})
+BROWSER_ROLES: Final = READ_ONLY_ROLES | {"operator"}
+"""The roles whose invitations the console redeems, and whose tokens a single sign-on proxy may supply."""
+ROLES: Final = ("operator", "recovery", INSPECTOR, VIEWER, "worker", "cluster", INVITED)
 GRANTABLE_ROLES: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
-    {"operator": ("operator", VIEWER, "worker"), "recovery": ("recovery",)}
+    {"operator": ("operator", INSPECTOR, VIEWER, "worker"), "recovery": ("recovery",)}
 )
 """The roles that each role may grant and revoke. Only recovery staff can grant the right to attest."""
 JOIN: Final = "/v1/join"
 
-_READERS: Final = frozenset({"operator", "recovery", VIEWER})
+_READERS: Final = READ_ONLY_ROLES | {"operator", "recovery"}
 _OPERATOR: Final = frozenset({"operator"})
 _RECOVERY: Final = frozenset({"recovery"})
 
@@ -128,7 +133,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/attest"): Access(_RECOVERY, NamespaceScope.OWN),
         ("POST", "/v1/attest/host"): Access(_RECOVERY, NamespaceScope.CLUSTER_WIDE),
         ("POST", "/v1/attest/incarnation"): Access(_RECOVERY, NamespaceScope.CLUSTER_WIDE),
-        ("GET", "/v1/credentials"): Access(_READERS - {VIEWER}, NamespaceScope.CLUSTER_WIDE, stdin=True),
+        ("GET", "/v1/credentials"): Access(_READERS - READ_ONLY_ROLES, NamespaceScope.CLUSTER_WIDE, stdin=True),
         ("POST", "/v1/credentials/add"): _MANAGE_CREDENTIALS,
         ("POST", "/v1/credentials/rotate"): _MANAGE_CREDENTIALS,
         ("POST", "/v1/credentials/revoke"): _MANAGE_CREDENTIALS,

@@ -305,7 +305,7 @@ OPERATIONS: Final = {
     ("POST", "/v1/credentials/add"): _change(
         "add_credential",
         "Create a credential and its invitation",
-        description="Operators can add operators, viewers and workers. Only recovery staff can add recovery staff.",
+        description="Operators can add operators, inspectors, viewers and workers. Only recovery staff can add recovery staff.",
         refusals="409 422",
     ),
     ("POST", "/v1/credentials/rotate"): _change(

@@ -21,6 +21,8 @@ paths:
       summary: Check liveness
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -59,6 +61,8 @@ paths:
       summary: Check readiness
       description: Returns 200 if ready, otherwise 503 with the reason.
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -110,6 +114,8 @@ paths:
       description: See `fencepost docs reference/metrics-and-health-checks`.
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -159,6 +165,8 @@ paths:
       description: Never forwarded to the owner.
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -196,6 +204,8 @@ paths:
       operationId: workers
       summary: List workers
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -237,6 +247,8 @@ paths:
       operationId: list_schedules
       summary: List schedules by namespace and name
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -334,6 +346,8 @@ paths:
       summary: Count all, disabled and unhealthy schedules
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -427,6 +441,8 @@ paths:
       summary: List endpoints by namespace and name
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -488,6 +504,8 @@ paths:
       operationId: list_rules
       summary: List notification rules by namespace and name
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -551,6 +569,8 @@ paths:
       summary: List undelivered webhooks, newest first
       description: With `state`, lists the deliveries in that state instead.
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -640,6 +660,8 @@ paths:
       summary: List runs and skipped occurrences, newest first
       description: With `worker`, a page shorter than `limit` is not necessarily the last.
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -787,6 +809,8 @@ paths:
       description: Returns 409 if an abbreviated ID or a name is ambiguous.
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -836,6 +860,8 @@ paths:
         was deleted, and 409 if nothing was launched. Continue from `next` while `may_grow` is true or `data` is
         not empty.
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -919,6 +945,8 @@ paths:
       summary: List audit log events, newest first
       description: A page shorter than `limit` is not necessarily the last.
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -1005,6 +1033,8 @@ paths:
       summary: List attempts that are not confirmed stopped, by worker and incarnation
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -1084,6 +1114,8 @@ paths:
       summary: Count occurrences by state and time bucket, oldest first
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -1154,6 +1186,8 @@ paths:
       operationId: next_instants
       summary: List a schedule's next occurrences
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -1243,6 +1277,8 @@ paths:
       description: Returns 503 while the cluster has no owner.
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -1305,6 +1341,8 @@ paths:
       summary: Explain the outcome of each occurrence in a time range
       description: Returns 422 if the range has more than 1000 occurrences.
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -1911,6 +1949,8 @@ paths:
       description: With a filter, a page shorter than `limit` is not necessarily the last.
       security:
       - bearer:
+        - inspector
+      - bearer:
         - operator
       - bearer:
         - recovery
@@ -2096,6 +2136,8 @@ paths:
       operationId: get_job
       summary: Get a one-off job
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -2441,6 +2483,8 @@ paths:
       summary: Select the runs and Scheduled jobs to rerun or cancel
       description: This is also the dry run. A run whose state changes between pages may appear twice.
       security:
+      - bearer:
+        - inspector
       - bearer:
         - operator
       - bearer:
@@ -3439,8 +3483,8 @@ paths:
     post:
       operationId: add_credential
       summary: Create a credential and its invitation
-      description: Operators can add operators, viewers and workers. Only recovery staff can add recovery staff.
-        Requires a credential for all namespaces; otherwise returns 403.
+      description: Operators can add operators, inspectors, viewers and workers. Only recovery staff can add recovery
+        staff. Requires a credential for all namespaces; otherwise returns 403.
       security:
       - bearer:
         - operator

@@ -101,7 +101,7 @@ def untrusted_config_error(file: Path, option: Path) -> InputError:
 def _suggest_config() -> str | None:
     """Return the first readable client configuration in the usual locations, as a shell-quoted path, or None."""
     folders = (Path(FOLDER), Path(), Path("~/fencepost").expanduser(), ETC[0])
-    files = (folder / f"{role}.toml" for folder in folders for role in ("operator", "viewer", "recovery"))
+    files = (folder / f"{role}.toml" for folder in folders for role in ("operator", "viewer", "recovery", "inspector"))
     return next((shlex.quote(str(file)) for file in files if os.access(file, os.R_OK)), None)
 
 

@@ -44,9 +44,10 @@ from fencepost.models.voter_invitations import LIST_VOTER_INVITATIONS
 from fencepost.models.wording import abbreviate
 from fencepost.provisioning import join
 from fencepost.provisioning.atomic_files import require_unused_path
+from fencepost.runner.authorization import BROWSER_ROLES
 from fencepost.runner.ids import NAME
 
-USER_ROLES: Final = ("operator", "recovery", "viewer")
+USER_ROLES: Final = ("operator", "recovery", "inspector", "viewer")
 """Roles that `credential add` grants; workers use `worker add`."""
 _NO_ROTATION_NEEDED: Final = "Replacing a lost instance needs no new token"
 
@@ -61,10 +62,15 @@ def register(commands: Commands) -> None:
     )
     credential = add_command(commands, "credential", "Add, rotate or revoke credentials cluster-wide.")
     actions = credential.add_subparsers(dest="action", required=True, metavar="ACTION")
-    description = "Invite a person or program. Redeem the invitation with `fencepost join` on a voter's host."
+    description = "Invite a person or program. Redeem the invitation in the console, or with `fencepost join`."
     new = add_change(actions, "add", description, add_credential)
     new.add_argument("name", metavar="NAME", type=text_argument, help="credential name")
-    new.add_argument("--role", required=True, choices=USER_ROLES, help="role to grant")
+    new.add_argument(
+        "--role",
+        required=True,
+        choices=USER_ROLES,
+        help="role to grant; an inspector is a viewer that may read job output",
+    )
     new.add_argument(
         "--namespaces",
         metavar="NS,...",
@@ -212,6 +218,7 @@ def _invite(
         shell.warn(_describe_worker_scope(invited))
     host = "the new host" if invited.role == "worker" else "a voter's host"
     other = "" if invited.role == "recovery" else ", or with `fencepost join --print-secret`"
+    other += ", or paste it into the console's sign-in page" if invited.role in BROWSER_ROLES else ""
     shell.warn(
         f"redeem the invitation with `fencepost join DIR` on {host}{other}; it works once, until {invited.until}"
     )

@@ -18,6 +18,8 @@ from fencepost.tls.certificate_files import CertificateFiles
 Colour = Literal["violet", "magenta", "teal", "brown", "slate"]
 """Accent colours: distinct from the run state colours, and dark enough for white text."""
 _PATH: Final = re.compile(r"(/[A-Za-z0-9._~-]+)*/?")
+_TOKEN_HEADER: Final = re.compile(r"[Xx]-[A-Za-z0-9-]{1,64}")
+"""Excludes Authorization: `/v1` and `/link` rely on a browser's requests never having it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,6 +33,7 @@ class ConsoleConfig:
         encrypted: a proxy terminates TLS.
         tls: set if the console terminates TLS itself.
         api: forward `/v1` requests to the voters.
+        token_header: the header in which a single sign-on proxy supplies each user's token.
     """
 
     management_urls: tuple[str, ...]
@@ -42,6 +45,7 @@ class ConsoleConfig:
     encrypted: bool
     tls: CertificateFiles | None
     api: bool = False
+    token_header: str | None = None
 
 
 class _TlsForm(Struct, forbid_unknown_fields=True):
@@ -58,6 +62,7 @@ class _ConsoleForm(Struct, forbid_unknown_fields=True):
     url: str | None = None
     tls: _TlsForm | None = None
     api: bool = False
+    token_header: str | None = None
 
 
 def load_console(path: Path) -> ConsoleConfig:
@@ -83,6 +88,12 @@ def load_console(path: Path) -> ConsoleConfig:
             "credentials would cross the network in clear text: add tls = { certificate = …, key = … },"
             ' or listen on 127.0.0.1 behind a reverse proxy and set its URL: url = "https://…"',
         )
+    if form.token_header is not None and not _TOKEN_HEADER.fullmatch(form.token_header):
+        raise file.error_at(
+            ("token_header",),
+            f'token_header = {quoted(form.token_header)} is invalid; use a header of its own that begins with "X-",'
+            ' such as "X-Fencepost-Token"',
+        )
     public = None if form.url is None else _public_host(file, form.url)
     return ConsoleConfig(
         management_urls=parse_urls(file, ("management_urls",), form.management_urls),
@@ -94,6 +105,7 @@ def load_console(path: Path) -> ConsoleConfig:
         encrypted=public is not None,
         tls=None if form.tls is None else _load_certificate(file, form.tls),
         api=form.api,
+        token_header=form.token_header,
     )
 
 

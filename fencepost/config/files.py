@@ -187,7 +187,7 @@ class _CredentialsForm(Struct, forbid_unknown_fields=True):
 
 class _PrincipalForm(Struct, forbid_unknown_fields=True):
     name: str
-    role: Literal["operator", "recovery", "viewer", "worker"]
+    role: Literal["operator", "recovery", "inspector", "viewer", "worker"]
     file: str
     namespaces: list[str] | None = None
     pools: list[str] | None = None

@@ -58,7 +58,7 @@ async def _serve(config: ConsoleConfig) -> None:
             stores = Sessions(clock.mono_s, secrets.token_hex), SignInLinks(clock.mono_s, secrets.token_hex)
             site = Site(
                 config=config,
-                auth=Authenticator(voters, *stores, clock.wall_ms, f"fencepost-{port}", encrypted),
+                auth=Authenticator(voters, *stores, clock.wall_ms, f"fencepost-{port}", encrypted, config.token_header),
                 renderer=Renderer({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
                 wall_ms=clock.wall_ms,
                 new_key=lambda: uuid7(clock.wall_ms(), randomness),

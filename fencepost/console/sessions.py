@@ -24,6 +24,7 @@ class Session:
         zone: display time zone: `utc`, `mine` for the browser's, or `own` for each schedule's.
         browser_zone: the browser's IANA time zone.
         seen_s: monotonic time of the last request.
+        is_proxied: a single sign-on proxy supplies the token with each request, so there is no cookie.
     """
 
     account: Account
@@ -33,6 +34,7 @@ class Session:
     zone: str = ZONES[0]
     browser_zone: str = "UTC"
     seen_s: float = 0.0
+    is_proxied: bool = False
 
     def choose_zone(self, zone: str) -> None:
         """Set the display time zone to one of `ZONES`; other values are ignored."""
@@ -51,12 +53,12 @@ class Sessions:
     token_hex: Callable[[int], str]
     _by_digest: "OrderedDict[bytes, Session]" = field(default_factory=OrderedDict)
 
-    def create(self, session: Session) -> str:
+    def create(self, session: Session, cookie: str | None = None) -> str:
         """Store a session and return its cookie, evicting the least recently used beyond `MAX_SESSIONS`.
 
         Sessions with the same token share one account, and so its cache.
         """
-        cookie = self.token_hex(32)
+        cookie = cookie or self.token_hex(32)
         session.seen_s = self.mono_s()
         same = (each.account for each in self._by_digest.values() if each.account.token == session.account.token)
         session.account = next(same, session.account)

@@ -1,4 +1,4 @@
-"""Exchanges a token that the voters accept for a session cookie."""
+"""Authenticates a request by its session cookie, or by the token that a single sign-on proxy supplies."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -8,16 +8,17 @@ from aiohttp import web
 
 from fencepost.client import api
 from fencepost.client.aio import AsyncClient
-from fencepost.config.invitation import PREFIX, Invitation
+from fencepost.config.invitation import PREFIX
 from fencepost.console.account import VOTER_TIMEOUT_S, Account
 from fencepost.console.links import SignInLinks
 from fencepost.console.sessions import IDLE_S, Session, Sessions
 from fencepost.console.times import duration
-from fencepost.errors import InputError, Unauthenticated
+from fencepost.errors import Unauthenticated
+from fencepost.runner.authorization import BROWSER_ROLES
 
 MAX_TOKEN_CHARS: Final = 4_096
 MACHINE_CREDENTIAL: Final = "This is a worker or voter credential. Sign in with a user credential."
-MALFORMED: Final = "Invalid token. Paste the single line from your .token file."
+MALFORMED: Final = "Invalid token. Paste a whole invitation, the token that you saved or the line in your .token file."
 SESSION_EXPIRED: Final = (
     f"Your session expired: the console restarted, you were idle for {duration(IDLE_S)}, or your credential"
     " was revoked."
@@ -30,13 +31,11 @@ class SignInResult:
     """A Set-Cookie `header` or an `error`.
 
     Attributes:
-        invited: the credential's name, if an invitation was pasted.
         retryable: no voter could check the token.
     """
 
     header: str = ""
     error: str | None = None
-    invited: str | None = None
     retryable: bool = False
 
 
@@ -47,6 +46,7 @@ class Authenticator:
     Attributes:
         cookie_name: the cookie's name; unique per console, because browsers share cookies between ports.
         encrypted: the console is served over HTTPS, so the cookie is Secure.
+        token_header: the header in which a proxy supplies each user's token. It takes precedence over the cookie.
     """
 
     voters: AsyncClient
@@ -55,18 +55,31 @@ class Authenticator:
     wall_ms: Callable[[], int]
     cookie_name: str
     encrypted: bool
+    token_header: str | None = None
 
-    def session(self, request: web.Request) -> Session | None:
-        """Return the request's session and reset its idle timer; None if it is not signed in."""
-        return self.sessions.get(request.cookies.get(self.cookie_name, ""))
+    async def authenticate(self, request: web.Request) -> Session | SignInResult:
+        """Return the request's session and reset its idle timer, or else the error, which is empty on a first visit."""
+        key, token = self._session_key(request), self.proxy_token(request)
+        if (session := self.sessions.get(key)) is not None:
+            return session
+        if not token:
+            return SignInResult(error=SESSION_EXPIRED if key else "")
+        verified = await self.verify(token)
+        if isinstance(verified, Session):
+            if verified.role not in BROWSER_ROLES:
+                return SignInResult(error=f"A proxy cannot supply a {verified.role} credential.")
+            verified.is_proxied = True
+            self.sessions.create(verified, key)
+        return verified
+
+    def proxy_token(self, request: web.Request) -> str:
+        """Return the token that a proxy supplied, or "". A repeated header yields a malformed token."""
+        values = request.headers.getall(self.token_header, ()) if self.token_header else ()
+        return ", ".join(values).removeprefix("Bearer ").strip()
 
     def is_signed_in(self, request: web.Request) -> bool:
         """Return whether the request's session is still valid, without resetting its idle timer."""
-        return self.sessions.peek(request.cookies.get(self.cookie_name, "")) is not None
-
-    def expiry_message(self, request: web.Request) -> str:
-        """For a request without a session, return `SESSION_EXPIRED` if it still has a cookie, otherwise ""."""
-        return SESSION_EXPIRED if request.cookies.get(self.cookie_name) else ""
+        return self.sessions.peek(self._session_key(request)) is not None
 
     def account(self, token: str) -> Account | None:
         """Return a new `Account`, which calls the API with this token; None if it is malformed. Contacts no voter."""
@@ -88,10 +101,8 @@ class Authenticator:
 
         A credential that may not read the cluster status, such as a worker's, is rejected.
         """
-        if token.strip().startswith(PREFIX):
-            return _reject_invitation(token)
         account = self.account(token)
-        if account is None:
+        if account is None or is_invitation(token):
             return SignInResult(error=MALFORMED)
         try:
             status = await account.fetch(api.status(), VOTER_TIMEOUT_S)
@@ -106,20 +117,18 @@ class Authenticator:
 
     def sign_out(self, request: web.Request) -> str:
         """Delete the session and return the Set-Cookie header that clears its cookie."""
-        self.sessions.delete(request.cookies.get(self.cookie_name, ""))
+        self.sessions.delete(self._session_key(request))
         return f"{self._set_cookie_header('')}; Max-Age=0"
+
+    def _session_key(self, request: web.Request) -> str:
+        token = self.proxy_token(request)
+        return f"proxy {token}" if token else request.cookies.get(self.cookie_name, "")
 
     def _set_cookie_header(self, value: str) -> str:
         """Return a Set-Cookie header. Without a Path, it is scoped to the console's URL prefix."""
         return f"{self.cookie_name}={value}; HttpOnly; SameSite=Lax{'; Secure' if self.encrypted else ''}"
 
 
-def _reject_invitation(line: str) -> SignInResult:
-    """Return the sign-in error for an invitation entered in place of a token."""
-    try:
-        invitation = Invitation.decode(line)
-    except InputError as error:
-        return SignInResult(error=f"{str(error).capitalize()}.")
-    if invitation.role == "worker":
-        return SignInResult(error=MACHINE_CREDENTIAL)
-    return SignInResult(error="That is an invitation. Redeem it first to get a token.", invited=invitation.name)
+def is_invitation(text: str) -> bool:
+    """Return whether pasted text is meant as an invitation, whole or not."""
+    return PREFIX in text

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
+from itertools import count
 from typing import Final
 from urllib.parse import quote
 
@@ -16,20 +17,25 @@ from aiohttp import web
 
 from fencepost.client import api
 from fencepost.config.console_file import ConsoleConfig
+from fencepost.config.invitation import Invitation
 from fencepost.console.actions import ACTIONS, AnyAction
 from fencepost.console.api_proxy import ApiProxy, api_disabled
 from fencepost.console.context import PageContext
 from fencepost.console.frame import build_frame
 from fencepost.console.guard import rejection_reason
+from fencepost.console.invitations import TOKEN_BYTES, activate_token, decode_invitation
 from fencepost.console.outcome import Outcome, perform
 from fencepost.console.pages import FILES, PAGES
 from fencepost.console.pages.page import File, Page
 from fencepost.console.rendering import STATIC, Renderer, changed_regions, sse_message
 from fencepost.console.sessions import Session
-from fencepost.console.sign_in import MALFORMED, UNRECOGNIZED, Authenticator, SignInResult
-from fencepost.errors import Failure, Unauthenticated
+from fencepost.console.sign_in import MALFORMED, UNRECOGNIZED, Authenticator, SignInResult, is_invitation
+from fencepost.console.times import Times
+from fencepost.errors import Failure, InputError, Unauthenticated, Uncertain
 
 UPDATE_INTERVAL_S: Final = 1.0
+PROXIED_UPDATES: Final = 60
+"""After this many, the browser must reconnect, so that a single sign-on proxy checks the user again."""
 LOGGED_FRAMES: Final = 6
 """Only the locations of an exception are logged, because its values may be secret."""
 LIVE: Final = "live"
@@ -72,6 +78,7 @@ class Site:
         add("*", "/v1/{route:.*}", api_disabled if self.proxy is None else self.proxy.handle)
         add("GET", "/static/{name}", self._guarded(_serve_static))
         add("POST", "/sign-in", self._guarded(self._sign_in))
+        add("POST", "/join", self._guarded(self._join))
         add("POST", "/sign-out", self._guarded(self._sign_out))
         add("POST", "/link", self._create_sign_in_link)
         add("GET", "/enter", self._guarded(self._redeem_sign_in_link))
@@ -116,14 +123,14 @@ class Site:
 
         async def handle(request: web.Request) -> web.StreamResponse:
             """Call `handler` with the session, or show the sign-in page; sign out if the cluster rejects the token."""
-            session = self.auth.session(request)
-            if session is None:
-                return self._sign_in_page(request, _relative_url(request), self.auth.expiry_message(request))
+            session = await self.auth.authenticate(request)
+            if isinstance(session, SignInResult):
+                return self._deny(request, session)
             try:
                 return await handler(request, session)
             except Unauthenticated as error:
                 self.auth.sign_out(request)
-                return self._sign_in_page(request, _relative_url(request), str(error))
+                return self._deny(request, SignInResult(error=str(error)))
 
         return self._guarded(handle)
 
@@ -142,12 +149,14 @@ class Site:
         await stream.prepare(request)
         new: Mapping[str, str] = before
         with suppress(ConnectionError, Unauthenticated):
-            while self.auth.is_signed_in(request):
+            for _ in range(PROXIED_UPDATES) if session.is_proxied else count():
+                if not self.auth.is_signed_in(request):
+                    break
                 await stream.write(sse_message(new))
                 await asyncio.sleep(UPDATE_INTERVAL_S)
                 parts = self.renderer.render_regions(page.template, await self._page_data(page, request, session))
                 new, before = changed_regions(before, parts, always=("fresh",)), parts
-        return stream  # the browser reconnects, and is then asked to sign in
+        return stream  # the browser reconnects, and is authenticated again
 
     async def _stream_download(self, file: File, request: web.Request, session: Session) -> web.StreamResponse:
         """Stream a text file as an attachment; a failure before the first chunk gives a 503 page.
@@ -247,9 +256,37 @@ class Site:
     # ---- sessions
 
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
-        """Verify the form's token, start a session and redirect back; on failure, show the sign-in page."""
+        """Start a session with the form's token and redirect back, or offer a new token for an invitation."""
         form = await _read_form(request)
-        return await self._start_session(request, form.get("token", ""), form.get("zone", ""), form.get("back", ""))
+        pasted, back = form.get("token", ""), form.get("back", "")
+        if not is_invitation(pasted):
+            return await self._start_session(request, pasted, form.get("zone", ""), back)
+        try:
+            return self._join_page(request, back, decode_invitation(pasted), self.auth.sessions.token_hex(TOKEN_BYTES))
+        except InputError as error:
+            return self._sign_in_page(request, back, str(error))
+
+    async def _join(self, request: web.Request) -> web.StreamResponse:
+        """Redeem an invitation for the offered token and sign in. After a failure, offer the same token again."""
+        form = await _read_form(request)
+        token, back = form.get("token", ""), form.get("back", "")
+        try:
+            invitation = decode_invitation(form.get("invitation", ""))
+            await activate_token(self.auth.voters, invitation, token, self.new_key())
+        except InputError as error:
+            return self._sign_in_page(request, back, str(error))
+        except Failure as error:
+            return self._join_page(request, back, invitation, token, error.summary)
+        except Uncertain:
+            detail = "No voter confirmed that the token is active. Keep it and try again, which is safe."
+            return self._join_page(request, back, invitation, token, detail)
+        return await self._start_session(request, token, form.get("zone", ""), back)
+
+    def _join_page(
+        self, request: web.Request, back: str, invitation: Invitation, token: str, detail: str = ""
+    ) -> web.Response:
+        data = {**self._sign_in_data(request, back, detail), "invitation": invitation, "token": token}
+        return _html_response(self.renderer.render("join.html", data))
 
     async def _create_sign_in_link(self, request: web.Request) -> web.StreamResponse:
         """Exchange a bearer token that the voters accept for a single-use sign-in link.
@@ -275,7 +312,7 @@ class Site:
         """Sign in, set the session cookie and redirect to `back`; on failure, show the sign-in page."""
         result = await self.auth.sign_in(token, zone)
         if result.error is not None:
-            return self._sign_in_page(request, back, result.error, result.invited)
+            return self._sign_in_page(request, back, result.error)
         return web.Response(
             status=303, headers={"Location": f"./{quote(back, safe=_URL_SAFE)}", "Set-Cookie": result.header}
         )
@@ -287,27 +324,42 @@ class Site:
     async def _set_zone(self, request: web.Request, session: Session) -> web.StreamResponse:
         """Store the submitted time zone choice in the session and redirect back."""
         form = await _read_form(request)
+        session.set_browser_zone(form.get("browser_zone") or session.browser_zone)
         session.choose_zone(form.get("zone", ""))
         return web.Response(status=303, headers={"Location": f"./{quote(form.get('back', ''), safe=_URL_SAFE)}"})
 
-    def _sign_in_page(self, request: web.Request, back: str, detail: str, invited: str | None = None) -> web.Response:
+    def _deny(self, request: web.Request, result: SignInResult) -> web.Response:
+        """Show the sign-in page, or an error if a proxy chooses the token, which signing in could not replace."""
+        if not self.auth.proxy_token(request):
+            return self._sign_in_page(request, _relative_url(request), result.error or "")
+        if result.retryable:
+            return self._error_page(request, 503, "Single sign-on is unavailable.", result.error)
+        cause = "It is not one Fencepost token." if result.error == MALFORMED else result.error
+        advice = f"{cause} Ask an operator to check the token that the proxy sends in {self.auth.token_header}."
+        return self._error_page(request, 401, "The proxy’s token was rejected.", advice)
+
+    def _sign_in_page(self, request: web.Request, back: str, detail: str) -> web.Response:
         """Render the sign-in page, with status 401 for background requests and 200 otherwise.
 
-        `back` is the URL to open afterwards, `detail` the error, and `invited` the name in a pasted invitation.
+        `back` is the URL to open afterwards, and `detail` the error.
         """
-        data = {**self._common_data(request), "back": back, "detail": detail, "invited": invited}
+        data = self._sign_in_data(request, back, detail)
         is_background = LIVE in request.query or "HX-Request" in request.headers
         return _html_response(self.renderer.render("sign_in.html", data), status=401 if is_background else 200)
+
+    def _sign_in_data(self, request: web.Request, back: str, detail: str) -> dict[str, object]:
+        sentence = detail and f"{detail[0].upper()}{detail[1:].removesuffix('.')}."
+        times = Times(self._now(), "utc", "UTC")
+        return {**self._common_data(request), "back": back, "detail": sentence, "times": times}
 
     async def _not_found(self, request: web.Request) -> web.StreamResponse:
         """Respond to an unknown URL with the HTML error page and status 404."""
         return self._error_page(request, 404, "Page not found.")
 
-    def _error_page(self, request: web.Request, status: int, detail: str) -> web.Response:
+    def _error_page(self, request: web.Request, status: int, detail: str, advice: str | None = None) -> web.Response:
         """Render the HTML error page with the message `detail`, as a response with this HTTP status."""
-        return _html_response(
-            self.renderer.render("error.html", {**self._common_data(request), "detail": detail}), status=status
-        )
+        data = {**self._common_data(request), "detail": detail, "advice": advice}
+        return _html_response(self.renderer.render("error.html", data), status=status)
 
 
 async def _serve_static(request: web.Request) -> web.StreamResponse:

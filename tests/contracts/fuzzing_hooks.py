@@ -23,7 +23,9 @@ def before_call(_: schemathesis.HookContext, case: schemathesis.Case, __: dict[s
     """Add an allowed role's token, and replace most keys, parameters and body fields with valid ones."""
     chance = Random(f"{case.method} {case.path} {case.query} {case.body!r}")
     roles = {role for way in case.operation.definition.raw["security"] for role in way["bearer"]}
-    case.headers["Authorization"] = f"Bearer {SETTING['tokens'].get(chance.choice(sorted(roles - {'viewer'})))}"
+    case.headers["Authorization"] = (
+        f"Bearer {SETTING['tokens'].get(chance.choice(sorted(roles - {'viewer', 'inspector'})))}"
+    )
     if chance.random() > MADE_UP:
         case.headers["Idempotency-Key"] = fresh_key()
     for group in (case.path_parameters, case.query):

@@ -112,7 +112,7 @@ async def console(
         known = [each(lambda: 0.0, lambda size: randomness.randbytes(size).hex()) for each in (Sessions, SignInLinks)]
         site = Site(
             config=config,
-            auth=Authenticator(client, *known, wall_ms, "fencepost-test", config.encrypted),
+            auth=Authenticator(client, *known, wall_ms, "fencepost-test", config.encrypted, config.token_header),
             renderer=_renderer(config.cluster, config.stage, config.colour),
             wall_ms=wall_ms,
             new_key=lambda: uuid7(wall_ms(), randomness),

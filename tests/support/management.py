@@ -48,10 +48,12 @@ OPERATOR = Principal("olga", "operator")
 TENANT = Principal("tina", "operator", namespaces=frozenset({"demo"}))
 RECOVERY = Principal("rita", "recovery")
 VIEWER = Principal("vera", "viewer")
+INSPECTOR = Principal("ines", "inspector")
 TOKENS = {
     OPERATOR: b"operator-token-0001",
     TENANT: b"tenant-token-000002",
     RECOVERY: b"recovery-token-0003",
+    INSPECTOR: b"inspector-token-007",
     VIEWER: b"viewer-token-000005",
     Principal("wanda", "worker"): b"worker-token-000004",
     Principal("w1", "worker"): b"worker-token-000006",

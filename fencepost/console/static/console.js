@@ -58,7 +58,7 @@
 
   document.addEventListener("DOMContentLoaded", () => {
     takeClock();
-    const zone = find("input[name=zone][type=hidden]");
+    const zone = find("input[data-browser-zone]");
     if (zone) zone.value = Intl.DateTimeFormat().resolvedOptions().timeZone;
     for (const each of document.querySelectorAll("nav [aria-current]")) {
       const bar = each.parentElement; // on a phone it is longer than the screen

@@ -153,6 +153,8 @@ class Feature(Enum):
     """Reruns, retries, dependants and immediate jobs stay due after a rewind, and revisions show what predates a restore."""
     RERUN_TIMEOUTS = 5
     """A rerun can replace the timeout of its run."""
+    INSPECTORS = 5
+    """Credentials with the role `inspector`."""
     UNSET_FIELDS = 5
     """A call marks the fields of its pydantic models that are unset."""
     DEPLOYMENTS = 5

@@ -117,6 +117,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}
 """The same for the event types that a rule can subscribe to."""
+ROLES_SINCE: Final[Mapping[str, Feature]] = {"inspector": Feature.INSPECTORS}
+"""The same for roles. An older owner could not revoke such a credential."""
 _DISPENSABLE: Final[Mapping[type[Struct], str]] = {
     ReportOp: "rejected_by",
     ClaimOp: "host",
@@ -168,6 +170,8 @@ def required_version(value: object) -> int:
         features = (SINCE.get(kind), *(SINCE.get((kind, name)) for name, each in fields.items() if each is not UNSET))
         if isinstance(value, OnNews):
             features += tuple(map(EVENTS_SINCE.get, value.kinds))
+        elif isinstance(value, AddCredential):
+            features += (ROLES_SINCE.get(value.role),)
         own = (feature.since for feature in features if feature is not None)
         return max((FIRST_VERSION, *own, *map(required_version, fields.values())))
     if isinstance(value, tuple | list | dict):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
-from fencepost.runner.authorization import VIEWER
+from fencepost.runner.authorization import READ_ONLY_ROLES, VIEWER
 from fencepost.runner.checkpoint.apply.target_scope import allows_run, allows_spec
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
@@ -50,8 +50,8 @@ def may_read_output(principal: Principal, run: Run | None = None) -> bool:
 
 
 def may_read_arguments(principal: Principal, spec: ScheduleSpec) -> bool:
-    """Return whether the principal may read a job's arguments, by the rule of `may_read_output`."""
-    return principal.role != VIEWER and (principal.targets is None or allows_spec(principal.targets, spec))
+    """Return whether the principal may read a job's arguments. No read-only role may."""
+    return principal.role not in READ_ONLY_ROLES and (principal.targets is None or allows_spec(principal.targets, spec))
 
 
 def redact_output(principal: Principal, run: Run, attempts: Sequence[Attempt]) -> Sequence[Attempt]:

@@ -77,7 +77,7 @@ def test_timing_keys_reach_their_components(folder: Path) -> None:
         (
             'role = "operator"',
             'role = "cluster"',
-            ':23: role = "cluster"; expected one of: operator, recovery, viewer, worker',
+            ':23: role = "cluster"; expected one of: inspector, operator, recovery, viewer, worker',
         ),
         ('role = "operator"', 'role = "operator"\npools = ["a"]', ":24: principal operator: only a worker has pools"),
         ('name = "recovery"', 'name = "operator"', ":27: two principals are named operator"),

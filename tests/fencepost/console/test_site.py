@@ -14,7 +14,6 @@ from aiohttp import web
 from yarl import URL
 
 from fencepost.cluster.http.auth import Authenticator
-from fencepost.config.invitation import Invitation
 from fencepost.console.context import PageContext
 from fencepost.console.sessions import Session
 from fencepost.runner.management.api.routes import StdinHandler
@@ -60,21 +59,6 @@ async def test_a_failed_sign_in_shows_the_reason(token: str, says: str) -> None:
     ):
         assert says in await answer.text()
         assert "Set-Cookie" not in answer.headers
-
-
-async def test_a_pasted_invitation_gets_advice_and_is_not_sent_to_a_voter() -> None:
-    def line(role: str) -> str:
-        return Invitation(name="ben", role=role, secret="s" * 64, admission_urls=["https://node1:7101"]).encode()
-
-    async with console() as site:
-        text = await (await site.post("sign-in", token=f" {line('viewer')}\n")).text()
-        assert "That is an invitation" in text
-        assert "<code>fencepost join ~/fencepost</code>" in text
-        assert "<code>cat ~/fencepost/credentials/ben.token</code>" in text
-        assert line("viewer") not in text
-        assert "not whole" in await (await site.post("sign-in", token=line("viewer")[:-9])).text()
-        assert "worker or voter credential" in await (await site.post("sign-in", token=line("worker"))).text()
-        assert site.voters.requests == []
 
 
 async def test_a_sign_in_link_works_once() -> None:

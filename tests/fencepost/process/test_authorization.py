@@ -34,7 +34,7 @@ OFFSETS = {"cluster": 1, "admission": 1 + ADMISSION_OFFSET, "management": 1 + MA
 BOUND = "of-mine"
 """Ends the name of a credential that is for the namespace `mine` alone."""
 BOUNDS = {BOUND: 'namespaces = ["mine"]', "of-x": 'pools = ["x"]'}
-HOLDERS = ("operator", "recovery", "viewer", "worker", *(f"{each}-{BOUND}" for each in ROLES[:4]), "worker-of-x")
+HOLDERS = (*ROLES[:5], *(f"{each}-{BOUND}" for each in ROLES[:5]), "worker-of-x")
 
 MARK = b"kX7markMARKmark0123456789abcdef"
 STATEMENT = {"attester": "Rita", "statement": "it is quiet", "evidence": "seen"}
@@ -261,7 +261,7 @@ async def test_every_path_and_role_matches_the_authorization_table(house: Server
                 if got != says:
                     answers[f"{method} {path} by {holder} of {namespace}"] = (says, status, text[:200])
                 assert status < 500, (path, text)
-                assert role != "viewer" or "secret-of" not in text, path
+                assert role not in {"viewer", "inspector"} or "secret-of" not in text, path
     assert answers == {}
 
 

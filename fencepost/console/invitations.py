@@ -1,0 +1,49 @@
+"""Redeems a user's invitation in the browser.
+
+The new token is shown before it is activated. A lost response therefore loses nothing, and the form can be sent again.
+"""
+
+import hashlib
+import re
+from typing import Final
+
+from fencepost.client.aio import AsyncClient
+from fencepost.config.invitation import Invitation
+from fencepost.errors import Failure, InputError, Unauthenticated
+from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
+from fencepost.runner.authorization import BROWSER_ROLES
+
+TOKEN_BYTES: Final = 32
+AUDITED_HOST: Final = "console"
+_TOKEN: Final = re.compile(f"[0-9a-f]{{{2 * TOKEN_BYTES}}}")
+_HEADER_VALUE: Final = re.compile("[!-~]{1,256}")
+
+
+def decode_invitation(text: str) -> Invitation:
+    """Decode an invitation; raise InputError if it is damaged or must be redeemed on a host."""
+    invitation = Invitation.decode(text)
+    if not _HEADER_VALUE.fullmatch(invitation.secret):
+        raise InputError("the invitation is damaged; copy it again")
+    if invitation.role not in BROWSER_ROLES:
+        raise InputError(f"this invitation is for a {invitation.role} credential; redeem it with `fencepost join DIR`")
+    return invitation
+
+
+async def activate_token(voters: AsyncClient, invitation: Invitation, token: str, key: str) -> None:
+    """Register a token with the console's own voters, whatever addresses the invitation lists. Idempotent.
+
+    Raises:
+        InputError: the console did not generate the token.
+        Failure: this request did not activate it.
+        Uncertain: it may be active.
+    """
+    if not _TOKEN.fullmatch(token):
+        raise InputError("the token was altered; paste the invitation again")
+    call = JOIN_CLUSTER.call(JoinBody(hashlib.sha256(token.encode()).hexdigest(), AUDITED_HOST))
+    try:
+        await voters.change(call, invitation.secret.encode(), key)
+    except Unauthenticated:
+        raise Failure(
+            "the invitation was replaced or revoked, or is for another cluster; ask an operator to run"
+            f" `fencepost credential rotate {invitation.name}`"
+        ) from None
