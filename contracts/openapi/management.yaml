@@ -2019,13 +2019,21 @@ paths:
           - Quiesced
           - Skipped
           type: string
+      - name: order
+        in: query
+        required: false
+        description: By namespace and ID, or with the latest due time first.
+        schema:
+          enum:
+          - id
+          - newest
+          default: id
       - name: after
         in: query
         required: false
         description: Pagination cursor from the previous page's `Fencepost-Next` header.
         schema:
           type: string
-          pattern: ^[^/]+/[^/]+$
       - name: limit
         in: query
         required: false

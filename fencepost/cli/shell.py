@@ -112,7 +112,7 @@ class Shell:
 
     def show_page(self, arguments: Namespace, call: Read[T], format_page: Callable[[T], output.Page]) -> Exit:
         """Print the page selected by `--limit` and `--before`, and the cursor of the next one."""
-        result = self.client.read(call.with_query(limit=arguments.limit, before=arguments.before))
+        result = self.client.read_to_limit(call.with_query(limit=arguments.limit, before=arguments.before), "before")
         self.show(arguments, result, format_page)
         if result.next_page is not None:
             self.warn(f"for older entries, add --before {result.next_page}")

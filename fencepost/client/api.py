@@ -19,6 +19,7 @@ from fencepost.models.deliveries import (
     RedeliverBody,
     RedeliveryForm,
 )
+from fencepost.models.jobs import JobForm, JobOrder
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     BackfillBody,
@@ -44,6 +45,11 @@ why: Final = queries.EXPLAIN_RANGE.call
 jobs: Final = queries.LIST_JOBS.call
 job: Final = queries.GET_JOB.call
 matches: Final = queries.LIST_MATCHES.call
+
+
+def in_order(call: Read[list[JobForm]], order: JobOrder) -> Read[list[JobForm]]:
+    """Sort a list of jobs. The default order is not sent, because voters before 0.5.0 reject the parameter."""
+    return call if order == "id" else call.with_query(order=order)
 
 
 def status() -> Read[StatusForm]:

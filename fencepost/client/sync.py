@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from threading import Thread
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import Any, Final, Literal, Protocol, TypeVar, cast
 from urllib.parse import urlsplit
 
 import msgspec
@@ -30,6 +30,7 @@ from fencepost.client.failover import (
     change_steps,
     read_steps,
 )
+from fencepost.client.paging import join_pages, remaining_call
 from fencepost.client.results import Result
 from fencepost.errors import Failure
 from fencepost.models.calls import Change, Read
@@ -122,6 +123,13 @@ class Client:
         result = self._run(steps)
         self.on_result(result)
         return result
+
+    def read_to_limit(self, call: Read[T], cursor: Literal["before", "after"]) -> Result[T]:
+        """Follow a list's pages until the call's `limit` is filled or the list ends."""
+        found = self.read(call)
+        while found.next_page and (rest := remaining_call(call, cursor, len(found.json), found.next_page)):
+            found = join_pages(found, self.read(rest))
+        return found
 
     def read_all(self, call: Read[list[T]]) -> Result[list[T]]:
         """Fetch every page of a list that is paged with `after`. The result is stale if any page is.

@@ -1,6 +1,7 @@
 """`fencepost jobs` and `fencepost job`: list, show, postpone and cancel one-off jobs."""
 
 from argparse import Namespace
+from typing import get_args
 
 from msgspec.structs import asdict
 
@@ -14,14 +15,16 @@ from fencepost.client import api
 from fencepost.errors import Exit
 from fencepost.models.calls import Subject
 from fencepost.models.common import RUN_STATES
-from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, SCHEDULED
+from fencepost.models.jobs import CANCEL_JOB, RESCHEDULE_JOB, SCHEDULED, JobOrder
 
 
 def register(commands: Commands) -> None:
-    listing = add_read(commands, "jobs", "List one-off jobs by namespace and ID.", _list_jobs)
+    listing = add_read(commands, "jobs", "List one-off jobs.", _list_jobs)
     selection.add_filters(listing)
     states = [SCHEDULED, *RUN_STATES]
     listing.add_argument("--state", type=str.capitalize, choices=states, help="show only jobs in this state")
+    description = "id: by namespace and ID (default); newest: latest due time first"
+    listing.add_argument("--order", choices=get_args(JobOrder), default="id", help=description)
     job = add_command(commands, "job", "Show, postpone or cancel a one-off job.")
     actions = job.add_subparsers(dest="action", required=True, metavar="ACTION")
     add_subject(add_read(actions, "show", "Show a job's state, due time and run ID.", _show_job), Subject.JOB)
@@ -33,7 +36,7 @@ def register(commands: Commands) -> None:
 
 def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
     call = api.jobs(state=arguments.state, limit=1_000).with_query(**selection.filters(arguments, shell))
-    return shell.show_all(arguments, call, job_table)
+    return shell.show_all(arguments, api.in_order(call, arguments.order), job_table)
 
 
 def _show_job(arguments: Namespace, shell: Shell) -> Exit:

@@ -27,6 +27,8 @@ def describe_unchecked_bytes(base64_args: Collection[str], why: str) -> str:
     )
 
 
+JobOrder = Literal["id", "newest"]
+
 SCHEDULED: Final = "Scheduled"
 """The state of a job whose run does not exist yet."""
 

@@ -14,7 +14,7 @@ from fencepost.models.common import MAX_ATTEMPT, MAX_SCHEDULES, RUN_STATES, Sour
 from fencepost.models.credentials import CredentialForm
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm
-from fencepost.models.jobs import SCHEDULED, JobForm
+from fencepost.models.jobs import SCHEDULED, JobForm, JobOrder
 from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
 from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
 from fencepost.worker.protocol import StreamName
@@ -271,10 +271,15 @@ class WhyQuery(Struct, kw_only=True):
 
 
 class JobsQuery(FilterQuery, kw_only=True):
-    """Selects a page of one-off jobs."""
+    """Selects a page of one-off jobs.
+
+    Attributes:
+        order: By namespace and ID, or with the latest due time first.
+    """
 
     state: JobState | None = None
-    after: NameCursor | None = None
+    order: JobOrder = "id"
+    after: Cursor | None = None
     limit: Limit = DEFAULT_ROWS
 
 

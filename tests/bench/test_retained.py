@@ -8,13 +8,14 @@ from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
+from tests.support.history import read_history
 
 
 def test_a_filled_checkpoint_is_consistent_and_accepts_new_runs(tmp_path: Path) -> None:
     with closing(open_writer(tmp_path / "a.db", "NORMAL", create=True)) as db:
         driver = CheckpointDriver(db)
         fill(driver, 250)
-        found = queries.runs(db, schedule_id=None, state=RunState.SUCCEEDED, limit=1_000)
+        found = read_history(db, state=RunState.SUCCEEDED, limit=1_000)
         assert len(found) == 250
         oldest, newest = found[-1], found[0]
         assert isinstance(oldest, Run)

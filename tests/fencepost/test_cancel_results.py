@@ -7,10 +7,10 @@ from fencepost.client.bulk import BulkResult
 from fencepost.models.bulk import BatchResult
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.worker.protocol import Finish
-from tests.fencepost.commands.test_bulk import Shop
 from tests.fencepost.console.test_bulk_actions import hidden_fields, serve, states
 from tests.fencepost.console.test_schedule_pages import post_action
 from tests.support.management import decoded
+from tests.support.shop import Shop
 
 OTHERS = "1 run was asked to stop, and may still succeed; 1 run keeps the result of an earlier attempt"
 

@@ -37,6 +37,7 @@ from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import VirtualClock
 from tests.support.fake_node import FakeLog, FakeNode
+from tests.support.history import read_history
 from tests.support.rows import NOON_MS, spec
 
 URLS = ("http://127.0.0.1:7201", "http://127.0.0.1:7202")
@@ -58,7 +59,7 @@ class Voter:
 
     def runs(self) -> list[Run | SkipRange]:
         """Return runs and ranges, oldest first."""
-        return queries.runs(self.log.db, schedule_id=None, state=None, limit=10_000)[::-1]
+        return read_history(self.log.db, limit=10_000)[::-1]
 
     def states(self) -> list[str]:
         """Return the state of each run, oldest first, omitting skipped ranges."""

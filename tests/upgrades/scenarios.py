@@ -271,7 +271,8 @@ def circuit_breaker(failure, recovers):
 
 
 def notifications(driver):
-    return [run.run_id for run in queries.runs(driver.db, schedule_id=RULE.schedule_id, state=None, limit=10)]
+    newest = "SELECT run_id FROM runs WHERE schedule_id = ? ORDER BY run_id DESC LIMIT 10"
+    return [run_id for (run_id,) in driver.db.execute(newest, (RULE.schedule_id,))]
 
 
 def rejected_notification(failure):

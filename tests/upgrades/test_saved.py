@@ -24,9 +24,10 @@ from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.sqlite import open_reader
 from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 from fencepost.runner.checkpoint.ops import Command
-from fencepost.runner.checkpoint.tables import queries, schema
+from fencepost.runner.checkpoint.tables import schema
 from fencepost.worker import protocol as workers
 from tests.support.checkpoint import CLUSTER
+from tests.support.history import read_history
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.releases import fixtures_of
 from tests.upgrades.formats import describe_structs
@@ -128,7 +129,7 @@ def test_a_saved_image_matches_the_saved_tables(tmp_path: Path) -> None:
         found = []
         for db in (restored, saved):
             schema.complete(db)
-            found.append(queries.runs(db, schedule_id=None, state=None, limit=50))
+            found.append(read_history(db, limit=50))
     assert len(found[0]) > 2
     assert found[0] == found[1]
 

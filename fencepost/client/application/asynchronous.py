@@ -29,6 +29,7 @@ from fencepost.client.application.submissions import CallOptions, JobOptions, Ne
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.failover import Steps
 from fencepost.models.common import JobStateName
+from fencepost.models.jobs import JobOrder
 
 # ruff: noqa: SLF001 - the job handle is a part of the client
 # ruff: noqa: A002 - `id` is a released parameter name
@@ -327,12 +328,16 @@ class AsyncClient(BaseClient[SessionPool]):
         since: datetime | None = None,
         until: datetime | None = None,
         ended_since: datetime | None = None,
+        order: JobOrder = "id",
     ) -> AsyncIterator[JobStatus]:
-        """Iterate over one-off jobs by namespace and ID, without their `call`. See `runs` for the filters."""
+        """Iterate over one-off jobs, without their `call`. See `runs` for the filters.
+
+        They are sorted by namespace and ID or, with `order="newest"`, with the latest due time first.
+        """
         filters = Filters(namespace, task, prefix or None, host, since, until, ended_since)
         cursor: str | None = ""
         while cursor is not None:
-            jobs, cursor = await self._run(self._operations.page_of_jobs(state, filters, cursor))
+            jobs, cursor = await self._run(self._operations.page_of_jobs(state, filters, order, cursor))
             for job in jobs:
                 yield job
 

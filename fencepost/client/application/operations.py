@@ -65,6 +65,7 @@ from fencepost.models.jobs import (
     JobChanged,
     JobForm,
     JobName,
+    JobOrder,
     RescheduleBody,
     describe_unchecked_bytes,
 )
@@ -404,11 +405,11 @@ class Operations:
         return [row for row in page.value if namespace in {None, row.namespace}], page.next_page
 
     def page_of_jobs(
-        self, state: JobStateName | None, filters: Filters, cursor: str
+        self, state: JobStateName | None, filters: Filters, order: JobOrder, cursor: str
     ) -> Steps[tuple[list[JobForm], str | None]]:
         """Fetch the jobs after `cursor` (empty at first) and the next cursor (None at the end)."""
         call = api.jobs(state=state, after=cursor or None, limit=PAGE_ROWS).with_query(**filters.query())
-        page = yield from self.retrier.read(call)
+        page = yield from self.retrier.read(api.in_order(call, order))
         return list(page.value), page.next_page
 
 

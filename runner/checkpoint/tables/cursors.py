@@ -7,6 +7,7 @@ from typing import Final, Self
 from fencepost.runner.checkpoint.records import Event, Run, SkipRange
 
 _RUN_CURSOR: Final = re.compile(r"(-?[0-9]{1,15})\.([01])\.([A-Za-z0-9-]{1,64})", re.ASCII)
+_DUE_CURSOR: Final = re.compile(r"([0-9]{1,15})\.([A-Za-z0-9-]{1,64})", re.ASCII)
 _EVENT_CURSOR: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?", re.ASCII)
 
 
@@ -55,6 +56,26 @@ class RunCursor:
             return self.id
         digits = f"{max(self.at_ms, 0):012x}"
         return f"{digits[:8]}-{digits[8:]}"
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class DueCursor:
+    """A position among one-off jobs, ordered by due time."""
+
+    due_ms: int
+    schedule_id: str
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Parse a cursor, or raise `InvalidCursor`."""
+        match = _DUE_CURSOR.fullmatch(text)
+        if match is None:
+            raise InvalidCursor(text)
+        return cls(int(match[1]), match[2])
+
+    def __str__(self) -> str:
+        """Return `DUE_MS.SCHEDULE_ID`, which `parse` parses."""
+        return f"{self.due_ms}.{self.schedule_id}"
 
 
 @dataclass(frozen=True, slots=True)

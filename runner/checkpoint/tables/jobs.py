@@ -4,6 +4,7 @@ They are stored disabled and found through indexes, so neither the owner's memor
 """
 
 import sqlite3
+from collections.abc import Iterable
 from itertools import islice, zip_longest
 from typing import Final
 
@@ -78,6 +79,11 @@ class Job(Struct, frozen=True, gc=False):
 def by_name(db: sqlite3.Connection, namespace: str, name: str) -> Job | None:
     """Return the job with this schedule name, or None."""
     return next(iter(_select(db, f"namespace = ? AND name = ? AND {IS_JOB}", namespace, name)), None)
+
+
+def by_ids(db: sqlite3.Connection, schedule_ids: Iterable[str]) -> list[Job]:
+    """Return the jobs with these schedule IDs, in the same order."""
+    return [job for each in schedule_ids for job in _select(db, f"schedule_id = ? AND {IS_JOB}", each)]
 
 
 def usage(db: sqlite3.Connection, namespace: str) -> tuple[int, int]:

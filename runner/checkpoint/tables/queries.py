@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.endpoint import FAILURE_THRESHOLD
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
-from fencepost.runner.checkpoint.tables.cursors import EventCursor, RunCursor
+from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
 from fencepost.runner.checkpoint.tables.payloads import decode_target
 from fencepost.runner.checkpoint.tables.routine_events import OF_RUN, run_key
@@ -53,7 +53,6 @@ from fencepost.runner.checkpoint.tables.schema import (
     WATCHES_CLUSTER,
 )
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
-from fencepost.runner.ids import JOB_PREFIX
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
 
@@ -351,67 +350,10 @@ def expired_pending_run_ids(db: sqlite3.Connection, now_ms: int, limit: int) -> 
     return [row[0] for row in rows]
 
 
-def runs(
-    db: sqlite3.Connection,
-    *,
-    schedule_id: str | None,
-    state: RunState | None,
-    limit: int,
-    namespaces: Collection[str] | None = None,
-    before: RunCursor | None = None,
-    since_ms: int | None = None,
-    until_ms: int | None = None,
-    without: Collection[str] = (),
-    with_jobs: bool = True,
-) -> list[Run | SkipRange]:
-    """Return a page of runs and skip ranges, newest first.
-
-    `since_ms` and `until_ms` are inclusive, and `without` lists schedule IDs to exclude. `with_jobs` includes one-offs.
-
-    With a namespace or schedule filter, each state gets its own index seek, so the cost depends only on the page size.
-    """
-    among = (None,) if namespaces is None else tuple(sorted(namespaces))
-    per_state = namespaces is not None or schedule_id is not None
-    states = tuple(RunState) if state is None and per_state else (state,)
-    others = [(f"schedule_id NOT IN ({', '.join('?' * len(without))})", *sorted(without))] if without else []
-    extra_conditions: list[Condition] = (
-        [*others] if with_jobs else [*others, ("runs.schedule NOT GLOB ?", f"{JOB_PREFIX}*")]
-    )
-    if before is not None:
-        extra_conditions.append(("runs.run_id < ?", before.first_run_id))
-    if since_ms is not None:
-        extra_conditions.append(("runs.run_id >= ?", RunCursor(since_ms, 0, "").first_run_id))
-    if until_ms is not None:
-        extra_conditions.append(("runs.run_id < ?", RunCursor(until_ms + 1, 0, "").first_run_id))
-    found: list[Run | SkipRange] = []
-    for namespace in among:
-        for each in states:
-            filters = {"runs.namespace": namespace, "runs.schedule_id": schedule_id, "runs.state": each and each.value}
-            where, values = _where(filters, extra_conditions)
-            rows = db.execute(f"{_RUNS} {where} ORDER BY runs.run_id DESC LIMIT ?", (*values, limit))
-            found += [run_of(row) for row in rows]
-        if state in {None, RunState.SKIPPED}:
-            of = {"namespace": namespace, "schedule_id": schedule_id}
-            span = [] if since_ms is None else [("last_ms >= ?", since_ms)]
-            span += [] if until_ms is None else [("first_ms <= ?", until_ms)]
-            found += _skip_ranges(db, of, [*others, *span], before, limit)
-    return sorted(found, key=RunCursor.of, reverse=True)[:limit]
-
-
-def _skip_ranges(
-    db: sqlite3.Connection,
-    filters: Mapping[str, str | None],
-    extra_conditions: Sequence[Condition],
-    before: RunCursor | None,
-    limit: int,
-) -> Iterator[SkipRange]:
-    """Return up to `limit` matching skip ranges before the cursor, newest first."""
-    if before is not None:
-        before_cursor = ("(last_ms, schedule_id) < (?, ?)", before.at_ms, before.id if before.rank == 0 else "~")
-        extra_conditions = [*extra_conditions, before_cursor]
-    where, values = _where(filters, extra_conditions)
-    order = "ORDER BY last_ms DESC, schedule_id DESC LIMIT ?"
-    return (SkipRange(*row) for row in db.execute(f"{_SKIPS} {where} {order}", (*values, limit)))
+def runs_by_id(db: sqlite3.Connection, run_ids: Sequence[str]) -> list[Run]:
+    """Return those of these runs that exist, by ID."""
+    among = "WHERE runs.run_id IN (SELECT value FROM json_each(?)) ORDER BY runs.run_id"
+    return [run_of(row) for row in db.execute(f"{_RUNS} {among}", (json.dumps(run_ids),))]
 
 
 def open_scheduled_runs(db: sqlite3.Connection, schedule_id: str, after_ms: int, limit: int) -> list[Run]:

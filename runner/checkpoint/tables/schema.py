@@ -239,6 +239,10 @@ NEXT_IN_LINE: Final = (
 FAILED_JOB: Final = f"state = 'Failed' AND schedule GLOB '{JOB_PREFIX}*'"
 JOB_TASK: Final = "(namespace || '/' || IFNULL('endpoint:' || endpoint, needs))"
 """SQL: NAMESPACE/TASK of a one-off job's run, or NAMESPACE/endpoint:NAME."""
+RUN_TASK: Final = "IFNULL('endpoint:' || endpoint, needs)"
+SPEC_TASK: Final = "IFNULL('endpoint:' || json_extract(spec, '$.target.endpoint'), json_extract(spec, '$.target.task'))"
+RESCHEDULED: Final = "triggered_ms != scheduled_for_ms"
+"""SQL: the run is a one-off job that was due at `triggered_ms`, and not at the time in its ID."""
 FAILED_ATTEMPT: Final = "state = 'Failed'"
 
 NOT_HELD: Final = "runs.schedule_id NOT IN (SELECT schedule_id FROM schedules WHERE held_ms IS NOT NULL)"
@@ -337,6 +341,8 @@ _INDEXES: Final = (
     "CREATE INDEX runs_closing ON runs (closing_ms) WHERE state = 'Pending' AND closing_ms IS NOT NULL",
     # The last five columns make it a covering index, which counts twenty times faster.
     f"CREATE INDEX runs_failed ON runs ({JOB_TASK}, ended_ms, namespace, endpoint, needs, state, schedule) WHERE {FAILED_JOB}",
+    f"CREATE INDEX runs_of_task ON runs (namespace, {RUN_TASK}, run_id) WHERE {RUN_TASK} IS NOT NULL",
+    f"CREATE INDEX runs_rescheduled ON runs (namespace, triggered_ms) WHERE {RESCHEDULED}",
     "CREATE INDEX runs_of_target ON runs (digest)",
     "CREATE INDEX schedules_of_target ON schedules (digest)",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
@@ -355,6 +361,9 @@ _INDEXES: Final = (
     "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
     "CREATE INDEX jobs_due_in_namespace ON schedules (namespace, job_due_ms) WHERE job_due_ms IS NOT NULL",
     f"CREATE INDEX jobs_planned ON schedules ({WORK_SCOPE}) WHERE {IS_JOB}",
+    f"CREATE INDEX jobs_by_time ON schedules (namespace, watermark_ms, schedule_id) WHERE {IS_JOB}",
+    f"CREATE INDEX jobs_of_task ON schedules (namespace, {SPEC_TASK}, watermark_ms, schedule_id) WHERE {IS_JOB}",
+    "CREATE INDEX jobs_cancelled ON schedules (namespace) WHERE job_cancelled_ms IS NOT NULL",
     "CREATE INDEX jobs_expiring ON schedules (job_check_ms) WHERE job_check_ms IS NOT NULL",
     "CREATE INDEX skips_by_time ON skips (last_ms, schedule_id)",
     "CREATE INDEX skips_of_schedule ON skips (schedule_id, last_ms)",

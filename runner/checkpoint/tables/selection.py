@@ -1,33 +1,45 @@
 """Selects runs and one-off jobs for lists, reruns and cancellations, by one set of filters.
 
-A page examines a bounded number of rows, so it can be empty and yet have a successor. Pages follow an order that no
-change of state affects.
+A page takes its candidates from the narrowest index that covers them, and tests each against all filters. It examines a
+bounded number, so it can be empty and yet have a successor. Candidates, and therefore cursors, come only from the
+selection's namespaces or schedule. Pages follow an order that no change of state affects.
 """
 
 # ruff: noqa: S608 -- statements are built from this module's constants
 
 import json
 import sqlite3
-from collections.abc import Collection, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
+from itertools import islice
 from typing import Final
 
 from fencepost.models.jobs import SCHEDULED
-from fencepost.runner.checkpoint.tables.schema import IS_JOB, IS_RULE
-from fencepost.runner.ids import job_name
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.tables.cursors import DueCursor, RunCursor
+from fencepost.runner.checkpoint.tables.index_scan import IndexRange, Key, Scan, choose_scan, reading_keys
+from fencepost.runner.checkpoint.tables.schema import (
+    IS_JOB,
+    IS_RULE,
+    NOT_JOB,
+    RESCHEDULED,
+    RUN_TASK,
+    SPEC_TASK,
+)
+from fencepost.runner.ids import MAX_TIMESTAMP_MS, job_name
 
 MAX_EXAMINED: Final = 2_000
-"""Rows per page; for runs, of each state and namespace."""
+"""Candidates per page."""
 _LAST: Final = "\x7f"
 """Sorts after every run ID and name, which are printable ASCII without spaces."""
 
 # Conditions on a row of `schedules` and its run, whose columns are NULL for a job that has none.
 _FILTERS: Final[Mapping[str, str]] = {
     "schedule_id": "schedules.schedule_id = :schedule_id",
-    "task": "IIF(runs.run_id IS NULL,"
-    " IFNULL('endpoint:' || json_extract(spec, '$.target.endpoint'), json_extract(spec, '$.target.task')),"
-    " IFNULL('endpoint:' || runs.endpoint, runs.needs)) = :task",
+    "namespaces": "schedules.namespace IN (SELECT value FROM json_each(:namespaces))",
+    "without": "schedules.schedule_id NOT IN (SELECT value FROM json_each(:without))",
+    "without_jobs": NOT_JOB,
+    "task": f"IIF(runs.run_id IS NULL, {SPEC_TASK}, {RUN_TASK}) = :task",
     "prefix": "schedules.name >= :prefix AND schedules.name < :prefix || char(127)",
     "states": f"IFNULL(runs.state, IIF(job_due_ms IS NULL, 'Cancelled', '{SCHEDULED}'))"
     " IN (SELECT value FROM json_each(:states))",
@@ -43,7 +55,17 @@ _FILTERS: Final[Mapping[str, str]] = {
     "changed_after": "(runs.state != 'Pending' OR runs.revision > :changed_after)",
     "without_notifications": f"NOT {IS_RULE}",
 }
-_RUN_AND_SCHEDULE: Final = "CROSS JOIN schedules ON schedules.schedule_id = runs.schedule_id"
+_ITS_SCHEDULE: Final = "CROSS JOIN schedules ON schedules.schedule_id = runs.schedule_id"
+_ITS_RUN: Final = "JOIN runs ON runs.schedule_id = schedules.schedule_id"
+_LISTED_RUNS: Final = f"runs ON runs.run_id = listed.value {_ITS_SCHEDULE}"
+_LISTED_JOBS: Final = f"schedules ON schedules.schedule_id = listed.value LEFT {_ITS_RUN}"
+
+# A cursor tightens one of these bounds, because SQLite seeks by only one of two bounds on the same side.
+_IDS: Final = "runs.run_id >= :first_id AND runs.run_id < :end_id"
+_NAMES: Final = "schedules.name >= :first_name AND schedules.name < :prefix || char(127)"
+_TIMES: Final = f"{IS_JOB} AND watermark_ms >= :first_ms AND (watermark_ms, schedules.schedule_id) < (:end_ms, :end_id)"
+_BY_NAME: Final = "schedules INDEXED BY sqlite_autoindex_schedules_2"
+"""SQL: the index of `UNIQUE (namespace, name)`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,6 +73,7 @@ class Selection:
     """Filters, of which a match satisfies all that are not None. Time bounds are inclusive.
 
     Attributes:
+        without: the IDs of schedules to leave out.
         task: a task's name, or `endpoint:NAME`.
         prefix: the start of a one-off job's ID; empty for all one-off jobs.
         since_ms: with `until_ms`, bounds the due time.
@@ -64,6 +87,8 @@ class Selection:
 
     namespaces: Collection[str] | None = None
     schedule_id: str | None = None
+    without: Sequence[str] | None = None
+    without_jobs: bool | None = None
     task: str | None = None
     prefix: str | None = None
     states: Sequence[str] | None = None
@@ -77,69 +102,156 @@ class Selection:
     changed_after: int | None = None
     without_notifications: bool | None = None
 
+    @property
+    def needs_run(self) -> bool:
+        """Whether it filters by something that a skip range does not have."""
+        return any(each is not None for each in (self.task, self.prefix, self.ended_since_ms, self.host, self.worker))
+
     def sql(self) -> tuple[str, dict[str, object]]:
-        """Return the condition and its values. It ignores `namespaces`, which choose the index entries to read."""
+        """Return the condition and its values."""
         values = {each.name: getattr(self, each.name) for each in fields(self)}
         condition = " AND ".join(sql for name, sql in _FILTERS.items() if values[name] is not None)
         values["created_by_revision"], values["created_by_ms"] = self.created_by or (None, None)
-        values |= {"prefix": job_name(self.prefix or ""), "states": json.dumps(self.states)}
-        return condition or "TRUE", values
-
-
-def matching_run_ids(db: sqlite3.Connection, selection: Selection, run_ids: Sequence[str]) -> set[str]:
-    """Return those of these runs that match, whatever their namespace."""
-    condition, values = selection.sql()
-    listed = "runs.run_id IN (SELECT value FROM json_each(:ids))"
-    query = f"SELECT run_id FROM runs {_RUN_AND_SCHEDULE} WHERE {listed} AND {condition}"
-    return {run_id for (run_id,) in db.execute(query, values | {"ids": json.dumps(run_ids)})}
+        values |= {name: json.dumps(list(values[name] or ())) for name in ("namespaces", "states", "without")}
+        return condition or "TRUE", values | {"prefix": job_name(self.prefix or "")}
 
 
 def page_of_runs(
     db: sqlite3.Connection, selection: Selection, before: str | None, limit: int
 ) -> tuple[list[str], str | None]:
-    """Return the IDs of matching runs, newest first, and the next page's `before`. The selection must have states."""
-    assert selection.states is not None
-    if selection.schedule_id is not None:
-        index, scope = "runs_of_schedule", "runs.schedule_id = :schedule_id"
-    elif selection.namespaces is not None:
-        index, scope = "runs_of_namespace", "runs.namespace = :namespace"
-    else:
-        index, scope = "runs_by_state", "TRUE"
-    source, within = f"runs INDEXED BY {index}", f"{scope} AND runs.state = :state AND runs.run_id < :before"
-    condition, values = selection.sql()
-    values |= {"before": before or _LAST, "limit": limit, "examined": MAX_EXAMINED - 1}
-    namespaces = sorted(selection.namespaces or ()) if index == "runs_of_namespace" else [""]
-    scans = [values | {"namespace": each, "state": state} for each in namespaces for state in selection.states]
-    farthest = f"SELECT run_id FROM {source} WHERE {within} ORDER BY run_id DESC LIMIT 1 OFFSET :examined"
-    horizon: str | None = max((row[0] for scan in scans for row in db.execute(farthest, scan)), default=None)
-    query = (
-        f"SELECT run_id FROM {source} {_RUN_AND_SCHEDULE} WHERE {within} AND runs.run_id >= :horizon AND {condition}"
-        " ORDER BY run_id DESC LIMIT :limit"
-    )
-    found = [row[0] for scan in scans for row in db.execute(query, scan | {"horizon": horizon or ""})]
-    found = sorted(found, reverse=True)[:limit]
-    return found, found[-1] if len(found) == limit else horizon
+    """Return the IDs of matching runs, newest first, and the next page's `before`."""
+    scan = choose_scan(db, _run_scans(db, selection, before or _LAST))
+    with reading_keys(db, scan, ("runs.run_id",), descending=True) as keys:
+        found, last = _take_matches(db, selection, _LISTED_RUNS, keys, limit)
+    return found, None if last is None else last[0]
 
 
 def page_of_jobs(
-    db: sqlite3.Connection, selection: Selection, after: tuple[str, str], limit: int
-) -> tuple[list[tuple[str, str]], tuple[str, str] | None]:
-    """Return the namespaces and schedule names of matching one-off jobs, in order, and the next page's `after`."""
+    db: sqlite3.Connection, selection: Selection, after: str | None, limit: int
+) -> tuple[list[str], str | None]:
+    """Return the schedule IDs of matching one-off jobs by namespace and name, and the next `after`, NAMESPACE/NAME."""
+    scan = choose_scan(db, _job_scans(selection, _job_bounds(db, selection, after=after or ""), by_name=True))
+    columns = ("schedules.namespace", "schedules.name", "schedules.schedule_id")
+    with reading_keys(db, scan, columns, descending=False) as keys:
+        found, last = _take_matches(db, selection, _LISTED_JOBS, keys, limit)
+    return found, None if last is None else "/".join(last[:2])
+
+
+def page_of_newest_jobs(
+    db: sqlite3.Connection, selection: Selection, before: DueCursor | None, limit: int
+) -> tuple[list[str], DueCursor | None]:
+    """Return the schedule IDs of matching one-off jobs, latest due time first, and the next page's `before`."""
+    scan = choose_scan(db, _job_scans(selection, _job_bounds(db, selection, before=before), by_name=False))
+    with reading_keys(db, scan, ("watermark_ms", "schedules.schedule_id"), descending=True) as keys:
+        found, last = _take_matches(db, selection, _LISTED_JOBS, keys, limit)
+    return found, None if last is None else DueCursor(*last)
+
+
+def _take_matches(
+    db: sqlite3.Connection, selection: Selection, rows: str, keys: Iterator[Key], limit: int
+) -> tuple[list[str], Key | None]:
+    """Return the IDs of the first matches among the candidates, and the last key examined unless none is left."""
     condition, values = selection.sql()
-    query = (
-        f"SELECT name, {condition} FROM schedules LEFT JOIN runs ON runs.schedule_id = schedules.schedule_id"
-        " WHERE schedules.namespace = :namespace AND name >= :first AND name < :prefix || char(127) ORDER BY name"
-    )
-    prefix, found, examined = job_name(selection.prefix or ""), list[tuple[str, str]](), 0
-    used = db.execute("SELECT namespace FROM stored WHERE namespace >= ? AND jobs > 0 ORDER BY namespace", after[:1])
-    for (namespace,) in used.fetchall():
-        if selection.namespaces is not None and namespace not in selection.namespaces:
-            continue
-        first = max(prefix, f"{after[1]} ") if namespace == after[0] else prefix
-        with closing(db.execute(query, values | {"namespace": namespace, "first": first})) as rows:
-            for name, is_match in rows:
-                examined += 1
-                found += [(namespace, name)] if is_match else []
-                if len(found) == limit or examined == MAX_EXAMINED:
-                    return found, (namespace, name)
+    # As a result column, the condition cannot make SQLite choose another index than the primary key.
+    query = f"SELECT listed.value, {condition} FROM json_each(:ids) AS listed CROSS JOIN {rows}"
+    found, examined = list[str](), 0
+    while batch := list(islice(keys, min(max(limit, examined), MAX_EXAMINED - examined))):
+        is_match = dict(db.execute(query, values | {"ids": json.dumps([key[-1] for key in batch])}))
+        for key in batch:
+            examined += 1
+            if is_match.get(key[-1]):
+                found.append(key[-1])
+            if len(found) == limit or examined == MAX_EXAMINED:
+                return found, key
     return found, None
+
+
+def _namespaces(db: sqlite3.Connection, selection: Selection) -> list[str]:
+    if selection.namespaces is None:
+        return [each for (each,) in db.execute("SELECT namespace FROM stored")]
+    return sorted(selection.namespaces)
+
+
+def _run_scans(db: sqlite3.Connection, selection: Selection, before: str) -> list[Scan]:
+    """Return the ways to find a selection's runs below an ID, the likely narrowest first."""
+    since_ms, until_ms, values = selection.since_ms, selection.until_ms, selection.sql()[1]
+    values |= {
+        "before": before,
+        "first_name": values["prefix"],
+        "first_id": "" if since_ms is None else RunCursor(since_ms, 0, "").first_run_id,
+        "end_id": before if until_ms is None else min(before, RunCursor(until_ms + 1, 0, "").first_run_id),
+    }
+    has_times = since_ms is not None or until_ms is not None
+    is_per_namespace = has_times or selection.needs_run or selection.namespaces is not None
+    scopes = [values | {"namespace": each} for each in _namespaces(db, selection)] if is_per_namespace else []
+    due = f"namespace = :namespace AND {RESCHEDULED} AND triggered_ms BETWEEN IFNULL(:since_ms, 0) AND IFNULL(:until_ms, {MAX_TIMESTAMP_MS})"
+    # These ranges are sorted for each page, but keep only the runs that were rescheduled across a time bound.
+    rescheduled = [
+        IndexRange("runs INDEXED BY runs_rescheduled", f"{due} AND run_id < :before AND NOT ({_IDS})", each)
+        for each in scopes
+        if has_times
+    ]
+    scans = []
+    if selection.prefix is not None:
+        seek, join = f"schedules.namespace = :namespace AND {_NAMES}", f"CROSS {_ITS_RUN}"
+        ranges = [IndexRange(_BY_NAME, seek, each, join, "+run_id < :before") for each in scopes]
+        scans.append(Scan(ranges, is_ordered=False))
+    if selection.task is not None and selection.schedule_id is None:
+        seek = f"namespace = :namespace AND {RUN_TASK} = :task AND {_IDS}"
+        ranges = [IndexRange("runs INDEXED BY runs_of_task", seek, each) for each in scopes]
+        scans.append(Scan(ranges + rescheduled, is_ordered=True))
+    if selection.schedule_id is not None:
+        index, scope, scopes = "runs_of_schedule", "schedule_id = :schedule_id", [values]
+    elif selection.namespaces is not None:
+        index, scope = "runs_of_namespace", "namespace = :namespace"
+    else:
+        index, scope, scopes = "runs_by_state", "TRUE", [values]
+    states = [state.value for state in RunState] if selection.states is None else selection.states
+    # Without the plus sign, SQLite compiles the statement again for each state, to consider the partial indexes.
+    source, seek = f"runs INDEXED BY {index}", f"{scope} AND state = +:state AND {_IDS}"
+    ranges = [IndexRange(source, seek, each | {"state": state}) for each in scopes for state in states]
+    return [*scans, Scan(ranges + rescheduled, is_ordered=True)]
+
+
+def _job_bounds(
+    db: sqlite3.Connection, selection: Selection, after: str = "", before: DueCursor | None = None
+) -> list[dict[str, object]]:
+    """Return the selection's values with those of `_NAMES` and `_TIMES`, for each namespace that is left to search."""
+    end = DueCursor(1 + (MAX_TIMESTAMP_MS if selection.until_ms is None else selection.until_ms), "")
+    end = min(end, before or end)
+    values = selection.sql()[1] | {"first_ms": selection.since_ms or 0, "end_ms": end.due_ms, "end_id": end.schedule_id}
+    prefix, (namespace, _, name) = job_name(selection.prefix or ""), after.partition("/")
+    return [
+        values | {"namespace": each, "first_name": max(prefix, f"{name} ") if each == namespace else prefix}
+        for each in _namespaces(db, selection)
+        if each >= namespace
+    ]
+
+
+def _job_scans(selection: Selection, scopes: Sequence[Mapping[str, object]], *, by_name: bool) -> list[Scan]:
+    """Return the ways to find a selection's one-off jobs within the bounds of `scopes`, the likely narrowest first."""
+    past_cursor, states = _NAMES if by_name else _TIMES, selection.states
+
+    def of_jobs(source: str, seek: str) -> list[IndexRange]:
+        return [IndexRange(source, f"namespace = :namespace AND {seek}", each, rest=past_cursor) for each in scopes]
+
+    if selection.schedule_id is not None:
+        return [Scan(of_jobs("schedules", "schedule_id = :schedule_id"), is_ordered=True)]
+    scans = []
+    if states is not None:
+        source = "runs INDEXED BY runs_of_namespace"
+        seek = "runs.namespace = :namespace AND state IN (SELECT value FROM json_each(:states))"
+        ranges = [IndexRange(source, seek, each, _ITS_SCHEDULE, past_cursor) for each in scopes]
+        if SCHEDULED in states:
+            ranges += of_jobs("schedules INDEXED BY jobs_due_in_namespace", "job_due_ms IS NOT NULL")
+        if RunState.CANCELLED.value in states:
+            ranges += of_jobs("schedules INDEXED BY jobs_cancelled", "job_cancelled_ms IS NOT NULL")
+        scans.append(Scan(ranges, is_ordered=False))
+    if selection.task is not None:
+        ranges = of_jobs("schedules INDEXED BY jobs_of_task", f"{SPEC_TASK} = :task AND {_TIMES}")
+        scans.append(Scan(ranges, is_ordered=not by_name))
+    elif not by_name or selection.since_ms is not None or selection.until_ms is not None:
+        scans.append(Scan(of_jobs("schedules INDEXED BY jobs_by_time", _TIMES), is_ordered=not by_name))
+    if by_name or selection.prefix:
+        scans.append(Scan(of_jobs(_BY_NAME, _NAMES), is_ordered=by_name))
+    return scans

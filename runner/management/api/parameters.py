@@ -14,7 +14,7 @@ from fencepost.models.queries import TIME, NoQuery
 from fencepost.models.recovery import AttestBody, AttestHostBody, AttestIncarnationBody
 from fencepost.models.runs import RerunBody
 from fencepost.runner.calendar.timestamps import parse_relative_ms, parse_utc_ms
-from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
+from fencepost.runner.checkpoint.tables.cursors import InvalidCursor
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.plain_line import is_one_plain_line
@@ -25,7 +25,7 @@ TIMESTAMP_HINT: Final = "write 2026-12-01T10:00:00Z"
 B = TypeVar("B")
 Q = TypeVar("Q", bound=msgspec.Struct)
 N = TypeVar("N", bound=ScheduleName)
-M = TypeVar("M", RunCursor, EventCursor)
+M = TypeVar("M")
 
 
 @cache
@@ -129,14 +129,16 @@ def resolve_relative_times(request: Request, model: type, now_ms: int) -> Reques
     return replace(request, query={**request.query, **resolved}) if resolved else request
 
 
-def parse_before(text: str | None, parse: Callable[[str], M]) -> M | None:
-    """Parse the optional `before` cursor with `parse`, or raise a 400."""
+def parse_before(text: str | None, parse: Callable[[str], M], parameter: str = "before") -> M | None:
+    """Parse an optional cursor with `parse`, or raise a 400."""
     if text is None:
         return None
     try:
         return parse(text)
     except InvalidCursor as error:
-        raise bad_request(f"before is {text[:100]!r}; use the Fencepost-Next header of the previous page.") from error
+        raise bad_request(
+            f"{parameter} is {text[:100]!r}; use the Fencepost-Next header of the previous page."
+        ) from error
 
 
 def bad_request(detail: str) -> Problem:

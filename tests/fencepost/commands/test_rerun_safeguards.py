@@ -12,10 +12,10 @@ from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Finish, Interruption, Quiet
-from tests.fencepost.commands.test_bulk import Shop
 from tests.fencepost.console.test_bulk_actions import hidden_fields, submit
 from tests.support.console import console
 from tests.support.management import decoded
+from tests.support.shop import Shop
 
 UPGRADES = [(VERSION, VERSION), (4, 4), (4, VERSION)]
 """The cluster version under which a result is stored, and that under which it is rerun."""

@@ -9,11 +9,11 @@ import pytest
 from fencepost.cluster.errors import OutcomeUnknown
 from fencepost.runner.checkpoint.tables import queries, selection
 from fencepost.runner.management.api.resources import bulk as routes
-from tests.fencepost.commands.test_bulk import Shop
 from tests.fencepost.console.test_job_pages import browser_sign_in
 from tests.fencepost.console.test_schedule_pages import post_action as submit
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import console
+from tests.support.shop import Shop
 
 
 @pytest.fixture

@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget
 from tests.support.checkpoint import OTHER_SCHEDULE, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
+from tests.support.history import read_history
 
 OLD = CommandTarget(argv=("old",))
 
@@ -51,7 +52,7 @@ def test_open_runs_keep_their_target_and_nothing_more_is_planned() -> None:
     driver.admit(first, 2)
     driver.finish(first, 2)
     assert driver.claim(second).kind == "claimed", "the slot is passed on as ever"
-    assert [run.run_id for run in queries.runs(driver.db, schedule_id=SCHEDULE, state=None, limit=9)] == [second, first]
+    assert [run.run_id for run in read_history(driver.db, schedule_id=SCHEDULE, limit=9)] == [second, first]
 
 
 def test_a_tombstone_keeps_no_command() -> None:

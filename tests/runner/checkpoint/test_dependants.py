@@ -26,6 +26,7 @@ from tests.support.checkpoint import (
     webhook_checkpoint,
     webhook_spec,
 )
+from tests.support.history import read_history
 
 MINUTE_MS = 60_000
 
@@ -42,7 +43,7 @@ def row(driver: CheckpointDriver, name: str = "b") -> Schedule:
 
 def record(driver: CheckpointDriver, name: str = "b") -> list[tuple[int | None, str, str | None]]:
     """Return instant, state and reason of all that is on record of a schedule, oldest first."""
-    found = queries.runs(driver.db, schedule_id=row(driver, name).schedule_id, state=None, limit=100)[::-1]
+    found = read_history(driver.db, schedule_id=row(driver, name).schedule_id, limit=100)[::-1]
     return [
         (each.scheduled_for_ms, each.state.value, each.reason)
         if isinstance(each, Run)
@@ -103,7 +104,7 @@ def test_any_other_upstream_outcome_skips_the_occurrence_and_names_the_run(
     driver = owned_checkpoint(spec(), after("b"))
     run_id = driver.admitted(1_000)
     end(driver, run_id)
-    (skip,) = queries.runs(driver.db, schedule_id="id of b", state=None, limit=10)
+    (skip,) = read_history(driver.db, schedule_id="id of b", limit=10)
     assert isinstance(skip, SkipRange)
     assert (skip.first_ms, skip.count, skip.reason, skip.blocked_by) == (1_000, 1, "not_succeeded", run_id)
 

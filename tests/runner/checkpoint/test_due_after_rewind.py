@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Rerun, RewindClock, SetFrozen
 from fencepost.runner.checkpoint.tables import jobs, queries
-from fencepost.runner.checkpoint.tables.selection import Selection, matching_run_ids
+from fencepost.runner.checkpoint.tables.selection import Selection, page_of_runs
 from fencepost.runner.ids import job_name
 from fencepost.runner.schedule_spec import After, At, Retry
 from fencepost.worker.protocol import TaskTarget
@@ -119,6 +119,6 @@ def test_a_selection_takes_what_existed_at_its_revision_whatever_its_date():
     early = driver.admitted(WRONG_MS)
     rewind(driver)
     as_of = Selection(created_by=(queries.head(driver.db).revision, RIGHT_MS + 1_000))
-    later = driver.create_run(RIGHT_MS + 1_000)
+    driver.create_run(RIGHT_MS + 1_000)
     driver.lose(early)
-    assert matching_run_ids(driver.db, as_of, [early, later]) == {early}
+    assert page_of_runs(driver.db, as_of, None, 9) == ([early], None)

@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept
 from tests.support.checkpoint import CheckpointDriver, owned_checkpoint
+from tests.support.history import read_history
 
 
 def freeze(driver: CheckpointDriver, *, frozen: bool = True) -> OpResult:
@@ -81,5 +82,5 @@ def test_edits_during_a_freeze_may_record_skips(frozen: bool) -> None:
     kept = driver.materialise(missed=(schedule_spec.Missed(1_000, 3_000, 3, "frozen"),))
     assert (kept.kind, kept.detail["missed"]) == ("done", 3)
     assert driver.do(SetEnabled(driver.operation(), "demo", "tick", False)).kind == "done"
-    (skipped,) = queries.runs(driver.db, schedule_id=None, state=None, limit=9)
+    (skipped,) = read_history(driver.db, limit=9)
     assert (skipped.reason, skipped.count) == ("frozen", 3)

@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.retention import scan_expired
 from tests.support.checkpoint import HOUR_MS, SCHEDULE, CheckpointDriver, spec
+from tests.support.history import read_history
 from tests.support.retention import (
     DAY_MS,
     START_MS,
@@ -171,7 +172,7 @@ def test_skips_before_the_bound_are_pruned_with_their_audit_events() -> None:
 
 
 def skips(driver: CheckpointDriver) -> list[int]:
-    rows = queries.runs(driver.db, schedule_id=SCHEDULE, state=None, limit=99)
+    rows = read_history(driver.db, schedule_id=SCHEDULE, limit=99)
     return sorted(each.first_ms for each in rows if isinstance(each, SkipRange))
 
 

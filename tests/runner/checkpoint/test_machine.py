@@ -23,6 +23,7 @@ from tests.support.checkpoint import (
     rendered_events,
     spec,
 )
+from tests.support.history import read_history
 
 
 def dump(driver: CheckpointDriver) -> list[str]:
@@ -243,12 +244,12 @@ def test_runs_are_listed_newest_first_with_skipped_ranges_among_them() -> None:
     driver.materialise(2_000, 3_000)
     driver.finish(first)
     second = driver.create_run(4_000)
-    found = queries.runs(driver.db, schedule_id=SCHEDULE, state=None, limit=50)
+    found = read_history(driver.db, schedule_id=SCHEDULE, limit=50)
     assert [each if isinstance(each, SkipRange) else each.run_id for each in found] == [second, found[1], first]
     assert isinstance(found[1], SkipRange)
-    assert queries.runs(driver.db, schedule_id=None, state=None, limit=1) == found[:1]
-    assert queries.runs(driver.db, schedule_id="nobody", state=None, limit=9) == []
-    pending = queries.runs(driver.db, schedule_id=None, state=RunState.PENDING, limit=9)
+    assert read_history(driver.db, limit=1) == found[:1]
+    assert read_history(driver.db, schedule_id="nobody", limit=9) == []
+    pending = read_history(driver.db, state=RunState.PENDING, limit=9)
     assert pending == found[:1]
     assert queries.counts_by_state(driver.db) == {
         **{state.value: 0 for state in RunState},

@@ -7,10 +7,11 @@ from fencepost.runner.checkpoint.records import RunState, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget
 from tests.support.checkpoint import CLUSTER, HOUR_MS, SCHEDULE, CheckpointDriver, owned_checkpoint, spec
+from tests.support.history import read_history
 
 
 def skips(driver: CheckpointDriver) -> list[tuple[int, int, int, str]]:
-    found = queries.runs(driver.db, schedule_id=None, state=RunState.SKIPPED, limit=50)
+    found = read_history(driver.db, state=RunState.SKIPPED, limit=50)
     return [(s.first_ms, s.last_ms, s.count, s.reason) for s in reversed(found) if isinstance(s, SkipRange)]
 
 

@@ -22,6 +22,7 @@ from fencepost.runner.owner.turn import with_notifications
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.support import rows
 from tests.support.checkpoint import HOUR_MS, CheckpointDriver, spec, webhook_checkpoint
+from tests.support.history import read_history
 from tests.support.management import TENANT
 
 RULE_ID = "0190a0a0-0000-7000-8000-0000000000cc"
@@ -32,7 +33,7 @@ def checkpoint_with_rule(*kinds: schedule_spec.EventType, **changes: object) -> 
 
 
 def notices(driver: CheckpointDriver) -> list[Run]:
-    found = queries.runs(driver.db, schedule_id=RULE_ID, state=None, limit=100)
+    found = read_history(driver.db, schedule_id=RULE_ID, limit=100)
     return [run for run in reversed(found) if isinstance(run, Run)]
 
 
@@ -167,7 +168,7 @@ def test_a_rule_gets_only_its_subscribed_events() -> None:
     other = rows.rule("others", "failed", namespace="elsewhere", schedule_id="0190a0a0-0000-7000-8000-0000000000dd")
     driver.apply(other, endpoints=(rows.endpoint(namespace="elsewhere"),))
     ended(driver, 60_000, succeeded=False)
-    assert queries.runs(driver.db, schedule_id=other.schedule_id, state=None, limit=9) == []
+    assert read_history(driver.db, schedule_id=other.schedule_id, limit=9) == []
 
 
 def test_a_new_rule_is_notified_when_an_already_failing_schedule_fails_again() -> None:

@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import ConfirmStopped
 from tests.support.checkpoint import SCHEDULE, CheckpointDriver, owned_checkpoint, rendered_events, spec
+from tests.support.history import read_history
 
 
 def policy(overlap: str, **changes: object) -> CheckpointDriver:
@@ -35,7 +36,7 @@ def row(driver: CheckpointDriver) -> tuple[str | None, int, int]:
 
 
 def skipped(driver: CheckpointDriver) -> list[tuple[int, int, str]]:
-    found = queries.runs(driver.db, schedule_id=SCHEDULE, state=RunState.SKIPPED, limit=50)
+    found = read_history(driver.db, schedule_id=SCHEDULE, state=RunState.SKIPPED, limit=50)
     return [(one.first_ms, one.count, str(one.reason)) for one in reversed(found) if not hasattr(one, "run_id")]
 
 
@@ -239,7 +240,7 @@ def test_max_runs_counts_created_runs_then_stops_planning() -> None:
 
 
 def blockers(driver: CheckpointDriver) -> list[tuple[int, int, str | None]]:
-    found = queries.runs(driver.db, schedule_id=SCHEDULE, state=RunState.SKIPPED, limit=50)
+    found = read_history(driver.db, schedule_id=SCHEDULE, state=RunState.SKIPPED, limit=50)
     return [(one.first_ms, one.count, one.blocked_by) for one in reversed(found) if isinstance(one, SkipRange)]
 
 

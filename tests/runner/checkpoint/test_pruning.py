@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.support.checkpoint import HOUR_MS, OTHER_SCHEDULE, SCHEDULE, spec
+from tests.support.history import read_history
 from tests.support.retention import (
     DAY_MS,
     RETENTION_S,
@@ -103,18 +104,14 @@ def test_skips_before_the_bound_are_pruned_and_the_newest_range_can_grow() -> No
     driver.now_ms = START_MS + 2 * HOUR_MS
     result = prune(driver)
     assert (result.detail["skips"], result.detail["runs"]) == (1, 1)
-    ranges = [
-        each for each in queries.runs(driver.db, schedule_id=None, state=None, limit=9) if isinstance(each, SkipRange)
-    ]
+    ranges = [each for each in read_history(driver.db, limit=9) if isinstance(each, SkipRange)]
     assert [(each.first_ms - START_MS, each.count) for each in ranges] == [(5_000, 3)], (
         "it reaches past the bound: whole"
     )
     driver.now_ms = START_MS + DAY_MS
     assert prune(driver).detail["skips"] == 1
     driver.materialise(driver.now_ms)
-    (fresh,) = [
-        each for each in queries.runs(driver.db, schedule_id=None, state=None, limit=9) if isinstance(each, SkipRange)
-    ]
+    (fresh,) = [each for each in read_history(driver.db, limit=9) if isinstance(each, SkipRange)]
     assert (fresh.first_ms, fresh.count) == (driver.now_ms, 1)
     assert queries.counts_by_state(driver.db)["Skipped"] == 1
 

@@ -23,6 +23,7 @@ from tests.support.checkpoint import (
     spec,
     webhook_checkpoint,
 )
+from tests.support.history import read_history
 from tests.support.scans import ready_deliveries, ready_runs
 
 
@@ -149,7 +150,7 @@ def test_no_occurrence_before_the_restore_becomes_a_run() -> None:
     assert driver.materialise(9_000).reason == "restored"
     assert driver.materialise(10_000).reason == "restored"
     assert driver.materialise(missed=(schedule_spec.Missed(1_000, 10_000, 10, "restored"),)).detail["missed"] == 10
-    (skipped,) = queries.runs(driver.db, schedule_id=None, state=None, limit=5)
+    (skipped,) = read_history(driver.db, limit=5)
     assert (skipped.reason, skipped.count) == ("restored", 10)
     assert driver.create_run(11_000)
 

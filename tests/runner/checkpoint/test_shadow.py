@@ -11,6 +11,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import At, Missed
 from tests.support import rows
 from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint, spec, webhook_checkpoint
+from tests.support.history import read_history
 
 
 def shadowed(driver: CheckpointDriver, *instants_ms: int) -> Any:
@@ -32,7 +33,7 @@ def test_a_shadow_plan_with_runs_is_rejected() -> None:
     driver = owned_checkpoint(spec(shadow=True))
     driver.now_ms = 1_000
     assert driver.materialise(1_000).reason == "malformed_plan"
-    assert queries.runs(driver.db, schedule_id=None, state=None, limit=10) == []
+    assert read_history(driver.db, limit=10) == []
 
 
 def test_an_open_run_continues_under_any_overlap_policy() -> None:

@@ -57,6 +57,7 @@ from fencepost.worker.protocol import (
     WebhookTarget,
 )
 from tests.support.checkpoint import SCHEDULE, CheckpointDriver, spec, webhook_checkpoint, webhook_spec
+from tests.support.history import read_history
 from tests.support.rows import endpoint
 
 INTS = st.one_of(st.integers(-2, 6), st.integers(0, 9).map(lambda n: n * 1_000), st.integers(-(1 << 63), (1 << 64) - 1))
@@ -241,7 +242,7 @@ def _recover(draw: Any, driver: CheckpointDriver) -> ops.Op:
 
 def _redeliver(draw: Any, driver: CheckpointDriver, operation: Operation) -> ops.Op:
     missed = []
-    for row in queries.runs(driver.db, schedule_id=None, state=None, limit=20):
+    for row in read_history(driver.db, limit=20):
         schedule = queries.schedule(driver.db, row.schedule_id)
         if not hasattr(row, "run_id") and schedule is not None and draw(st.booleans()):
             rest = (schedule_spec.Missed(row.first_ms + 1, row.last_ms, row.count - 1, "missed_window"),)
@@ -297,7 +298,7 @@ def check(driver: CheckpointDriver, allowed: Counter[str]) -> None:
     schedules = {each.schedule_id: each for each in queries.schedules_after(driver.db, "", 100)}
     restored = queries.head(driver.db).restored_ms is not None
     going_on: Counter[str] = Counter()
-    for run in queries.runs(driver.db, schedule_id=None, state=None, limit=1_000):
+    for run in read_history(driver.db, limit=1_000):
         if not hasattr(run, "run_id"):
             continue
         attempts = queries.attempts(driver.db, run.run_id)

@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Prune
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import Finish
+from tests.support.history import read_history
 from tests.support.live_management import NAME, LiveOwner, change, claim_and_admit, live_cluster
 from tests.support.management import NOW_MS, Voter, decoded
 
@@ -43,7 +44,7 @@ def plan(owner: Voter, live: LiveOwner, hour: int, *missed: Missed) -> None:
 def newest(owner: Voter, name: str) -> str:
     row = queries.schedule_named(owner.db, "demo", name)
     assert row is not None
-    (run,) = queries.runs(owner.db, schedule_id=row.schedule_id, state=None, limit=1)
+    (run,) = read_history(owner.db, schedule_id=row.schedule_id, limit=1)
     assert run is not None
     return run.run_id  # type: ignore[union-attr]  # it is no range
 

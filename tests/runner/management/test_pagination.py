@@ -7,9 +7,9 @@ import pytest
 
 from fencepost.cli.output import parse_time
 from fencepost.cluster.http.auth import Principal
-from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
 from fencepost.runner.ids import format_timestamp
+from tests.support.history import read_history
 from tests.support.inserted_rows import insert_attempt, insert_event, insert_run, insert_schedule, spec
 from tests.support.management import NOW_MS, OPERATOR, TENANT, Voter, cluster, decoded, insert_row
 
@@ -164,14 +164,14 @@ def test_a_tenants_list_needs_no_per_schedule_query_or_full_scan() -> None:
     filled(voter)
     statements: list[str] = []
     voter.db.set_trace_callback(statements.append)
-    found = queries.runs(voter.db, schedule_id=None, state=None, limit=50, namespaces=["demo"])
+    found = read_history(voter.db, limit=50, namespaces=["demo"])
     voter.db.set_trace_callback(None)
     assert len(found) == 14
     for statement in statements:
         plan = [row[3] for row in voter.db.execute(f"EXPLAIN QUERY PLAN {statement}")]
-        assert any("_of_namespace" in step for step in plan), plan
-        assert not any(step.startswith(("SCAN", "USE TEMP")) for step in plan), plan
-    assert len(statements) == 10, "one for each state, one for the ranges"
+        assert any("_of_namespace" in step or "PRIMARY KEY (run_id=?)" in step for step in plan), plan
+        assert not any(step.startswith(("SCAN", "USE TEMP")) and "VIRTUAL" not in step for step in plan), plan
+    assert len(statements) == 12, "one for each state and for the ranges, and two to filter and load the page"
 
 
 @pytest.mark.parametrize("mark", [RunCursor(-5, 0, "s1"), RunCursor(NOW_MS, 1, run_id(NOW_MS)), EventCursor(7, 3)])

@@ -16,6 +16,7 @@ from fencepost.runner.owner.retention import RetentionScan, ScanResult, scan_exp
 from fencepost.runner.owner.trusted_time import TimeEstimate
 from tests.support.checkpoint import CheckpointDriver, spec
 from tests.support.clock import simulate
+from tests.support.history import read_history
 from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 DAY_MS = 86_400_000
@@ -37,7 +38,7 @@ def test_old_runs_are_pruned_while_new_ones_launch() -> None:
                 done.append(claim.binding.run_id)
                 assert (await worker.report(worker.finish(claim))).kind == "recorded"
                 worker.drop(claim)
-            runs = [row.run_id for row in queries.runs(one.log.db, schedule_id=None, state=None, limit=99)]
+            runs = [row.run_id for row in read_history(one.log.db, limit=99)]
             assert done[0] not in runs
             assert done[-1] in runs
             assert set(runs) <= set(done)

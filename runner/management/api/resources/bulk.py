@@ -136,17 +136,13 @@ def _job_matches(
     commit: Commit, _: MatchesQuery, selection: Selection, principal: Principal, after: str, limit: int
 ) -> tuple[list[MatchForm], str | None]:
     """Return a page of Scheduled jobs, and the position of the next."""
-    db, (namespace, _slash, name) = commit.tables, after.partition("/")
-    names, following = page_of_jobs(db, selection, (namespace, name), limit)
-    matches = [
-        MatchForm(
-            job=job_form(db, commit.head.cluster_id, job),
-            refusal=refusal_form(predict_refusal(commit, CancelJob(UNSENT, *each), principal, permanent=False)),
-        )
-        for each in names
-        if (job := jobs.by_name(db, *each)) is not None
-    ]
-    return matches, None if following is None else "/".join(following)
+    db, matches = commit.tables, list[MatchForm]()
+    schedule_ids, following = page_of_jobs(db, selection, after, limit)
+    for job in jobs.by_ids(db, schedule_ids):
+        op = CancelJob(UNSENT, job.spec.namespace, job.spec.name)
+        refusal = refusal_form(predict_refusal(commit, op, principal, permanent=False))
+        matches.append(MatchForm(job=job_form(db, commit.head.cluster_id, job), refusal=refusal))
+    return matches, following
 
 
 def _run_matches(

@@ -2,7 +2,7 @@
 
 import dataclasses
 import sqlite3
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -24,20 +24,20 @@ from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, queries
-from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs
+from fencepost.runner.checkpoint.tables.cursors import DueCursor
+from fencepost.runner.checkpoint.tables.selection import page_of_jobs, page_of_newest_jobs
 from fencepost.runner.ids import format_timestamp, job_id, job_name
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.filters import selection_of
-from fencepost.runner.management.api.parameters import decode_query, name_parts
+from fencepost.runner.management.api.full_pages import PageSearch
+from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.permissions import may_access, may_read_arguments, require_access
 from fencepost.runner.management.api.replies import TITLES, not_found
 from fencepost.runner.management.api.request_kinds import (
-    CHEAP_ROWS_PER_STEP,
     Change,
     DeferredChange,
     DiagnoseTarget,
-    Page,
     ParsedRequest,
     Read,
 )
@@ -144,7 +144,11 @@ def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
     selection = dataclasses.replace(
         selection_of(query, request.principal), states=None if query.state is None else (query.state,)
     )
-    return Read(partial(list_jobs, selection=selection, after=name_parts(query.after) or ("", ""), limit=query.limit))
+    if query.order == "newest":
+        due = parameters.parse_before(query.after, DueCursor.parse, "after")
+        return Read(partial(PageSearch(selection, page_of_newest_jobs, _job_forms).read, cursor=due, limit=query.limit))
+    name = None if query.after is None else "/".join(parameters.split_name(query.after, "after"))
+    return Read(partial(PageSearch(selection, page_of_jobs, _job_forms).read, cursor=name, limit=query.limit))
 
 
 def find_job(
@@ -163,12 +167,9 @@ def find_job(
     return replace(form, call=target) if is_shown else form
 
 
-def list_jobs(db: sqlite3.Connection, selection: Selection, after: tuple[str, str], limit: int) -> Page:
-    """Return a page of jobs. A short page may not be the last."""
-    names, following = page_of_jobs(db, selection, after, limit)
+def _job_forms(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[JobForm]:
     cluster_id = queries.head(db).cluster_id
-    forms = [job_form(db, cluster_id, job) for name in names if (job := jobs.by_name(db, *name)) is not None]
-    return Page(forms, None if following is None else "/".join(following), CHEAP_ROWS_PER_STEP)
+    return [job_form(db, cluster_id, job) for job in jobs.by_ids(db, schedule_ids)]
 
 
 def job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm:

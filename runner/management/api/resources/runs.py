@@ -2,7 +2,7 @@
 
 import dataclasses
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -21,6 +21,7 @@ from fencepost.models.queries import (
     HistoryQuery,
     NoQuery,
     OutputQuery,
+    RunOrRange,
     RunsQuery,
 )
 from fencepost.models.runs import (
@@ -46,13 +47,15 @@ from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 from fencepost.runner.checkpoint.tables.history import count_buckets
 from fencepost.runner.checkpoint.tables.planned import scopes_with_work
+from fencepost.runner.checkpoint.tables.run_lists import page_of_history
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
-from fencepost.runner.checkpoint.tables.selection import Selection, matching_run_ids
+from fencepost.runner.checkpoint.tables.selection import Selection
 from fencepost.runner.checkpoint.tables.time_jumps import present_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.filters import selection_of
+from fencepost.runner.management.api.full_pages import PageSearch
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
@@ -67,13 +70,13 @@ from fencepost.runner.management.api.permissions import (
     visible_run,
 )
 from fencepost.runner.management.api.request_kinds import (
-    CHEAP_ROWS_PER_STEP,
     Change,
     DiagnoseTarget,
     OwnerRequest,
     Page,
     ParsedRequest,
     Read,
+    Steps,
 )
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_name, resolve_run
@@ -166,8 +169,8 @@ def list_runs(
     limit: int,
     selection: Selection,
     without: Sequence[tuple[str, str]] = (),
-) -> Page:
-    """Return runs and skip ranges, newest first. With a filter that no index serves, a page examines at most 1,000 runs.
+) -> Page | Steps[Read]:
+    """Return runs and skip ranges, newest first.
 
     Args:
         selection: without `until_ms`, runs that are dated in the future, because the clock was rewound, are left
@@ -179,36 +182,28 @@ def list_runs(
     """
     schedule_id = None if full_name is None else _filter_id(db, principal, full_name)
     excluded = [each for each in without if "/".join(each) != ALL_JOBS]
-    left_out = {_filter_id(db, principal, each) for each in excluded}
-    unindexed = dataclasses.replace(selection, namespaces=None, since_ms=None, until_ms=None)
-    is_scan = unindexed != Selection()
     is_bounded_by_now = selection.until_ms is None and (state is None or state in TERMINAL)
-    rows = queries.runs(
-        db,
+    selection = dataclasses.replace(
+        selection,
         schedule_id=schedule_id,
-        state=state,
-        limit=MAX_ROWS if is_scan else limit,
-        namespaces=None if full_name and full_name[0] in (selection.namespaces or ()) else selection.namespaces,
-        before=before,
-        since_ms=selection.since_ms,
+        states=None if state is None else (state.value,),
         until_ms=present_ms(db) if is_bounded_by_now else selection.until_ms,
-        without=left_out,
-        with_jobs=len(excluded) == len(without),
+        without=[_filter_id(db, principal, each) for each in excluded] or None,
+        without_jobs=len(excluded) < len(without) or None,
     )
-    last = rows[-1] if len(rows) == (MAX_ROWS if is_scan else limit) else None
-    if is_scan:
-        matching = matching_run_ids(db, unindexed, [row.run_id for row in rows if isinstance(row, Run)])
-        rows = [row for row in rows if isinstance(row, Run) and row.run_id in matching]
-        rows, last = rows[:limit], rows[limit - 1] if len(rows) > limit else last
+    search = PageSearch(selection, page_of_history, _history_forms, must_fill=not selection.needs_run)
+    return search.read(db, before, limit)
+
+
+def _history_forms(db: sqlite3.Connection, rows: Sequence[Run | SkipRange]) -> Iterator[RunOrRange]:
     attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
     zones = timezones(db, {row.schedule_id for row in rows})
-    forms = (
+    return (
         range_form(row, zones[row.schedule_id])
         if isinstance(row, SkipRange)
         else with_cancelled_work(run_form(row, attempts[row.run_id], zones[row.schedule_id]), db, row)
         for row in rows
     )
-    return Page(forms, None if last is None else str(RunCursor.of(last)), CHEAP_ROWS_PER_STEP)
 
 
 def count_history(

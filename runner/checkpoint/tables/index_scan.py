@@ -1,0 +1,82 @@
+"""Chooses the narrowest of the indexes that cover a search, and reads its keys in the order of the list.
+
+SQLite cannot make this choice, because its plans do not depend on how many rows have a value.
+"""
+
+# ruff: noqa: S608 -- statements are built from this package's constants
+
+import heapq
+import sqlite3
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from typing import Any, Final, TypeAlias
+
+MAX_COUNTED: Final = 10_000
+"""Index entries counted to compare two scans."""
+MAX_SORTED: Final = 5_000
+"""The largest scan that is sorted for each page. Beyond it, an index in the list's order is read instead."""
+
+Key: TypeAlias = tuple[Any, ...]
+"""The columns by which a list is sorted. The last is the row's ID."""
+
+
+@dataclass(frozen=True, slots=True)
+class IndexRange:
+    """Consecutive entries of an index.
+
+    Attributes:
+        source: SQL: a table with `INDEXED BY`.
+        seek: SQL: the bounds of the range.
+        join: SQL: joins the table that has the key, if `source` does not.
+        rest: SQL: bounds of the page that this index cannot seek.
+    """
+
+    source: str
+    seek: str
+    values: Mapping[str, object]
+    join: str = ""
+    rest: str = "TRUE"
+
+
+@dataclass(frozen=True, slots=True)
+class Scan:
+    """Disjoint index ranges that together contain every match. Unless it `is_ordered`, each page reads them whole."""
+
+    ranges: Sequence[IndexRange]
+    is_ordered: bool
+
+
+def choose_scan(db: sqlite3.Connection, scans: Sequence[Scan]) -> Scan:
+    """Return the scan with the fewest entries, or the first ordered one if all are large."""
+    best, fewest = next(scan for scan in scans if scan.is_ordered), MAX_COUNTED
+    for scan in scans if len(scans) > 1 else ():
+        limit = fewest if scan.is_ordered else min(fewest, MAX_SORTED)
+        if (count := _count_entries(db, scan, limit)) < limit:
+            best, fewest = scan, count
+    return best
+
+
+def _count_entries(db: sqlite3.Connection, scan: Scan, limit: int) -> int:
+    count = 0
+    for each in scan.ranges:
+        query = f"SELECT COUNT(*) FROM (SELECT 1 FROM {each.source} WHERE {each.seek} LIMIT :left)"
+        count += db.execute(query, {**each.values, "left": limit - count}).fetchone()[0]
+        if count == limit:
+            break
+    return count
+
+
+@contextmanager
+def reading_keys(
+    db: sqlite3.Connection, scan: Scan, columns: Sequence[str], *, descending: bool
+) -> Iterator[Iterator[Key]]:
+    """Merge the keys of a scan's ranges lazily, so that the cost follows the keys taken."""
+    order = ", ".join(f"{column} DESC" if descending else column for column in columns)
+    with ExitStack() as stack:
+        cursors = []
+        for each in scan.ranges:
+            rows = f"{each.source} {each.join} WHERE {each.seek} AND {each.rest}"
+            cursor = db.execute(f"SELECT {', '.join(columns)} FROM {rows} ORDER BY {order}", each.values)
+            cursors.append(stack.enter_context(closing(cursor)))
+        yield heapq.merge(*cursors, reverse=descending)

@@ -1,0 +1,47 @@
+"""Lists the runs of a selection together with the skip ranges between them."""
+
+import json
+import sqlite3
+
+from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
+from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
+from fencepost.runner.checkpoint.tables.selection import Selection, page_of_runs
+
+
+def page_of_history(
+    db: sqlite3.Connection, selection: Selection, before: RunCursor | None, limit: int
+) -> tuple[list[Run | SkipRange], RunCursor | None]:
+    """Return matching runs and skip ranges, newest first, and the next page's `before`."""
+    run_ids, last_id = page_of_runs(db, selection, None if before is None else before.first_run_id, limit)
+    last_run = None if last_id is None else queries.run(db, last_id)
+    reached = None if last_run is None else RunCursor.of(last_run)
+    rows: list[Run | SkipRange] = [*queries.runs_by_id(db, run_ids)]
+    if not selection.needs_run and (selection.states is None or RunState.SKIPPED.value in selection.states):
+        ranges = _skip_ranges(db, selection, before, limit)
+        rows += [each for each in ranges if reached is None or RunCursor.of(each) > reached]
+    rows = sorted(rows, key=RunCursor.of, reverse=True)[:limit]
+    return rows, RunCursor.of(rows[-1]) if len(rows) == limit else reached
+
+
+def _skip_ranges(db: sqlite3.Connection, selection: Selection, before: RunCursor | None, limit: int) -> list[SkipRange]:
+    """Return the newest `limit` matching skip ranges before the cursor, for each of the selection's namespaces."""
+    filters = {
+        "schedule_id = ?": selection.schedule_id,
+        "schedule_id NOT IN (SELECT value FROM json_each(?))": selection.without and json.dumps(selection.without),
+        "last_ms >= ?": selection.since_ms,
+        "first_ms <= ?": selection.until_ms,
+    }
+    conditions = [sql for sql, value in filters.items() if value is not None]
+    values = [value for value in filters.values() if value is not None]
+    if before is not None:
+        conditions.append("(last_ms, schedule_id) < (?, ?)")
+        values += [before.at_ms, before.id if before.rank == 0 else "~"]
+    if selection.namespaces is not None:
+        # The plus sign keeps SQLite on the schedule's index.
+        conditions.append("namespace = ?" if selection.schedule_id is None else "+namespace = ?")
+    where = f"WHERE {' AND '.join(conditions)}" if conditions else ""
+    query = f"SELECT {SKIP_COLUMNS} FROM skips {where} ORDER BY last_ms DESC, schedule_id DESC LIMIT ?"  # noqa: S608 -- constants
+    scopes = [[]] if selection.namespaces is None else [[each] for each in selection.namespaces]
+    return [SkipRange(*row) for scope in scopes for row in db.execute(query, (*values, *scope, limit))]

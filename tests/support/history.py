@@ -1,0 +1,13 @@
+"""Reads a checkpoint's runs and skip ranges as the API lists them."""
+
+from fencepost.runner.checkpoint.tables.run_lists import page_of_history
+from fencepost.runner.checkpoint.tables.selection import Selection
+
+
+def read_history(db, *, limit, state=None, **filters):
+    selection = Selection(states=state and (state.value,), **filters)
+    rows, cursor = page_of_history(db, selection, None, limit)
+    while cursor is not None and len(rows) < limit:
+        more, cursor = page_of_history(db, selection, cursor, limit - len(rows))
+        rows += more
+    return rows
