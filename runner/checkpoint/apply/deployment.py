@@ -30,6 +30,8 @@ POSSIBLE_DUPLICATE: Final = "possible_duplicate"
 TOO_MANY_DELETIONS: Final = "too_many_deletions"
 UNCONFIRMED_DELETIONS: Final = "unconfirmed_deletions"
 
+ByDigest = Mapping[str, Sequence[ScheduleSpec]]
+
 
 @dataclass(slots=True)
 class Deployment:
@@ -83,8 +85,9 @@ def _match_rows(commit: Commit, op: Apply) -> Deployment | OpResult:
 
 def _select_removals(db: sqlite3.Connection, op: Apply, pruning: Pruning, found: Deployment) -> OpResult | None:
     """Add what the apply prunes to `found`, and the renames that this implies; or return a refusal."""
-    omitted, found.unowned = _find_omitted(db, op, pruning, {row.schedule_id for row in found.rows.values()})
-    arrivals = _arrivals_by_digest(op.schedules, found.rows) if omitted or found.unowned else {}
+    omitted, others = _find_omitted(db, op, pruning, {row.schedule_id for row in found.rows.values()})
+    found.unowned = [row for row in others if row.source is None]
+    arrivals = _arrivals_by_digest(op.schedules, found.rows) if omitted or others else {}
     for each in found.unowned:
         for spec in (spec for spec in arrivals.get(each.digest, ()) if spec.namespace == each.namespace):
             return _refusal(POSSIBLE_DUPLICATE, spec, each.full_name)
@@ -95,34 +98,66 @@ def _select_removals(db: sqlite3.Connection, op: Apply, pruning: Pruning, found:
     loaded = [*omitted[:MAX_ROWS], *(row for row in omitted[MAX_ROWS:] if row.digest in arrivals)]
     found.removed = _rename_twins(db, schedule_lists.by_id(db, [row.schedule_id for row in loaded]), arrivals, found)
     if len(op.schedules) + len(found.removed) + len(found.remaining) > MAX_ROWS:
-        found.first_step = [row for row in found.removed if row.spec.full_name not in upstreams][:DELETIONS_PER_STEP]
+        found.first_step = _first_step([row for row in found.removed if row.spec.full_name not in upstreams], arrivals)
     if found.remaining and not found.first_step:
         return OpResult("refused", TOO_MANY_DELETIONS)
     if pruning.limit is not None and len(found.removed) + len(found.remaining) > pruning.limit:
         return OpResult("refused", UNCONFIRMED_DELETIONS)
-    for row in (row for row in found.removed if not row.spec.is_rule):
-        for spec in arrivals.get(row.digest, ()):
-            if (restraint := restraint_of(db, row)) is None:
-                break
-            if not _continues_live_row(spec, found.rows):
-                return _refusal(PROBABLE_RENAME, spec, row.spec.full_name, restraint=restraint)
+    created = {
+        digest: unmatched
+        for digest, specs in arrivals.items()
+        if (unmatched := [spec for spec in specs if not _continues_live_row(spec, found.rows)])
+    }
+    return _find_lost_restraint(db, found.removed, created) or _find_copy(db, others, created)
+
+
+def _first_step(removable: Sequence[Schedule], arrivals: Container[str]) -> list[Schedule]:
+    """Return what to prune first. It never leaves just one of several equal schedules, which would then be renamed."""
+    step, rest = removable[:DELETIONS_PER_STEP], defaultdict[Hashable, list[Schedule]](list)
+    for row in removable[DELETIONS_PER_STEP:]:
+        if row.digest in arrivals:
+            rest[_work_of(row.spec, row.digest)].append(row)
+    begun = dict.fromkeys(_work_of(row.spec, row.digest) for row in step if row.digest in arrivals)
+    return [*step, *(rest[work][0] for work in begun if len(rest[work]) == 1)]
+
+
+def _find_lost_restraint(db: sqlite3.Connection, removed: Iterable[Schedule], created: ByDigest) -> OpResult | None:
+    """Return the refusal of a new schedule with the target of a pruned one that something restrains, or None."""
+    for row in removed:
+        if row.digest in created and not row.spec.is_rule and (restraint := restraint_of(db, row)):
+            return _refusal(PROBABLE_RENAME, created[row.digest][0], row.spec.full_name, restraint=restraint)
+    return None
+
+
+def _find_copy(db: sqlite3.Connection, others: Iterable[Summary], created: ByDigest) -> OpResult | None:
+    """Return the refusal of a new schedule that does the work of another owner's at the same times, or None.
+
+    A rename looks like that after a change of set name, or an edit by hand. At most `MAX_ROWS` rows are compared.
+    """
+    if not (ids := [row.schedule_id for row in others if row.digest in created]):
+        return None
+    new = {_work_of(spec, digest): spec for digest, specs in created.items() for spec in specs}
+    for row in schedule_lists.by_id(db, ids[:MAX_ROWS]):
+        spec = new.get(_work_of(row.spec, row.digest))
+        if spec is not None and spec.trigger == row.spec.trigger:
+            return _refusal(POSSIBLE_DUPLICATE, spec, row.spec.full_name)
     return None
 
 
 def _find_omitted(
     db: sqlite3.Connection, op: Apply, pruning: Pruning, kept_ids: Container[str]
 ) -> tuple[list[Summary], list[Summary]]:
-    """Return the omitted definitions that an apply prunes, and the omitted schedules that stay for lack of an owner."""
+    """Return the omitted definitions that an apply prunes, and the omitted schedules that it does not own."""
     reach = {(source, namespace) for source, each in pruning.namespaces.items() for namespace in each}
-    set_name, prunable, unowned = op.origin.set_name if op.origin else None, list[Summary](), list[Summary]()
+    set_name, prunable, others = op.origin.set_name if op.origin else None, list[Summary](), list[Summary]()
     for each in schedule_lists.summaries(db, sorted({namespace for _, namespace in reach})):
         if each.schedule_id in kept_ids:
             continue
         if _is_prunable(each, pruning, set_name, reach):
             prunable.append(each)
-        elif each.source is None and not each.is_rule:
-            unowned.append(each)
-    return prunable, unowned
+        elif not each.is_rule:
+            others.append(each)
+    return prunable, others
 
 
 def _is_prunable(
@@ -140,9 +175,7 @@ def _continues_live_row(spec: ScheduleSpec, rows: Mapping[FullName, Schedule]) -
     return (row := rows.get(spec.full_name)) is not None and row.deleted_ms is None
 
 
-def _arrivals_by_digest(
-    specs: Iterable[ScheduleSpec], rows: Mapping[FullName, Schedule]
-) -> Mapping[str, Sequence[ScheduleSpec]]:
+def _arrivals_by_digest(specs: Iterable[ScheduleSpec], rows: Mapping[FullName, Schedule]) -> ByDigest:
     """Return the schedules that an apply creates or revives, by the digest of their target."""
     arrivals = defaultdict[str, list[ScheduleSpec]](list)
     for spec in specs:
@@ -161,7 +194,7 @@ def _upstreams(db: sqlite3.Connection, rows: Iterable[Summary]) -> set[FullName]
 def _rename_twins(
     db: sqlite3.Connection,
     omitted: Sequence[Schedule],
-    arrivals: Mapping[str, Sequence[ScheduleSpec]],
+    arrivals: ByDigest,
     found: Deployment,
 ) -> list[Schedule]:
     """Rename each omitted schedule that exactly one new schedule replaces, in `found`; return the others."""

@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint.apply.restraints import restraint_of
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
@@ -77,13 +78,20 @@ def find_renamed(
             return conflict(spec, live[-1].spec.name)
         remembered = [each for name in full_names for each in former.get(name, ())]
         stated += [each for each in remembered if _is_rollback(spec, owner_of(op, index), each, declared)]
-        # A live schedule takes precedence over a tombstone that has the new name.
-        usable = [each for each in stated if each.deleted_ms is None] or (stated if row is None else [])
+        usable = [each for each in stated if each.deleted_ms is None] or _usable_tombstones(db, stated, row)
         if usable and not is_live:
             if usable[0].schedule_id in taken:
                 return conflict(spec, taken[usable[0].schedule_id])
             renamed[spec.full_name], taken[usable[0].schedule_id] = usable[0], spec.name
     return renamed
+
+
+def _usable_tombstones(db: sqlite3.Connection, stated: list[Schedule], namesake: Schedule | None) -> list[Schedule]:
+    """Return those that take precedence over the tombstone with the new name: they ran later, and it has nothing to keep."""
+    if namesake is None:
+        return stated
+    later = [each for each in stated if each.definition_revision > namesake.definition_revision]
+    return later if later and not restraint_of(db, namesake) else []
 
 
 def _names_to_look_up(op: Apply, spec: ScheduleSpec, row: Schedule | None) -> Sequence[str]:

@@ -91,6 +91,10 @@ class ScopeCheck:
         definitions = (self._check_definition(each, found.rows.get(each.full_name)) for each in op.schedules)
         return _first_refusal(chain(definitions, map(self._check_schedule, (*found.displaced, *found.removed))))
 
+    def check_removals(self, schedule_ids: Sequence[str]) -> OpResult | None:
+        """Check rows that only a later step of a large apply prunes."""
+        return _first_refusal(map(self._check_schedule, schedule_lists.by_id(self._db, schedule_ids)))
+
     def _check_definition(self, spec: ScheduleSpec, stored: Schedule | None) -> OpResult | None:
         """Check a new definition, the schedule that it replaces and the one that it depends on.
 

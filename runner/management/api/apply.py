@@ -19,7 +19,7 @@ from fencepost.runner.calendar import BadExpression, check_timing, timing_of
 from fencepost.runner.checkpoint.apply.deployment import match_rows
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.schedules import check_repeated_one_shot
-from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
+from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, ScopeCheck
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -127,15 +127,16 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
     base64_args = () if options.base64_args is None else options.base64_args.split(",")
 
     def start(_: sqlite3.Connection, fleet: Fleet, commit: Commit) -> Steps[Read]:
-        matched, rows, warnings = _match(commit, op)
+        matched, rows, warnings, pruned_later = _match(commit, op)
         warnings = [*_check_calls(body, fleet, base64_args), *warnings]
-        return _then(_slice_read(matched, rows, frozenset(body.checked_tasks or ()), 0, warnings, finish))
+        rest = _slice_read(matched, rows, frozenset(body.checked_tasks or ()), 0, warnings, finish)
+        return _check_later_steps(principal, pruned_later, rest)
 
     return Read(start, needs_fleet=True, needs_commit=True)
 
 
-def _match(commit: Commit, op: Apply) -> tuple[Apply, Rows, list[str]]:
-    """Return the operation to propose, the row of each definition as if it were renamed already, and warnings.
+def _match(commit: Commit, op: Apply) -> tuple[Apply, Rows, list[str], list[str]]:
+    """Return the operation to propose, each definition's row under its new name, warnings, and the IDs left to later steps.
 
     Raises:
         Problem: the refusal of a rename or deletion.
@@ -150,13 +151,22 @@ def _match(commit: Commit, op: Apply) -> tuple[Apply, Rows, list[str]]:
         for name, row in found.rows.items()
     }
     affected = (*found.new_names, *(row.spec.full_name for row in found.removed))
-    return replace(op, affected=affected or UNSET), rows, list(ownership_warnings(op, found, commit.now_ms))
+    warnings = list(ownership_warnings(op, found, commit.now_ms))
+    return replace(op, affected=affected or UNSET), rows, warnings, [row.schedule_id for row in found.remaining]
 
 
-def _then(read: Read) -> Steps[Read]:
-    """Yield to the event loop before a read."""
+def _check_later_steps(principal: Principal, pruned_ids: Sequence[str], rest: Read) -> Steps[Read]:
+    """Lead to `rest` if the caller may prune these schedules. The state machine would find out only after pruning others."""
     yield
-    return read
+    if (targets := principal.targets) is None or not pruned_ids:
+        return rest
+
+    def check(_: sqlite3.Connection, commit: Commit) -> Steps[Read]:
+        if refusal := ScopeCheck(commit, targets).check_removals(pruned_ids[:SLICE]):
+            raise refusal_problem(OUT_OF_SCOPE, refusal.detail)
+        return _check_later_steps(principal, pruned_ids[SLICE:], rest)
+
+    return Read(check, needs_commit=True)
 
 
 def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:

@@ -154,7 +154,7 @@ _ADVICE: Final = {
         "the worker may still use its permit to launch the job", "attest once the permit has expired"
     ),
     "possible_duplicate": Advice(
-        "a new schedule has the target of an omitted one, which is not pruned because it has no recorded source",
+        "a new schedule has the target of an omitted one, which is not pruned because it has another owner or none",
         "add renamed_from to the new schedule, or apply once without --prune if both should run",
     ),
     "probable_rename": Advice(

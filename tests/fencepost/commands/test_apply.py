@@ -87,7 +87,7 @@ def test_a_definition_of_an_earlier_release_gets_the_owner_that_applies_it(site)
     site.deploy(code=[KEEP, hourly("declared")], options="--prune --dry-run")
     assert "demo/forgotten: not pruned" in site.deploy(code=[KEEP, hourly("declared")])
     site.send(hourly("declared", "edited by an older client"))
-    assert "no recorded source" in site.deploy(code=[KEEP, hourly("copy", "forgotten")], status=1)
+    assert "another owner or none" in site.deploy(code=[KEEP, hourly("copy", "forgotten")], status=1)
     site.deploy(code=[KEEP])
     assert site.names() == {"keep", "forgotten"}
     assert [row.get("source") for row in json.loads(site.cli("schedules --json"))] == [None, "code"]
@@ -161,6 +161,23 @@ def test_a_large_apply_prunes_first_so_that_no_old_schedule_runs_beside_a_new_on
     output = site.deploy(code=new)
     assert (output.count("deleted: "), "demo/y changed, renamed from demo/z" in output) == (5, True)
     assert steps == ["adez", "az", "ny"]
+
+
+def test_the_steps_of_a_large_apply_rename_nothing_that_its_dry_run_deletes(site, steps):
+    site.deploy(code=[hourly(name, "pay") for name in "xyz"])
+    new = [hourly("n", "pay")]
+    assert site.deploy(code=new, options="--prune --dry-run", status=10).count("would delete") == 3
+    assert site.deploy(code=new).count("deleted: ") == 3
+
+
+@pytest.mark.parametrize("dry_run", ["true", "false"])
+def test_a_large_apply_whose_last_step_is_out_of_scope_prunes_nothing(site, steps, monkeypatch, dry_run):
+    tasks_only = Principal("app", "operator", namespaces=frozenset({"demo"}), targets=("task:shop.*",))
+    monkeypatch.setitem(management.TOKENS, tasks_only, b"application-token-1")
+    tasks = [{"namespace": "demo", "name": name, "manual": True, "call": {"task": f"shop.{name}"}} for name in "klmn"]
+    site.send(*tasks, hourly("z"), source="code", prune="true")
+    reply = site.send(tasks[0], source="code", prune="true", dry_run=dry_run, principal=tasks_only)
+    assert (reply.get("code"), site.names()) == ("out_of_scope", set("klmnz"))
 
 
 def test_a_large_apply_that_is_invalid_prunes_nothing(site, steps):

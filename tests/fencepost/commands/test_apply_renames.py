@@ -140,6 +140,29 @@ def test_a_deleted_schedule_gives_up_its_name_unless_something_restrains_it(site
         assert (site.names(), site.row(definition["name"]).schedule_id) == ({definition["name"]}, schedule_id)
 
 
+@pytest.mark.parametrize(("history", "returning"), [([OLD], NEW), ([OLD, NEW], OLD)])
+def test_a_pruned_schedule_keeps_its_pause_under_the_name_of_one_that_was_deleted_earlier(site, history, returning):
+    for definition in (hourly("new"), *history):
+        site.deploy(code=[definition])
+    site.cli(f"disable demo/{history[-1]['name']}")
+    site.deploy(code=[hourly("other")])
+    site.deploy(code=[returning])
+    site.advance(1)
+    assert (site.names(), launched(site)) == ({returning["name"]}, [])
+
+
+@pytest.mark.parametrize("owner", [{"source": "code"}, {"source": "file"}, {"source": "client"}])
+def test_a_rename_is_refused_if_the_old_schedule_would_stay_under_another_owner(site, owner):
+    site.send(OLD, **owner)
+    copy, options = hourly("new", "pay"), "--set shop --prune"
+    for mode in ("--dry-run", "--yes"):
+        assert "add renamed_from" in site.deploy(code=[copy], options=f"{options} {mode}", status=1)
+    site.deploy(code=[hourly("half-past", "pay", cron="30 * * * *")], options=f"{options} --yes")
+    site.deploy(code=[copy | {"renamed_from": "old"}], options=f"{options} --yes")
+    site.advance(1)
+    assert launched(site) == [1]
+
+
 def test_a_schedule_whose_only_change_is_its_name_is_renamed_without_being_told(site):
     site.deploy(code=[OLD, hourly("after-old", "report", after="old")])
     attempt = site.block(1)
