@@ -85,7 +85,7 @@ class _ListedRow(NamedTuple):
     def is_reported(self) -> bool:
         """Whether this worker has reported the status of a job that it cannot observe."""
         if self.attempt is None:
-            return True
+            return self.row.phase != "ended"
         return any(
             (each.code in {"quiet", "stopped", "succeeded", "failed"} or each.reason == CANNOT_TELL)
             and (each.worker or self.attempt.worker, each.attempt or self.attempt.n)

@@ -75,7 +75,11 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
     assert schedule is not None, "a schedule's row outlives its runs"
     attempts = history.attempts
     alive = [attempt for attempt in attempts if attempt.last_word == ALIVE]
-    succeeded = may_be_complete(attempts) if commit.has(Feature.REPORTED_RESULTS) else _had_succeeded(commit, attempts)
+    succeeded = (
+        may_be_complete(attempts, run.lost_result)
+        if commit.has(Feature.REPORTED_RESULTS)
+        else _had_succeeded(commit, attempts)
+    )
     is_stale = _is_from_backup(commit, run)
     violations = {
         "is_delivery": run.is_delivery,

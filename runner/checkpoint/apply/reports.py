@@ -31,8 +31,9 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Resume,
 )
 from fencepost.runner.checkpoint.states.attempt_guards import is_from_its_ledger
-from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
-from fencepost.runner.checkpoint.states.evidence import report_fact
+from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION, find_attempt
+from fencepost.runner.checkpoint.states.completion import result_in
+from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, report_fact
 from fencepost.runner.checkpoint.states.former_holders import former_workers
 from fencepost.runner.checkpoint.states.retry_backoff import RequestedDelay
 from fencepost.runner.checkpoint.states.run import RunHistory
@@ -143,13 +144,29 @@ def _keep_report_of_lost_attempt(
 ) -> None:
     """Keep a report on an attempt that a restore lost as evidence of the run's last attempt in the backup."""
     restored = [each for each in history.attempts if each.generation < commit.head.generation]
-    if not commit.has(Feature.RESTORED_EVIDENCE) or run.is_delivery or not restored or not isinstance(report, Report):
+    if not commit.has(Feature.RESTORED_EVIDENCE) or run.is_delivery or not isinstance(report, Report):
+        return
+    if not restored:
+        _keep_lost_success(commit, run, history, report)
         return
     facts = Facts(generation=commit.head.generation, worker=worker, version=commit.version)
     kept = attempt_states.keep_report(restored[-1], report, facts, commit.now_ms)
     if kept != restored[-1]:
         put_attempt(commit, restored[-1], kept, _audit_cause(commit, worker, report))
         withdraw_if_refused(commit, run.run_id, history.attempts)
+
+
+def _keep_lost_success(commit: Commit, run: Run, history: RunHistory, report: AnyReport) -> None:
+    """Record the success of a lost rerun, of a run that the backup has as skipped or cancelled without an attempt."""
+    is_restored = (
+        commit.head.restored_ms is not None and report.attempt <= (commit.head.generation - 1) * PER_GENERATION
+    )
+    if is_restored and run.lost_result is None and result_in(report) == SUCCEEDED:
+        # The revision stays, because it shows that the run's state comes from the backup.
+        commit.db.execute("UPDATE runs SET lost_result = ? WHERE run_id = ?", (SUCCEEDED, run.run_id))
+        commit.mark_changed(f"run:{run.run_id}")
+        if run.reopened_after:
+            withdraw_if_refused(commit, run.run_id, history.attempts)
 
 
 def _with_node(attempt: Attempt, report: AttemptReport, facts: Facts) -> Attempt:

@@ -24,6 +24,7 @@ from fencepost.worker.protocol import (
     Finish,
     Interruption,
     Quiet,
+    Report,
 )
 
 FAILED: Final = "failed"
@@ -33,19 +34,25 @@ _FAILURES: Final[dict[str | None, str]] = {NOT_STARTED: NOT_STARTED, REFUSED: NO
 """The result of a failure with each reason, unless that is `failed`."""
 
 
-def may_be_complete(attempts: Iterable[Attempt]) -> bool:
+def may_be_complete(attempts: Iterable[Attempt], lost_result: str | None = None) -> bool:
     """Return whether the work of any attempt reported success, so that repeating it needs an override.
 
     So does an interruption from before cluster version 5, which dropped the result; most such work had succeeded.
+
+    Args:
+        lost_result: as in `Run`.
     """
-    return any(
+    return lost_result == SUCCEEDED or any(
         reported_result(each) == SUCCEEDED or (each.result is None and each.reason == INTERRUPTED) for each in attempts
     )
 
 
-def objections(attempts: Sequence[Attempt]) -> list[str]:
+def objections(attempts: Sequence[Attempt], lost_result: str | None = None) -> list[str]:
     """Return the refusals of a rerun that follow from what was reported on a run's attempts."""
-    raised = {HAS_SUCCEEDED: may_be_complete(attempts), STILL_ALIVE: any(each.last_word == ALIVE for each in attempts)}
+    raised = {
+        HAS_SUCCEEDED: may_be_complete(attempts, lost_result),
+        STILL_ALIVE: any(each.last_word == ALIVE for each in attempts),
+    }
     return [reason for reason, applies in raised.items() if applies]
 
 
@@ -60,17 +67,23 @@ def reported_result(attempt: Attempt) -> str | None:
     return attempt.result or _result_in_older_row(attempt)
 
 
-def with_result(attempt: Attempt, report: Command, version: int) -> Attempt:
-    """Return the attempt with any result in a trusted report. No later report replaces a success."""
+def result_in(report: Command) -> str | None:
+    """Return the `WorkResult` that a report gives, or None."""
     match report:
         case Finish():
-            result = SUCCEEDED if report.succeeded else _FAILURES.get(report.reason, FAILED)
+            return SUCCEEDED if report.succeeded else _FAILURES.get(report.reason, FAILED)
         case ConfirmStopped(consumed=True) if report.result is not UNSET:
-            result = report.result
+            return report.result
         case Quiet(interrupted=Interruption(result)):
-            pass
+            return result
         case _:
-            return attempt
+            return None
+
+
+def with_result(attempt: Attempt, report: Command, version: int) -> Attempt:
+    """Return the attempt with any result in a trusted report. No later report replaces a success."""
+    if not isinstance(report, Report) or (result := result_in(report)) is None:
+        return attempt
     is_partial = attempt.reason == RESTORED or report.attempt != attempt.n  # a lost attempt may have followed it
     if not Feature.REPORTED_RESULTS.is_in(version) or (is_partial and result != SUCCEEDED):
         return attempt

@@ -2,14 +2,17 @@
 
 import sqlite3
 from collections import defaultdict
+from typing import Final
 from uuid import UUID
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.problem import Problem
 from fencepost.models.definitions import PreviewForm
 from fencepost.runner.checkpoint.apply.endpoints import UNKNOWN_ENDPOINT
+from fencepost.runner.checkpoint.apply.idempotency import lost_result_reason
 from fencepost.runner.checkpoint.apply.schedules import UNKNOWN_POOL, ApplyPlan, check_apply
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
@@ -21,11 +24,18 @@ from fencepost.runner.management.api.request_kinds import Read
 from fencepost.runner.management.forms.fact_text import describe_keys
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
 
+_KEYS_LOOK_OLD: Final = (
+    "Cluster time is ahead of this voter's clock, so even a new Idempotency-Key would be refused as too old;"
+    " correct the clock, or run `fencepost clock rewind` if it is right."
+)
+
 
 def preview(principal: Principal, op: Apply, warnings: list[str]) -> Read:
     """Return the read that lists what the state machine would change, or raises its refusal."""
 
-    def query(db: sqlite3.Connection, commit: Commit) -> PreviewForm:
+    def query(db: sqlite3.Connection, commit: Commit, now_ms: int) -> PreviewForm:
+        if lost_result_reason(commit.head, now_ms) is not None:
+            raise Problem(409, "Conflict", _KEYS_LOOK_OLD, "not_done")
         protect_global_rules(db, None, principal, op)
         specs = tuple(replace(spec, schedule_id=str(UUID(int=n))) for n, spec in enumerate(op.schedules))
         plan = dry_run(commit, replace(op, schedules=specs), principal, _check_listing_names)
@@ -52,7 +62,7 @@ def preview(principal: Principal, op: Apply, warnings: list[str]) -> Read:
             deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,
         )
 
-    return Read(query, needs_commit=True)
+    return Read(query, needs_commit=True, needs_clock=True)
 
 
 def _check_listing_names(commit: Commit, op: Apply) -> ApplyPlan | OpResult:

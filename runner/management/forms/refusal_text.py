@@ -91,7 +91,9 @@ _ADVICE: Final = {
     ),
     "key_before_restore": Advice(
         "this Idempotency-Key predates a restore, so the change may already have been made",
-        "check the current state, and use a new key only if the change is still needed",
+        "check the current state, and use a new key only if the change is still needed;"
+        " if that is refused too, look for a wrong clock with {}",
+        "fencepost status",
     ),
     "key_reused": Advice("this Idempotency-Key was used for another request", "use a new key"),
     "key_too_old": Advice(

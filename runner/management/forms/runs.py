@@ -106,7 +106,8 @@ def show_form(
         uncertainty=explain_uncertainty(run, attempts),
         waits_for=None if waiting is None else waiting_text(waiting),
         waiting=waiting,
-        may_be_complete=(is_unsuccessful and not run.is_delivery and may_be_complete(attempts)) or UNSET,
+        may_be_complete=(is_unsuccessful and not run.is_delivery and may_be_complete(attempts, run.lost_result))
+        or UNSET,
     )
 
 

@@ -94,6 +94,8 @@ SAMPLE = [
     ("restored while running", "attest", "rerun"),
     ("restored without its rerun", "rename", "rerun all"),
     ("failed, rewound", "rerun all", "cancel --schedule"),
+    ("cancelled before its launch", "rerun", "restore", REPORT, "rerun --force"),
+    ("failed, clock behind", "restore an old backup", "apply"),
     ("scheduled, rewound", "cancel all"),
     ("stranded", "rename and edit"),
     ("skipped", "rerun", "backfill"),

@@ -163,7 +163,8 @@ def test_a_large_apply_prunes_first_so_that_no_old_schedule_runs_beside_a_new_on
     assert steps == ["adez", "az", "ny"]
 
 
-def test_the_steps_of_a_large_apply_rename_nothing_that_its_dry_run_deletes(site, steps):
+@pytest.mark.usefixtures("steps")
+def test_the_steps_of_a_large_apply_rename_nothing_that_its_dry_run_deletes(site):
     site.deploy(code=[hourly(name, "pay") for name in "xyz"])
     new = [hourly("n", "pay")]
     assert site.deploy(code=new, options="--prune --dry-run", status=10).count("would delete") == 3
@@ -171,7 +172,8 @@ def test_the_steps_of_a_large_apply_rename_nothing_that_its_dry_run_deletes(site
 
 
 @pytest.mark.parametrize("dry_run", ["true", "false"])
-def test_a_large_apply_whose_last_step_is_out_of_scope_prunes_nothing(site, steps, monkeypatch, dry_run):
+@pytest.mark.usefixtures("steps")
+def test_a_large_apply_whose_last_step_is_out_of_scope_prunes_nothing(site, monkeypatch, dry_run):
     tasks_only = Principal("app", "operator", namespaces=frozenset({"demo"}), targets=("task:shop.*",))
     monkeypatch.setitem(management.TOKENS, tasks_only, b"application-token-1")
     tasks = [{"namespace": "demo", "name": name, "manual": True, "call": {"task": f"shop.{name}"}} for name in "klmn"]

@@ -130,6 +130,19 @@ def test_a_success_of_an_attempt_that_the_backup_lacks_withdraws_a_forced_rerun(
     assert rerun(driver, run_id, force=True).reason == "has_succeeded"
 
 
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_a_lost_success_counts_although_the_backup_has_no_attempt(is_queued):
+    driver = owned_checkpoint()
+    run_id = driver.create_run()
+    driver.cancel(run_id)
+    driver.restore()
+    report_from(driver, "w2", Finish, run_id, 1, succeeded=False)
+    assert rerun(driver, run_id, force=is_queued).reason == (None if is_queued else "may_have_run")
+    report_from(driver, "w2", Finish, run_id, 2, succeeded=True)
+    assert rerun(driver, run_id, force=True).reason == "has_succeeded"
+    assert rerun(driver, run_id, succeeded=True).kind == "done"
+
+
 def test_one_worker_does_not_clear_anothers_report_of_a_live_restored_job():
     driver = owned_checkpoint()
     run_id = driver.create_run()

@@ -110,7 +110,7 @@ class Interfaces:
         subject = self._client.job(job_id, namespace=namespace) if job else self._client
         name = f"{'Job' if job else 'Client'}.{method}"
         self._note(f">>> {name} {job or ''} {args} {options}")
-        errors = (fencepost.NotDone, fencepost.OutcomeUnknown)
+        errors = (fencepost.NotDone, fencepost.OutcomeUnknown, fencepost.BatchError)
         with patch.object(logging.getLogger("fencepost.client"), "disabled", new=True):
             outcome = await self._in_thread(lambda: getattr(subject, method)(*args, **options), errors)
         if outcome.succeeded:

@@ -135,7 +135,7 @@ class PairScenario(Deployment):
         """
         if self.cluster.cut_off or "w1" not in self.hosts or self._restore_wait_s():
             await self._reconnect()
-            await asyncio.sleep(self._restore_wait_s())
+            await self.do_wait(self._restore_wait_s())
         else:
             await self._wait_until(lambda: not self._running(), PERIOD_S)
         await asyncio.sleep(SETTLE_S)
