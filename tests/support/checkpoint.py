@@ -47,7 +47,7 @@ class CheckpointDriver:
     epoch: int = 0
     keys: int = 0
     machine: Checkpoint = field(default_factory=lambda: Checkpoint(CLUSTER))
-    version: int = ops.VERSION
+    version: int | None = None  # by default `ops.VERSION`, which a test may patch between commands
 
     def __post_init__(self) -> None:
         self.machine.create(self.db)
@@ -56,7 +56,7 @@ class CheckpointDriver:
         """Apply and flush one command, by default expecting this driver's epoch and the current revision."""
         head = queries.head(self.db)
         command = ops.Command(
-            version=self.version,
+            version=self.version or ops.VERSION,
             expect_epoch=self.epoch if epoch is None else epoch,
             expect_revision=head.revision if revision is None else revision,
             now_ms=self.now_ms,
@@ -70,7 +70,8 @@ class CheckpointDriver:
     def restore(self, generation: int | None = None, *, freeze: bool = False) -> dict[str, int]:
         """Start a new generation as `fencepost restore` does; return counts of unfinished runs by new state."""
         later = queries.head(self.db).generation + 1 if generation is None else generation
-        declared = Restore(later, self.now_ms, "olga", "all voters are gone (their disks are here)", self.version)
+        reason = "all voters are gone (their disks are here)"
+        declared = Restore(later, self.now_ms, "olga", reason, self.version or ops.VERSION)
         runs = restore(self.db, replace(declared, freeze=True) if freeze else declared)
         self.machine.clear_caches()
         return runs

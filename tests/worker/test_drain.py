@@ -29,7 +29,7 @@ def test_drain_fences_unconsumed_attempts_and_leaves_long_work_running(loop: Vir
                 await world.wait_until(lambda: ("r2", 1) in world.owner.attempts and len(worker.live) == 2)
                 begun_s = loop.time()
                 worker.drain()
-            assert 22.0 <= loop.time() - begun_s < 28.0
+            assert loop.time() - begun_s == pytest.approx(30.0)
 
     loop.run_until_complete(scenario())
     assert RUN in world.alive

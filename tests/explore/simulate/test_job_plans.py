@@ -120,6 +120,7 @@ def test_invariant_21_fails_under_the_rules_of_release_0_2(monkeypatch, name, vi
         for cause in StopCause
     }
     monkeypatch.setattr(outcome_table, "VERDICTS", {**outcome_table.VERDICTS, **released})
+    monkeypatch.setattr("fencepost.runner.management.api.resources.runs.VERSION", 2)  # the API's own check of a rerun
     with logs_silenced():
         assert f"invariant 21: {violation}" in run_plan(replace(saved_plan(name), version=2)).violations
 

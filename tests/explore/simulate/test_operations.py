@@ -37,7 +37,8 @@ def test_fixed_seed(seed):
 
 
 @pytest.mark.parametrize("name", VERSION_1_DEFECTS)
-def test_oracle_detects_defect_of_version_1(name):
+def test_oracle_detects_defect_of_version_1(name, monkeypatch):
+    monkeypatch.setattr("fencepost.runner.management.api.resources.runs.VERSION", 1)  # the API's own check of a rerun
     plan = Plan.from_json((REGRESSIONS / f"{name}.json").read_text())
     with logs_silenced():
         violations = run_plan(held_at_version_1(plan)).violations

@@ -340,7 +340,7 @@ def test_webhooks_are_recorded_instead_of_sent(client):
         (lambda _: Client(now=datetime(1960, 1, 1, tzinfo=UTC)), "now must be after 1970"),
         (lambda client: Client(now=START, share=client), "remove now"),
         (lambda client: client.advance(-1), "duration must be finite and not negative"),
-        (lambda client: client.advance("30m"), "duration must be a timedelta"),
+        (lambda client: client.advance([30]), "duration must be a timedelta"),
     ],
 )
 def test_bad_input_is_explained(client, action, message):

@@ -93,5 +93,6 @@ def test_only_newly_added_at_times_are_armed() -> None:
     applied(driver, schedule_spec.AnyOf((CRON, schedule_spec.At((first, second, driver.now_ms - 1_000)))))
     assert row(driver).watermark_ms == driver.now_ms - 1_001, "what was planned past stays past"
     driver.now_ms += 1_000
-    late = schedule_spec.At((first, second))
-    assert applied(driver, late).reason == "at_has_passed"
+    assert applied(driver, schedule_spec.At((first, second + 1_000))).reason == "at_has_passed"
+    assert applied(driver, schedule_spec.At((first, second))).kind == "done", "no time is new"
+    assert row(driver).watermark_ms > second

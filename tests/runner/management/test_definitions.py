@@ -179,7 +179,8 @@ async def test_a_repeat_returns_the_first_result_even_after_its_at_time_passed()
     assert decoded(await change(follower, "/v1/apply", body, 1)) == first | {"again": True}
     assert (await change(owner, "/v1/apply", body, 3)).status == 200, "what stands unchanged may have come to its end"
     edited = {"schedules": [EVERY | {"end": "2026-01-01T01:00:01Z"}]}
-    assert (await change(owner, "/v1/apply", edited, 4)).status == 422
+    (warning,) = decoded(await change(owner, "/v1/apply", edited, 4))["warnings"]
+    assert "runs nothing" in warning
     await change(owner, "/v1/apply", {"schedules": [EVERY]}, 5)
     assert decoded(await change(follower, "/v1/apply", body, 1)) == first | {"again": True}
     assert (await change(owner, "/v1/apply", body, 6)).status == 422

@@ -11,7 +11,7 @@ A, B, OLD, NEW = (f"https://{host}:7201" for host in ("a", "b", "old", "new"))
 
 
 def started(folder, urls=(A, B, OLD)):
-    return open_url_order(SimpleNamespace(admission_urls=urls, data_dir=folder, tls=object()))
+    return open_url_order(SimpleNamespace(admission_urls=urls, data_dir=folder, tls=object(), credential=None))
 
 
 def test_the_list_of_the_owner_survives_a_restart_until_the_configuration_is_edited(tmp_path):

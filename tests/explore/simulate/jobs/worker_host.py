@@ -5,6 +5,7 @@ import logging
 from contextlib import ExitStack, contextmanager
 from functools import partialmethod
 from random import Random
+from threading import get_ident
 from types import SimpleNamespace
 from unittest.mock import Mock, patch
 
@@ -38,7 +39,7 @@ def deterministic_engines():
     """Step task threads, and leave out the parts of the task engine that act on the real process."""
     with ExitStack() as stack:
         replaced = {
-            "threading": SimpleNamespace(Thread=SteppedThread),
+            "threading": SimpleNamespace(Thread=SteppedThread, get_ident=get_ident),
             "LoopWatchdog": Mock(),
             "instrumentation": Mock(),
         }

@@ -4,10 +4,13 @@ import asyncio
 import inspect
 import math
 import traceback
+from dataclasses import replace
 from itertools import count
 from unittest.mock import patch
 
 from fencepost.runner.calendar import zones
+from fencepost.runner.workers import liveness
+from fencepost.runner.workers.liveness import why_lost_attempt_may_be_running
 from tests.explore.simulate.idle_slots import watch_idle_slots
 from tests.explore.simulate.loop import Loop, Task
 from tests.explore.simulate.operations.cluster import SLOTS, TIMING, Cluster, Worker
@@ -19,6 +22,14 @@ NAMESPACE = "demo"
 STATEMENT = {"attester": "recovery", "statement": "the work has stopped", "evidence": "checked the host"}
 FINAL_SPAN_S = 7_200
 DRAIN_STEPS = 500
+
+
+def _wait_briefly_for_workers(*arguments):
+    """Shorten a new owner's wait for every worker's poll, during which it refuses to attest or rerun a restored run.
+
+    The only worker polls at once, and `TIMING.contact_s` would refuse most of a plan. Pair plans cover the wait.
+    """
+    return why_lost_attempt_may_be_running(*arguments[:-1], replace(TIMING, contact_s=0.1))
 
 
 class Scenario:
@@ -34,7 +45,11 @@ class Scenario:
         def zone(name):
             return zone_with(OFFSETS_S[self._release]) if name == ZONE else installed(name)
 
-        with patch.object(zones, "zone", zone), asyncio.Runner(loop_factory=Loop) as runner:
+        with (
+            patch.object(zones, "zone", zone),
+            patch.object(liveness, "why_lost_attempt_may_be_running", _wait_briefly_for_workers),
+            asyncio.Runner(loop_factory=Loop) as runner,
+        ):
             runner.get_loop().now_s = 0.0
             try:
                 runner.run(self._run())
