@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.cli import change_text
+from fencepost.cli import apply_before_sets, change_text
 from fencepost.cli.output import Bad, Good, Part
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change
@@ -19,7 +19,6 @@ from fencepost.client.application.declared_schedules import declared_entries
 from fencepost.client.formatting import cell
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
-from fencepost.commands import apply_before_sets
 from fencepost.commands.validate import add_declarations_option, load_sources
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, InputError, Unprocessable

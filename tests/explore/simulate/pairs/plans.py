@@ -72,6 +72,13 @@ _EVENTS = (
     *[("wait", duration_s) for duration_s in (2, 25, 60)],
     *[("cut_off", "w1"), ("kill", "w1"), ("shut_down", "w1"), ("start", "w2"), ("failover",), ("backup", "recent")],
 )
+_THEMES = (
+    ("",),
+    ("rerun", "restore", "attest", "clock rewind", "backfill --force", "freeze"),
+    ("rerun", "restore", "clock", "cancel all", "reschedule", "backfill"),
+    ("apply", "rename", "prune", "roll back", "delete", "put_schedule", "pause", "resume", "backfill", "clock rewind"),
+)
+"""The prefixes of the actions that a sequence favours."""
 _POLICIES = ({}, {}, {"overlap": "queue_all"}, {"overlap": "queue_one"}, {"keep": 1}, {"catch_up": {"policy": "none"}})
 
 
@@ -90,9 +97,10 @@ def draw_pairs(seed):
     random = Random(f"{seed} pairs")
     policies, state = {"policies": random.choice(_POLICIES)}, random.choice(list(STATES))
     steps = [("set_up", each[1] | policies) if each[0] == "set_up" else each for each in STATES[state]]
-    favoured = random.sample(list(ACTIONS), 8)  # related actions must meet more often than chance allows
+    theme = random.choice(_THEMES)  # related actions must meet more often than chance allows
+    favoured = random.sample([each for each in ACTIONS if each.startswith(theme)], 8)
     for _ in range(random.randint(3, 10)):
-        steps.append(("operator", random.choice(favoured if random.random() < 0.6 else list(ACTIONS))))
+        steps.append(("operator", random.choice(favoured if random.random() < 0.8 else list(ACTIONS))))
         steps += [random.choice(_EVENTS)] if random.random() < 0.5 else []
     return _plan(seed, random.choice(INTERFACES), steps)
 
