@@ -28,10 +28,12 @@ from fencepost.models import (
     credentials,
     definitions,
     deliveries,
+    facts,
     jobs,
     recovery,
     runs,
     schedules,
+    tasks,
 )
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
@@ -143,10 +145,12 @@ _MODULES: Final = (
     credentials,
     definitions,
     deliveries,
+    facts,
     jobs,
     recovery,
     runs,
     schedules,
+    tasks,
     targets,
 )
 _VIA_OWNER: Final = {(each.method, each.path) for each in ENDPOINTS}

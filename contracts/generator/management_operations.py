@@ -200,6 +200,11 @@ OPERATIONS: Final = {
         "List one-off jobs by namespace and ID",
         description="With a filter, a page shorter than `limit` is not necessarily the last.",
     ),
+    ("GET", "/v1/tasks"): _read(
+        "list_tasks",
+        "Count the last 24 hours' one-off jobs by task",
+        description="Sorted by name. Tasks without such jobs are omitted, so a short page is not necessarily the last.",
+    ),
     ("GET", "/v1/job"): _read("get_job", "Get a one-off job", refusals=(404,)),
     ("POST", "/v1/jobs"): _change(
         "submit_job",

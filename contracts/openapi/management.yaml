@@ -2139,6 +2139,77 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/tasks:
+    get:
+      operationId: list_tasks
+      summary: Count the last 24 hours' one-off jobs by task
+      description: Sorted by name. Tasks without such jobs are omitted, so a short page is not necessarily the last.
+      security:
+      - bearer:
+        - inspector
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      - bearer:
+        - viewer
+      parameters:
+      - name: namespace
+        in: query
+        required: false
+        description: Filter by namespace.
+        schema:
+          type: string
+      - name: after
+        in: query
+        required: false
+        description: Pagination cursor from the previous page's `Fencepost-Next` header.
+        schema:
+          type: string
+          pattern: ^[^/]+/[^/]+$
+      - name: limit
+        in: query
+        required: false
+        description: Maximum number of rows per page.
+        schema:
+          type: integer
+          minimum: 1
+          maximum: 1000
+          default: 1000
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Next:
+              $ref: '#/components/headers/Fencepost-Next'
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: '#/components/schemas/TaskForm'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/job:
     get:
       operationId: get_job
@@ -5718,6 +5789,13 @@ components:
           type:
           - integer
           - 'null'
+        changes:
+          description: the values that changed; recorded from cluster version 5.
+          type:
+          - array
+          - 'null'
+          items:
+            $ref: '#/components/schemas/ValueChange'
     FailingTaskForm:
       description: A task with an unusual number of one-off jobs that failed in the last 24 hours and are still
         Failed.
@@ -6108,6 +6186,24 @@ components:
             type: string
         maybe_delivered:
           type: boolean
+    JobCount:
+      description: The number of a task's retained jobs in one state.
+      type: object
+      required:
+      - count
+      - is_capped
+      - hourly
+      properties:
+        count:
+          type: integer
+        is_capped:
+          description: counting stopped at a limit, so there may be more.
+          type: boolean
+        hourly:
+          description: by the hour in which they finished, starting at `since`; empty for unfinished jobs.
+          type: array
+          items:
+            type: integer
     JobForm:
       description: A one-off job.
       type: object
@@ -6131,6 +6227,7 @@ components:
       - reported_result
       - call
       - cannot_start
+      - error
       properties:
         namespace:
           type: string
@@ -6206,6 +6303,12 @@ components:
         cannot_start:
           description: why no connected worker could start a Scheduled or Pending job. Null if one could, in other
             states, in lists, and while the owner does not know its workers.
+          type:
+          - string
+          - 'null'
+        error:
+          description: the exception, or the last line of the response, with which its latest attempt failed. Null
+            for a credential that may not read job output.
           type:
           - string
           - 'null'
@@ -6707,6 +6810,23 @@ components:
           type: array
           items:
             type: string
+    PauseForm:
+      description: The request that disabled a schedule.
+      type: object
+      required:
+      - at
+      - by
+      - because
+      properties:
+        at:
+          type: string
+        by:
+          type: string
+        because:
+          description: its stated reason; null if it had none, or the credential may not read evidence.
+          type:
+          - string
+          - 'null'
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
       type: object
@@ -8041,6 +8161,9 @@ components:
         held:
           description: it is disabled, and its runs wait until it is enabled.
           type: boolean
+        pause:
+          description: who disabled it and why, while it is disabled and the audit log has that event.
+          $ref: '#/components/schemas/PauseForm'
         recent:
           description: states of its latest occurrences, oldest first, excluding intentional skips.
           type: array
@@ -8691,6 +8814,84 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/CalendarEndForm'
+    TaskFailure:
+      description: A task's most recently failed or interrupted job.
+      type: object
+      required:
+      - run_id
+      - state
+      - reason
+      - ended_at
+      - error
+      properties:
+        run_id:
+          type: string
+        state:
+          type: string
+        reason:
+          type:
+          - string
+          - 'null'
+        ended_at:
+          type: string
+        error:
+          description: as in `JobForm`.
+          type:
+          - string
+          - 'null'
+    TaskForm:
+      description: A task's one-off jobs that are due and unfinished, or that finished since `since`, by their current
+        state.
+      type: object
+      required:
+      - namespace
+      - task
+      - since
+      - succeeded
+      - failed
+      - interrupted
+      - expired
+      - unknown
+      - waiting
+      - running
+      - median_s
+      - last_failure
+      properties:
+        namespace:
+          type: string
+        task:
+          description: the task's name, or `endpoint:NAME` for webhooks.
+          type: string
+        since:
+          description: 24 hours ago, rounded down to the minute.
+          type: string
+        succeeded:
+          $ref: '#/components/schemas/JobCount'
+        failed:
+          $ref: '#/components/schemas/JobCount'
+        interrupted:
+          description: Quiesced.
+          $ref: '#/components/schemas/JobCount'
+        expired:
+          description: Skipped, because they missed their deadline.
+          $ref: '#/components/schemas/JobCount'
+        unknown:
+          $ref: '#/components/schemas/JobCount'
+        waiting:
+          description: Pending, also for a retry.
+          $ref: '#/components/schemas/JobCount'
+        running:
+          description: Active or Cancelling.
+          $ref: '#/components/schemas/JobCount'
+        median_s:
+          description: duration of the latest successes; null if there are none.
+          type:
+          - number
+          - 'null'
+        last_failure:
+          anyOf:
+          - $ref: '#/components/schemas/TaskFailure'
+          - type: 'null'
     TaskTarget:
       description: A Python function to call on a worker that has registered it.
       type: object
@@ -9018,6 +9219,28 @@ components:
           type:
           - string
           - 'null'
+    ValueChange:
+      description: A setting's old and new value as JSON text. `…` marks a cut in a long value or, as the key, further
+        settings.
+      type: object
+      required:
+      - key
+      properties:
+        key:
+          type: string
+        old:
+          description: absent if the setting was added.
+          type:
+          - string
+          - 'null'
+        new:
+          description: absent if it was removed.
+          type:
+          - string
+          - 'null'
+        hidden:
+          description: both are omitted, because they may be secret or the caller may not read them.
+          type: boolean
     VoterForm:
       description: A voter as seen by the responding voter.
       type: object

@@ -32,6 +32,7 @@ EXAMPLES: Final = (
     "cancel --schedule billing/payout --pending --dry-run",
     "rerun accb96c4 --wait",
     "rerun --namespace shop --task charge --ended-since 24h --dry-run",
+    "tasks --namespace shop",
     "jobs --namespace shop --state Scheduled",
     "job cancel shop/Order-42",
     "job show shop/Order-42",

@@ -7,6 +7,7 @@ from msgspec.structs import asdict
 
 from fencepost.cli import output
 from fencepost.models.jobs import JobForm
+from fencepost.models.tasks import TaskForm, worst_first
 
 
 def job_table(jobs: Sequence[JobForm]) -> output.Page:
@@ -19,8 +20,24 @@ def job_table(jobs: Sequence[JobForm]) -> output.Page:
 
 
 def _why(job: JobForm) -> str | None:
-    """Return a job's reason. Cancelled work that reported success has none stored if an older worker ran it."""
-    return "possibly_complete" if job.reported_result == "succeeded" else job.reason
+    """Return a job's reason and error. Cancelled work that reported success to an older worker has no reason."""
+    reason = "possibly_complete" if job.reported_result == "succeeded" else job.reason
+    return "; ".join(filter(None, (reason, job.error))) or None
+
+
+def task_table(tasks: Sequence[TaskForm]) -> output.Page:
+    counted = ("succeeded", "failed", "interrupted", "expired", "unknown", "waiting", "running")
+    rows = [
+        (
+            f"{task.namespace}/{task.task}",
+            *(str(getattr(task, name)).replace(",", "") for name in counted),
+            task.median_text,
+            (last := task.last_failure) and (last.error or last.reason or last.state),
+        )
+        for task in worst_first(tasks)
+    ]
+    headings = ("TASK", *map(str.upper, counted), "MEDIAN", "LATEST ERROR")
+    return [output.Table(headings, rows, ("RUNNING", "MEDIAN"), "No jobs are due, or finished in the last 24 hours.")]
 
 
 def job_fields(job: JobForm) -> output.Page:

@@ -23,6 +23,7 @@ from fencepost.client.records import (
     parameter_assignments,
     schedule_of,
     unconfirmed_host,
+    value_changes,
 )
 from fencepost.models.definitions import RetryBody
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
@@ -87,7 +88,7 @@ def events(rows: Sequence[EventForm]) -> Page:
     cells = [
         (
             *(row.at, row.run_id, row.attempt, row.op, row.from_state, row.to_state, row.run_state),
-            *(row.actor, row.revision, "; ".join(filter(None, (row.why, row.evidence)))),
+            *(row.actor, row.revision, "; ".join(filter(None, (row.why, *map(str, value_changes(row)), row.evidence)))),
         )
         for row in rows
     ]

@@ -44,6 +44,7 @@ upcoming: Final = queries.LIST_UPCOMING.call
 why: Final = queries.EXPLAIN_RANGE.call
 jobs: Final = queries.LIST_JOBS.call
 job: Final = queries.GET_JOB.call
+tasks: Final = queries.LIST_TASKS.call
 matches: Final = queries.LIST_MATCHES.call
 
 

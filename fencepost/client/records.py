@@ -5,7 +5,8 @@ from datetime import datetime
 from typing import Final, TypeAlias
 
 from fencepost.models.common import JOB_PREFIX
-from fencepost.models.runs import AttemptForm, AttemptInFull, RangeForm, RunForm, ShowForm
+from fencepost.models.facts import ValueChange
+from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, RunForm, ShowForm
 
 AnyRun: TypeAlias = RunForm | ShowForm | RangeForm
 
@@ -61,6 +62,10 @@ def unconfirmed_host(run: AnyRun) -> str | None:
 def permitted_attempts(run: AnyRun) -> list[int]:
     """Return the numbers of the attempts that received a permit, and so may have output."""
     return [attempt.n for attempt in run.attempts if attempt.permit is not None]
+
+
+def value_changes(event: EventForm) -> tuple[ValueChange, ...]:
+    return (event.fact and event.fact.changes) or ()
 
 
 def duration_s(attempt: AttemptForm | None) -> float | None:

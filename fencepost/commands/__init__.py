@@ -20,7 +20,7 @@ GROUPS: Final = {
     "Get started": ("dev", "up", "import", "validate", "schema", "completion", "docs"),
     "Manage schedules": ("apply", "schedules", "next", "enable", "disable", "delete", "calendar"),
     "Run and inspect jobs": ("runs", "show", "why", "logs", "trigger", "backfill", "cancel", "rerun"),
-    "One-off jobs": ("jobs", "job"),
+    "One-off jobs": ("jobs", "job", "tasks"),
     "Webhooks and notifications": ("endpoints", "deliveries", "redeliver", "endpoint", "webhook", "notify"),
     "Monitor": ("status", "events", "top", "doctor", "console", "mcp"),
     "Operate a cluster": ("init", "runner", "worker", "drain", "undrain", "grow", "migrate", "backup"),

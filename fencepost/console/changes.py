@@ -8,6 +8,8 @@ from types import MappingProxyType
 from typing import Final
 
 from fencepost.client.formatting import plural
+from fencepost.client.records import value_changes
+from fencepost.models.facts import ValueChange
 from fencepost.models.runs import EventForm
 
 _VERBS: Final = MappingProxyType(
@@ -49,6 +51,7 @@ class Change:
         names: the affected objects, if there are several.
         because: the user's stated reason.
         by_voter: it is a takeover, not a user's request.
+        values: the old and new values of each edited object; its name is empty if it is the only one.
     """
 
     revision: int
@@ -60,6 +63,7 @@ class Change:
     run_id: str | None
     because: str | None
     by_voter: bool
+    values: Sequence[tuple[str, Sequence[ValueChange]]]
 
 
 def group_changes(rows: Iterable[EventForm]) -> list[Change]:
@@ -96,6 +100,9 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
         run_id=first.run_id if is_about_runs and count == 1 else None,
         because="; ".join(dict.fromkeys(filter(None, reasons))) or None,
         by_voter=op == "acquire",
+        values=[
+            ((row.why or "") if count > 1 else "", value_changes(row)) for row in reversed(group) if value_changes(row)
+        ],
     )
 
 

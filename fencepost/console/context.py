@@ -2,11 +2,12 @@
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Final, TypeVar
+from typing import Final, Literal, TypeVar
 
 from fencepost.client import api
+from fencepost.client.paging import remaining_call
 from fencepost.cluster.http.access import NamespaceScope
 from fencepost.conditions import health
 from fencepost.console.account import FRESH_S, Fetched
@@ -18,6 +19,7 @@ from fencepost.runner.authorization import MANAGEMENT
 
 T = TypeVar("T")
 
+MAX_PAGES: Final = 10
 SLOW_REFRESH_S: Final = 5.0
 """Cache lifetime for expensive queries."""
 
@@ -38,6 +40,23 @@ class PageContext:
     async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
         """Query the API as this user, through the cache; see `Account.read`."""
         return await self.session.account.read(call, fresh_s=fresh_s, version=version)
+
+    async def search(
+        self, call: Read[list[T]], cursor: Literal["before", "after"] = "before", *, fresh_s: float = FRESH_S
+    ) -> Fetched[list[T]]:
+        """Like `read`, but join short pages until the call's limit is filled. A remaining `next_page` must be shown.
+
+        Later pages are refreshed less often, which bounds the cost of live updates.
+        """
+        found = await self.read(call, fresh_s=fresh_s)
+        for n in range(1, MAX_PAGES):
+            if (rest := remaining_call(call, cursor, len(found.rows), found.next_page)) is None:
+                break
+            more = await self.read(rest, fresh_s=max(fresh_s, n))
+            if more.value is None:
+                break
+            found = replace(found, value=[*found.rows, *more.rows], next_page=more.next_page)
+        return found
 
     async def fetch(self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
         """Query the API as this user, without the cache."""

@@ -6,10 +6,12 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
 
+from fencepost.client.records import value_changes
 from fencepost.console.causes import run_time
 from fencepost.console.changes import group_changes
 from fencepost.console.times import duration
 from fencepost.models.definitions import ScheduleBody
+from fencepost.models.facts import ValueChange
 from fencepost.models.runs import EventForm
 from fencepost.models.schedules import ScheduleForm
 
@@ -33,11 +35,12 @@ class Edit:
     who: str
     what: str
     because: str | None
+    values: Sequence[ValueChange] = ()
 
 
 def edits(events: Sequence[EventForm], run_events: Sequence[EventForm] = ()) -> list[Edit]:
     """Return a schedule's history rows, newest first, from the audit events of its definition and of its runs."""
-    found = [Edit(each.at, each.actor, _describe_edit(each), each.evidence) for each in events]
+    found = [Edit(each.at, each.actor, _describe_edit(each), each.evidence, value_changes(each)) for each in events]
     for each in group_changes(run_events):
         what = f"its run of {run_time(each.run_id)}" if each.run_id else each.what
         found.append(Edit(each.at, each.who, f"{each.verb} {what}", each.because))

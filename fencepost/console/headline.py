@@ -5,15 +5,15 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from fencepost.client.formatting import plural
-from fencepost.conditions import health, summarize
-from fencepost.conditions.definition import Condition
+from fencepost.conditions import health
 from fencepost.console.frame import ASK_ANOTHER_VOTER
 from fencepost.console.members import WorkerRow, worker_rows
+from fencepost.console.problems import Problem
 from fencepost.models.cluster import StatusForm, TroubledForm
 from fencepost.runner.management.api.status import MAX_LISTED
 
 OWN_HEADLINE: Final = frozenset({"no_owner", "frozen", "unresolved", "unhealthy_schedules"})
-"""Conditions that the overview shows in a form of their own. All others are shown by their message."""
+"""Conditions that have a headline of their own."""
 _WITHOUT_WORKERS: Final = frozenset(
     {"no_workers", "worker_out_of_contact", "worker_no_capacity", "pool_stalled", "stranded"}
 )
@@ -33,8 +33,11 @@ class Finding:
     link: str = ""
 
 
-def findings(status: StatusForm, conditions: Sequence[Condition], unknown_runs: int) -> Iterator[Finding]:
+def findings(
+    status: StatusForm, problems: Sequence[Problem], unknown_runs: int, interrupted_jobs: int
+) -> Iterator[Finding]:
     """Yield the overview's alerts for the conditions that need action; at least one if there is any."""
+    conditions = [each for problem in problems for each in (*problem.causes, *problem.symptoms)]
     names, workers = {each.name for each in conditions}, worker_rows(status)
     if health.is_seeking_owner(status):
         yield Finding("human", health.describe_seeking_owner(status), ASK_ANOTHER_VOTER)
@@ -47,13 +50,16 @@ def findings(status: StatusForm, conditions: Sequence[Condition], unknown_runs: 
         yield Finding("cancelled", "The cluster is frozen", "No new runs start.", "cluster#freeze", "Unfreeze")
     unhealthy = [each for problem in _SCHEDULE_PROBLEMS for each in status.troubled if each.by == problem]
     unknown_runs = unknown_runs or sum(each.finding.count for each in conditions if each.name == "unresolved")
-    others = sorted(conditions, key=lambda each: (each.is_symptom, each.type.severity != "critical"))
-    problems = [message for _, message in summarize(each for each in others if each.name not in OWN_HEADLINE)]
-    if unknown_runs or problems:
-        noun = "problem" if problems else "run"
-        title = f"{plural(unknown_runs + len(problems), f'{noun} needs', f'{noun}s need')} attention"
+    others = [each.message for each in problems if each.name not in OWN_HEADLINE]
+    if unknown_runs or others:
+        count, noun = (len(problems), "problem") if others else (unknown_runs, "run")
         note = ["A run with an unknown outcome is never retried automatically."] if unknown_runs else []
-        yield Finding("human", title, " ".join([*note, *problems[:1]]))
+        title = f"{plural(count, f'{noun} needs', f'{noun}s need')} attention"
+        yield Finding("human", title, " ".join([*note, *others[:1]]))
+    if interrupted_jobs and "jobs_interrupted" not in names:
+        title = f"{plural(interrupted_jobs, 'job was', 'jobs were')} interrupted"
+        detail = "Nothing retries such work, and it may be partly or fully done."
+        yield Finding("human", title, detail, "jobs?state=Quiesced", "Show them")
     if unhealthy or (status.troubled and not unknown_runs):
         yield _unhealthy_schedules(unhealthy or status.troubled)
 

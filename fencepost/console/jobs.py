@@ -60,6 +60,6 @@ async def search_jobs(ctx: PageContext, text: str, limit: int) -> Sequence[JobFo
     """Fetch up to `limit` jobs whose ID starts with `text`, exact matches first; none for an empty text."""
     terms = search_terms(text) if text else []
     calls = (api.jobs(namespace=namespace, prefix=prefix or None, limit=limit) for namespace, prefix in terms)
-    pages = await asyncio.gather(*(ctx.read(call, fresh_s=SLOW_REFRESH_S) for call in calls))
+    pages = await asyncio.gather(*(ctx.search(call, "after", fresh_s=SLOW_REFRESH_S) for call in calls))
     found = {(job.namespace, job.id): job for page in pages for job in page.rows}
     return sorted(found.values(), key=lambda job: all(job.id != prefix for _, prefix in terms))[:limit]

@@ -8,6 +8,24 @@ from msgspec import Struct
 from fencepost.models.params import ParamValue
 
 
+class ValueChange(Struct, frozen=True, omit_defaults=True):
+    """A setting's old and new value as JSON text. `…` marks a cut in a long value or, as the key, further settings.
+
+    Attributes:
+        old: absent if the setting was added.
+        new: absent if it was removed.
+        hidden: both are omitted, because they may be secret or the caller may not read them.
+    """
+
+    key: str
+    old: str | None = None
+    new: str | None = None
+    hidden: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.key} changed" if self.hidden else f"{self.key}: {self.old or 'unset'} -> {self.new or 'unset'}"
+
+
 class Fact(Struct, frozen=True, omit_defaults=True):
     """A stable code with the fields that apply to it. Clients must tolerate unknown codes.
 
@@ -15,6 +33,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         reason: a reason code that refines `code`.
         name: of the schedule, endpoint, credential, pool or voter.
         keys: the keys of a definition that changed.
+        changes: the values that changed; recorded from cluster version 5.
         limits: the new limit of each pool.
         run_id: the run that caused or blocked the change.
         key: idempotency key of a manual trigger.
@@ -87,3 +106,4 @@ class Fact(Struct, frozen=True, omit_defaults=True):
     renamed_from: str | None = None
     alive: bool | None = None
     timeout_ms: int | None = None
+    changes: tuple[ValueChange, ...] | None = None

@@ -99,6 +99,8 @@ class JobForm(Struct, frozen=True, kw_only=True):
         call: the task with its arguments. Null in lists, for a webhook, and for a credential that may not read evidence.
         cannot_start: why no connected worker could start a Scheduled or Pending job. Null if one could, in other states,
             in lists, and while the owner does not know its workers.
+        error: the exception, or the last line of the response, with which its latest attempt failed. Null for a
+            credential that may not read job output.
     """
 
     namespace: str
@@ -120,6 +122,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     reported_result: str | None = None
     call: TaskTarget | None = None
     cannot_start: str | None = None
+    error: str | None = None
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

@@ -17,6 +17,7 @@ from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeF
 from fencepost.models.jobs import SCHEDULED, JobForm, JobOrder
 from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
 from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
+from fencepost.models.tasks import TaskForm
 from fencepost.worker.protocol import StreamName
 
 MAX_ROWS: Final = 1_000
@@ -283,6 +284,14 @@ class JobsQuery(FilterQuery, kw_only=True):
     limit: Limit = DEFAULT_ROWS
 
 
+class TasksQuery(Struct, kw_only=True):
+    """Selects a page of tasks."""
+
+    namespace: Annotated[str, Meta(description="Filter by namespace.")] | None = None
+    after: NameCursor | None = None
+    limit: Limit = MAX_ROWS
+
+
 class JobQuery(Struct, kw_only=True):
     """Names a one-off job. Its ID is in the query, because proxies normalize slashes and dots in paths.
 
@@ -362,5 +371,6 @@ LIST_NEXT: Final = ReadRoute("/v1/next", NextQuery, list[ExplainedForm | Planned
 LIST_UPCOMING: Final = ReadRoute("/v1/upcoming", UpcomingQuery, list[UpcomingForm])
 EXPLAIN_RANGE: Final = ReadRoute("/v1/why", WhyQuery, list[WhyForm])
 LIST_JOBS: Final = ReadRoute("/v1/jobs", JobsQuery, list[JobForm])
+LIST_TASKS: Final = ReadRoute("/v1/tasks", TasksQuery, list[TaskForm])
 GET_JOB: Final = ReadRoute("/v1/job", JobQuery, JobForm)
 LIST_MATCHES: Final = ReadRoute("/v1/matches", MatchesQuery, MatchesForm)

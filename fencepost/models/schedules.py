@@ -127,6 +127,18 @@ class CalendarSize(Struct):
     dates: int
 
 
+class PauseForm(Struct, frozen=True):
+    """The request that disabled a schedule.
+
+    Attributes:
+        because: its stated reason; null if it had none, or the credential may not read evidence.
+    """
+
+    at: str
+    by: str
+    because: str | None
+
+
 class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_fields=False):
     """A schedule's status and its non-default `ScheduleBody` settings, without the target.
 
@@ -145,6 +157,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         pruned_until: runs and skips up to this time may have been pruned.
         slot_run_id: the run that owns the overlap slot.
         held: it is disabled, and its runs wait until it is enabled.
+        pause: who disabled it and why, while it is disabled and the audit log has that event.
         recent: states of its latest occurrences, oldest first, excluding intentional skips.
         source: where it was last applied from, if that was recorded.
         set: the name of its set, if it has one.
@@ -177,6 +190,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     row_revision: int
     disabled_until: str | UnsetType = UNSET
     held: bool | UnsetType = UNSET
+    pause: PauseForm | UnsetType = UNSET
     recent: list[str] | UnsetType = UNSET
     endpoint: str | UnsetType = UNSET
     task: str | UnsetType = UNSET

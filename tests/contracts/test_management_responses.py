@@ -178,6 +178,7 @@ async def one_off_jobs(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(422, "POST /v1/jobs", name)
     await at.ask(200, "POST /v1/jobs", name | {"call": {"task": "charge"}})
     await at.ask(409, "POST /v1/jobs", name | {"call": {"task": "refund"}})
+    await at.ask(200, "GET /v1/tasks")
     await at.ask(200, "POST /v1/jobs/cancel", name)
     await at.ask(200, "GET /v1/job?namespace=ops&id=Order-43")
     await at.ask(200, "GET /v1/jobs?limit=1")

@@ -12,6 +12,8 @@ from fencepost.console.filters import resolve_schedule
 from fencepost.models.runs import EventForm
 
 ROWS: Final = 100
+MAX_EDITS: Final = 10
+"""Objects of one apply whose values are shown."""
 FRESH_S: Final = 2.0
 
 
@@ -23,17 +25,18 @@ async def changes(ctx: PageContext) -> Mapping[str, object]:
     params, candidates = await resolve_schedule(ctx)
     filters = {"schedule": params["schedule"].strip()} if params.get("schedule", "").strip() else {}
     call = api.events(changes=True, limit=ROWS).with_query(**filters)
-    newest = await ctx.read(call, fresh_s=FRESH_S)
+    newest = await ctx.search(call, fresh_s=FRESH_S)
     pinned_revision, fetched = _pinned_revision(params, newest), newest
     if before := params.get("before") or (
         str(pinned_revision + 1) if "top" in params and pinned_revision is not None else None
     ):
-        fetched = await ctx.read(call.with_query(before=before), fresh_s=FRESH_S)
+        fetched = await ctx.search(call.with_query(before=before), fresh_s=FRESH_S)
     found, first = changes_of(fetched.rows), changes_of(newest.rows)
     data: dict[str, object] = {
         "fetched": fetched,
         "candidates": candidates,
         "changes": found,
+        "max_edits": MAX_EDITS,
         "latest": next((each for each in first if not each.by_voter), None),
         "newer": 0
         if pinned_revision is None or params.get("before")

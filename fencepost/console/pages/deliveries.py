@@ -25,7 +25,7 @@ async def deliveries(ctx: PageContext) -> Mapping[str, object]:
     filters = {name: params[name].strip() for name in FILTERS if params.get(name, "").strip()}
     endpoints, fetched = await asyncio.gather(
         ctx.read(api.endpoints(), fresh_s=SLOW_REFRESH_S),
-        ctx.read(api.deliveries(before=ctx.param("before"), limit=ROWS).with_query(**filters), fresh_s=FRESH_S),
+        ctx.search(api.deliveries(before=ctx.param("before"), limit=ROWS).with_query(**filters), fresh_s=FRESH_S),
     )
     lines = endpoint_rows(endpoints.rows, ctx.now)
     return {

@@ -1,30 +1,34 @@
-"""The list of one-off jobs, and the page of one job."""
+"""The tasks and the list of one-off jobs, and the page of one job."""
 
+import asyncio
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final
 from urllib.parse import urlencode
 
 from fencepost.client import api
-from fencepost.console.account import Fetched
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, TIME_FILTERS, selection_filter
-from fencepost.models.calls import Read
+from fencepost.console.tasks import load_tasks
 from fencepost.models.common import RUN_STATES
-from fencepost.models.jobs import SCHEDULED, JobForm
+from fencepost.models.jobs import SCHEDULED
 
 ROWS: Final = 100
-MAX_PAGES: Final = 50
+MAX_TASKS: Final = 15
 FRESH_S: Final = 2.0
 FILTERS: Final = ("prefix", "namespace", "task", "host", *TIME_FILTERS, "in", "state")
 
 
 async def jobs(ctx: PageContext) -> Mapping[str, object]:
-    """Load one page of jobs, in order of namespace and ID."""
+    """Load the table of tasks and one page of jobs, newest first. Voters before 0.5 can only list them by ID."""
     filters = {name: value for name in FILTERS if (value := ctx.param(name))}
     call = api.jobs(after=ctx.param("after"), limit=ROWS).with_query(**selection_filter(filters))
+    newest, table = await asyncio.gather(
+        ctx.search(call.with_query(order="newest"), "after", fresh_s=FRESH_S), _load_task_table(ctx, filters)
+    )
     return {
-        "fetched": await _search(ctx, call),
+        **table,
+        "fetched": await ctx.search(call, "after", fresh_s=FRESH_S) if newest.rejected else newest,
+        "order": "by ID" if newest.rejected else "newest first",
         "chosen": filters,
         "may_be_open": filters.get("state") in {None, SCHEDULED, *CANCELLABLE},
         "may_run_again": filters.get("state") in RERUNNABLE,
@@ -33,20 +37,14 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
     }
 
 
-async def _search(ctx: PageContext, call: Read[list[JobForm]]) -> Fetched[list[JobForm]]:
-    """Join the API's pages until there are `ROWS`, because each examines a bounded number of jobs and may be empty.
-
-    Later pages are refreshed less often, which bounds the cost of live updates.
-    """
-    found = await ctx.read(call, fresh_s=FRESH_S)
-    for n in range(1, MAX_PAGES):
-        if found.next_page is None or len(found.rows) >= ROWS:
-            break
-        more = await ctx.read(call.with_query(after=found.next_page), fresh_s=max(FRESH_S, n))
-        if more.value is None:
-            break
-        found = replace(found, value=[*found.rows, *more.rows], next_page=more.next_page)
-    return found
+async def _load_task_table(ctx: PageContext, filters: Mapping[str, str]) -> Mapping[str, object]:
+    """Load the figures of all tasks, or of the selected one. A search across tasks has none."""
+    if ctx.param("after") or ("task" not in filters and filters.keys() - {"namespace", "in"}):
+        return {"tasks": None}
+    tasks = await load_tasks(ctx, filters.get("namespace"))
+    rows = [each for each in tasks.rows if each.task == filters.get("task", each.task)]
+    shown = rows if "tasks" in ctx.params else rows[:MAX_TASKS]
+    return {"tasks": tasks, "task_rows": shown, "task_count": len(rows)}
 
 
 async def job(ctx: PageContext) -> Mapping[str, object]:

@@ -2,26 +2,29 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Final
-from urllib.parse import urlencode
 
 from fencepost.client import api
-from fencepost.client.records import schedule_of
-from fencepost.conditions import needing_action, summarize
-from fencepost.conditions.definition import Condition
+from fencepost.client.records import AnyRun, schedule_of
+from fencepost.conditions import needing_action
 from fencepost.console import fence
+from fencepost.console.account import Fetched
 from fencepost.console.causes import Cause, count_intentional, group_by_cause, is_followed_by
 from fencepost.console.changes import group_changes
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.console.headline import OWN_HEADLINE, findings
+from fencepost.console.headline import findings
 from fencepost.console.members import worker_rows
 from fencepost.console.output import fetch_failure_lines
 from fencepost.console.pages.page import PageData
+from fencepost.console.problems import fold_conditions
 from fencepost.console.run_rows import is_interrupted, run_rows
+from fencepost.console.tasks import load_tasks
 from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
+from fencepost.runner.ids import is_job
 
 HOURS: Final = 12
 BUCKETS_PER_HOUR: Final = 6
@@ -29,6 +32,7 @@ ROWS: Final = 100
 MAX_CASES: Final = 5
 """Unknown runs shown in detail; each costs a request."""
 MAX_CAUSES: Final = 20
+MAX_PAUSED: Final = 10
 MAX_CHANGES: Final = 8
 WAITING: Final = {"frozen": "waits for the unfreeze", "no_task": "waits for a worker"}
 INFREQUENT_RUNS: Final = 2
@@ -42,7 +46,6 @@ async def now(ctx: PageContext) -> PageData:
     hour = ctx.now.replace(minute=0, second=0, microsecond=0)
     since = _timestamp(hour - timedelta(hours=HOURS))
     sections = await asyncio.gather(
-        _load_problems(ctx),
         _load_failures(ctx, since),
         _load_successes(ctx, since),
         _load_history(ctx, hour),
@@ -51,34 +54,22 @@ async def now(ctx: PageContext) -> PageData:
     return {name: value for section in sections for name, value in section.items()}
 
 
-async def _load_problems(ctx: PageContext) -> PageData:
+async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
     """Fetch the page data for Unknown runs, stalled pools, health problems, workers and the last backup."""
     status = await ctx.full_status()
     unknown = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
     cases = await asyncio.gather(*(_fetch_attempt_details(ctx, row) for row in held[:MAX_CASES]))
-    found = needing_action(status) if status else []
-    stalled = await _load_stalled_pools(ctx, [each for each in found if each.name == "pool_stalled"])
-    listed = (each for each in found if each.name not in OWN_HEADLINE and each.name != "pool_stalled")
-    pages = {each.message: _failed_jobs_page(each) for each in found if each.name == "task_failing"}
-    problems = [(message, pages.get(message)) for _, message in summarize(listed)]
+    problems = fold_conditions(needing_action(status)) if status else []
     return {
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
         "unknown": unknown,
         "held": held,
         "cases": cases,
-        "problems": problems,
-        "stalled": stalled,
-        "findings": list(findings(status, found, len(held))) if status else [],
+        "problems": [(each, await _waiting_schedules(ctx, each.stalled_pools)) for each in problems],
+        "findings": list(findings(status, problems, len(held), interrupted)) if status else [],
     }
-
-
-def _failed_jobs_page(failing: Condition) -> str:
-    """Return the path of the page that lists, and can rerun, the jobs of a `task_failing` condition."""
-    return "jobs?" + urlencode(
-        {"state": "Failed", "namespace": failing.finding.namespace, "task": failing.finding.subject}
-    )
 
 
 async def _fetch_attempt_details(
@@ -90,31 +81,51 @@ async def _fetch_attempt_details(
     return row, run, next((attempt for attempt in attempts if attempt.n == row.attempt), None)
 
 
-async def _load_stalled_pools(ctx: PageContext, stalled: Sequence[Condition]) -> dict[str, list[str]]:
-    """Map the cause of each pool without a ready worker to its waiting schedules, fetched from the API."""
-    if not stalled:
-        return {}
+async def _waiting_schedules(ctx: PageContext, pools: Collection[str]) -> list[str]:
+    """Name some of the schedules and jobs whose runs wait in these pools."""
+    if not pools:
+        return []
     pending = await ctx.read(api.runs(state="Pending", limit=ROWS), fresh_s=SLOW_REFRESH_S)
-    runs = [row for row in pending.rows if isinstance(row, RunForm)]
-    return {
-        each.cause.removesuffix("."): list(
-            dict.fromkeys(schedule_of(run) for run in runs if run.pool == each.finding.subject)
-        )
-        for each in stalled
-    }
+    return list(
+        dict.fromkeys(schedule_of(run) for run in pending.rows if isinstance(run, RunForm) and run.pool in pools)
+    )
+
+
+async def _search_schedules(
+    ctx: PageContext, state: str, since: str, excluded: Collection[str]
+) -> Fetched[list[AnyRun]]:
+    """Fetch recent runs in a state. After a full page, look past its schedules, so that they cannot hide others."""
+    rows: list[AnyRun] = []
+    for _ in range(INFREQUENT_PASSES):
+        frequent = [name for name, count in Counter(map(schedule_of, rows)).items() if count > INFREQUENT_RUNS]
+        call = api.runs(state=state, since=since, exclude=",".join(sorted([*excluded, *frequent])) or None, limit=ROWS)
+        page = await ctx.read(call, fresh_s=SLOW_REFRESH_S)
+        if not rows:
+            first = page
+        seen = set(map(schedule_of, rows))
+        rows += [each for each in page.rows if schedule_of(each) not in seen]
+        if page.next_page is None:
+            break
+    return replace(first, value=None if first.value is None else rows)
 
 
 async def _load_failures(ctx: PageContext, since: str) -> PageData:
-    """Fetch failed, interrupted and skipped runs, grouped by cause, with the last output lines of the first causes."""
-    skipped, failed, quiesced = await asyncio.gather(
-        ctx.read(api.runs(state="Skipped", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
-        ctx.read(api.runs(state="Failed", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
-        ctx.read(api.runs(state="Quiesced", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
+    """Fetch unsuccessful jobs by task, unsuccessful runs by cause, and the problems, whose headline counts the former."""
+    tasks = await load_tasks(ctx)
+    excluded = () if tasks.value is None else (ALL_JOBS,)  # a voter before 0.5 has no figures of tasks
+    searches = await asyncio.gather(
+        *(_search_schedules(ctx, state, since, excluded) for state in ("Skipped", "Failed", "Quiesced"))
     )
+    skipped, failed, quiesced = searches
     causes = group_by_cause([*skipped.rows, *failed.rows, *filter(is_interrupted, quiesced.rows)])
+    interrupted = sum(each.interrupted.count for each in tasks.rows) + sum(
+        is_job(run.schedule) for run in quiesced.rows
+    )
     return {
-        "skipped": skipped,
-        "failed": failed,
+        **await _load_problems(ctx, interrupted),
+        "tasks": tasks,
+        "failing_tasks": [each for each in tasks.rows if each.unsuccessful],
+        "search": min(searches, key=lambda each: (each.value is not None, each.next_page is None)),
         "causes": causes,
         "max_causes": MAX_CAUSES,
         "recovered": await _find_recovered(ctx, causes[:MAX_CAUSES]),
@@ -168,12 +179,13 @@ async def _load_history(ctx: PageContext, hour: datetime) -> PageData:
 
 
 async def _load_activity(ctx: PageContext) -> PageData:
-    """Load the running jobs, the next hour's occurrences and the latest changes."""
+    """Load the running jobs, the next hour's occurrences, the latest changes and the paused schedules."""
     until = _timestamp(ctx.now.replace(second=0, microsecond=0) + timedelta(hours=1))
-    active, upcoming, events = await asyncio.gather(
+    active, upcoming, events, paused = await asyncio.gather(
         ctx.read(api.runs(state="Active", limit=ROWS), fresh_s=SLOW_REFRESH_S),
         ctx.read(api.upcoming(until=until, limit=50), fresh_s=SLOW_REFRESH_S),
-        ctx.read(api.events(changes=True, limit=50), fresh_s=SLOW_REFRESH_S),
+        ctx.search(api.events(changes=True, limit=50), fresh_s=SLOW_REFRESH_S),
+        ctx.search(api.schedules(only="disabled", limit=MAX_PAUSED + 1), "after", fresh_s=SLOW_REFRESH_S),
     )
     return {
         "running": sorted(run_rows(active.rows), key=lambda row: (row.started_at is None, row.started_at or "")),
@@ -181,6 +193,8 @@ async def _load_activity(ctx: PageContext) -> PageData:
         "soon": sorted((row for row in upcoming.rows if row.at <= until), key=lambda row: row.at),
         "waits": WAITING,
         "events": events,
+        "paused": paused,
+        "max_paused": MAX_PAUSED,
         "changes": group_changes(events.rows)[:MAX_CHANGES],
     }
 

@@ -70,9 +70,11 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
 
 async def _load_rows(ctx: PageContext, call: Read[list[RunOrRange]]) -> Fetched[list[RunOrRange]]:
     """Fetch a page of runs, bypassing the cache on the first load: only live updates repeat its query."""
-    if "top" in ctx.params:
-        return await ctx.read(call, fresh_s=FRESH_S)
-    return await ctx.fetch(call, PAGE_WAIT_S)
+    if "top" not in ctx.params:
+        first = await ctx.fetch(call, PAGE_WAIT_S)
+        if first.rows or first.next_page is None:
+            return first
+    return await ctx.search(call, fresh_s=FRESH_S)
 
 
 async def _count_newer(ctx: PageContext, call: Read[list[RunOrRange]], opened_at: str, is_newest: bool) -> int:  # noqa: FBT001 -- one call

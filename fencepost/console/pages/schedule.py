@@ -38,7 +38,7 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         ctx.read(
             api.next_occurrences(namespace=namespace, name=name, count=NEXT, explain=True), fresh_s=SLOW_REFRESH_S
         ),
-        ctx.read(api.events(schedule=full_name, limit=20), fresh_s=SLOW_REFRESH_S),
+        ctx.search(api.events(schedule=full_name, limit=20), fresh_s=SLOW_REFRESH_S),
         ctx.read(api.events(changes=True, limit=100), fresh_s=SLOW_REFRESH_S),
         _load_definition(ctx, full_name),
         ctx.full_status(),

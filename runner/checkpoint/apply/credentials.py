@@ -7,6 +7,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply import value_changes
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
     JoinCredential,
@@ -14,6 +15,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     RotateCredential,
     SetWorkerPools,
 )
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Credential, InvitationState
 from fencepost.runner.checkpoint.tables import credentials
@@ -116,7 +118,9 @@ def set_pools(commit: Commit, op: SetWorkerPools) -> OpResult:
         return OpResult("refused", "bad_name")
     changed = replace(stored, pools=op.pools)
     _store_credential(commit, changed)
-    _audit(commit, op.operation.principal, "replace", changed, to_state="pools_changed")
+    changes = value_changes.compare({"pools": stored.pools or "all"}, {"pools": op.pools})
+    fact = Fact("credential", changes=changes if commit.has(Feature.VALUE_CHANGES) else None)
+    _audit(commit, op.operation.principal, "replace", changed, fact, to_state="pools_changed")
     return OpResult("done", detail={"credential": op.name, "pools": op.pools})
 
 

@@ -10,7 +10,15 @@ import msgspec
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
-from fencepost.runner.checkpoint.apply import dependencies, endpoints, notifications, quota, renames, write_schedules
+from fencepost.runner.checkpoint.apply import (
+    dependencies,
+    endpoints,
+    notifications,
+    quota,
+    renames,
+    value_changes,
+    write_schedules,
+)
 from fencepost.runner.checkpoint.apply.deployment import HAS_DEPENDANTS, Deployment, find_orphan, match_rows
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
@@ -153,11 +161,8 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     found = plan.deployment
     if found.first_step:
         return OpResult("partial", detail={"deleted": _prune(commit, found.first_step, principal)})
-    for pool in plan.pools:
-        commit.db.execute(_PUT_POOL, (pool.name, pool.limit, commit.revision))
-        commit.mark_changed(f"pool:{pool.name}")
     if limits := {pool.name: pool.limit for pool in plan.pools}:
-        commit.audit(Cause(principal, "apply", fact=Fact("pools", limits=limits)), to_state="changed")
+        _store_pools(commit, limits, principal)
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
     write_schedules.rename_tombstones(commit, found.displaced, None)
     outcomes = write_schedules.put_schedules(commit, plan.edits, principal)
@@ -167,6 +172,15 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     if found.removed:
         detail["deleted"] = _prune(commit, found.removed, principal)
     return OpResult("done", detail=detail)
+
+
+def _store_pools(commit: Commit, limits: dict[str, int], principal: str) -> None:
+    before = queries.pool_limits(commit.tables)
+    changes = value_changes.of_pools(before, limits) if commit.has(Feature.VALUE_CHANGES) else None
+    for name, limit in limits.items():
+        commit.db.execute(_PUT_POOL, (name, limit, commit.revision))
+        commit.mark_changed(f"pool:{name}")
+    commit.audit(Cause(principal, "apply", fact=Fact("pools", limits=limits, changes=changes)), to_state="changed")
 
 
 def _prune(commit: Commit, rows: Sequence[Schedule], principal: str) -> list[dict[str, Any]]:

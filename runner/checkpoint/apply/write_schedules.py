@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notifications, overlap
+from fencepost.runner.checkpoint.apply import notifications, overlap, value_changes
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_waiting_occurrences
 from fencepost.runner.checkpoint.apply.restraints import is_paused
@@ -130,6 +130,9 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
         commit.mark_changed(f"schedule:{spec.schedule_id}")
         keys = tuple(edit.keys) if outcome == "changed" else None
         fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=keys, renamed_from=old_name)
+        if stored is not None and keys and commit.has(Feature.VALUE_CHANGES):
+            changes = value_changes.of_schedule(stored.spec, spec, has_new_target=stored.digest != digest)
+            fact = msgspec.structs.replace(fact, changes=changes)
         commit.audit(Cause(principal, "apply", fact=fact), to_state=outcome)
     _write_in_batches(commit, _UPSERT, rows)
     _write_in_batches(commit, _RELABEL, relabelled)

@@ -153,6 +153,8 @@ class Feature(Enum):
     """Reruns, retries, dependants and immediate jobs stay due after a rewind, and revisions show what predates a restore."""
     RERUN_TIMEOUTS = 5
     """A rerun can replace the timeout of its run."""
+    VALUE_CHANGES = 5
+    """The audit event of an edit records the old and new values."""
     INSPECTORS = 5
     """Credentials with the role `inspector`."""
     UNSET_FIELDS = 5

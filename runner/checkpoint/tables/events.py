@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.records import Event
+from fencepost.runner.checkpoint.records import Event, Schedule
 from fencepost.runner.checkpoint.tables.routine_events import DECODED, OF_RUN, run_key
-from fencepost.runner.checkpoint.tables.schema import EXPIRING
+from fencepost.runner.checkpoint.tables.schema import EXPIRING, FACT_NAME
 
 RETENTION_MS: Final = 400 * 86_400_000
 """For events that belong to no run: a year, and time for its audit."""
@@ -37,6 +37,7 @@ _COLUMNS: Final = ", ".join(Event.__struct_fields__)
 ALL_EVENTS: Final = f"(SELECT {_COLUMNS} FROM events UNION ALL SELECT {_COLUMNS} FROM {DECODED})"
 """SQL: a subquery for the rows of both tables. Only its revision and ordinal are indexed."""
 
+_PAUSES: Final = f"{SELECT_EVENTS} INDEXED BY events_of_pauses WHERE op = 'disable' AND {FACT_NAME} = ? ORDER BY revision DESC LIMIT 5"
 _DELETE: Final = "DELETE FROM events WHERE run_id IN (SELECT value FROM json_each(?))"
 _DELETE_ROUTINE: Final = (
     "DELETE FROM routine_events WHERE (run_high, run_low) IN"
@@ -62,6 +63,14 @@ def fact_of(event: Event) -> Fact | None:
     if event.fact is None:
         return legacy_text.parse_event(event.op, event.why, event.evidence)
     return _decoder.decode(event.fact)
+
+
+def pause_event(db: sqlite3.Connection, row: Schedule) -> Event | None:
+    """Return the request behind a schedule's current pause: the latest that gave a reason, or else the latest."""
+    names = (f"{row.spec.namespace}/{name}" for name in (row.spec.name, *row.earlier_names))
+    found = [Event(*each) for name in names for each in db.execute(_PAUSES, (name,))]
+    current = [each for each in found if row.paused_ms is not None and each.at_ms >= row.paused_ms]
+    return max(current, key=lambda each: (each.evidence is not None, each.revision), default=None)
 
 
 def delete_of_runs(db: sqlite3.Connection, run_ids: Sequence[str]) -> None:

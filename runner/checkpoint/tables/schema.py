@@ -240,6 +240,7 @@ NEXT_IN_LINE: Final = (
 FAILED_JOB: Final = f"state = 'Failed' AND schedule GLOB '{JOB_PREFIX}*'"
 JOB_TASK: Final = "(namespace || '/' || IFNULL('endpoint:' || endpoint, needs))"
 """SQL: NAMESPACE/TASK of a one-off job's run, or NAMESPACE/endpoint:NAME."""
+JOB_RUN: Final = f"schedule GLOB '{JOB_PREFIX}*'"
 RUN_TASK: Final = "IFNULL('endpoint:' || endpoint, needs)"
 SPEC_TASK: Final = "IFNULL('endpoint:' || json_extract(spec, '$.target.endpoint'), json_extract(spec, '$.target.task'))"
 RESCHEDULED: Final = "triggered_ms != scheduled_for_ms"
@@ -262,6 +263,7 @@ CHANGES: Final = (
 REPLACEMENTS: Final = "op = 'replace_voter'"
 """SQL: the event records a disk replacement. `CHANGES` misses these, and is frozen because a released index uses it."""
 
+FACT_NAME: Final = "(json_extract(fact, '$.namespace') || '/' || json_extract(fact, '$.name'))"
 RESTORES: Final = "op = 'restore' AND run_id IS NULL"
 """SQL: the event records a restore from backup."""
 
@@ -344,6 +346,7 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_failed ON runs ({JOB_TASK}, ended_ms, namespace, endpoint, needs, state, schedule) WHERE {FAILED_JOB}",
     f"CREATE INDEX runs_of_task ON runs (namespace, {RUN_TASK}, run_id) WHERE {RUN_TASK} IS NOT NULL",
     f"CREATE INDEX runs_rescheduled ON runs (namespace, triggered_ms) WHERE {RESCHEDULED}",
+    f"CREATE INDEX runs_of_job_task ON runs ({JOB_TASK}, state, ended_ms) WHERE {JOB_RUN}",
     "CREATE INDEX runs_of_target ON runs (digest)",
     "CREATE INDEX schedules_of_target ON schedules (digest)",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
@@ -377,6 +380,7 @@ _INDEXES: Final = (
     "CREATE INDEX operations_by_age ON operations (kept_from_ms)",
     "CREATE INDEX events_of_backups ON events (revision, ordinal) WHERE op = 'backup'",
     "CREATE INDEX events_of_deletions ON events (why, at_ms) WHERE op = 'delete'",
+    f"CREATE INDEX events_of_pauses ON events ({FACT_NAME}, revision) WHERE op = 'disable'",
     "CREATE INDEX events_of_freezes ON events (revision, ordinal) WHERE op = 'freeze'",
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
     f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",

@@ -8,7 +8,7 @@ from itertools import chain
 from typing import Final, Generic, TypeVar
 
 from fencepost.runner.checkpoint.tables.selection import Selection
-from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, Page, Read, Steps
+from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, Page, Read, Steps, after_yield
 
 MAX_SEARCHES: Final = 10
 """Searches per request, so that the response comes within any client's timeout."""
@@ -39,9 +39,4 @@ class PageSearch(Generic[R, C]):
         parts = [*parts, self.to_forms(db, rows)]
         if reached is None or len(rows) == limit or (len(parts) == MAX_SEARCHES and not self.must_fill):
             return Page(chain(*parts), None if reached is None else str(reached), CHEAP_ROWS_PER_STEP)
-        return _after_yield(Read(partial(self.read, cursor=reached, limit=limit - len(rows), parts=parts)))
-
-
-def _after_yield(read: Read) -> Steps[Read]:
-    yield
-    return read
+        return after_yield(Read(partial(self.read, cursor=reached, limit=limit - len(rows), parts=parts)))

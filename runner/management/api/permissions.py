@@ -8,17 +8,19 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.wording import failure_line
 from fencepost.runner.authorization import READ_ONLY_ROLES, VIEWER
 from fencepost.runner.checkpoint.apply.target_scope import allows_run, allows_spec
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
-from fencepost.runner.checkpoint.records import Attempt, Run, Schedule
+from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import global_rules
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import not_found, refusal_problem
 from fencepost.runner.schedule_spec import ScheduleSpec
 
+MAX_ERROR_CHARS: Final = 200
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """The principal of a runner's standard input. No credential can have this name or role."""
 
@@ -52,6 +54,19 @@ def may_read_output(principal: Principal, run: Run | None = None) -> bool:
 def may_read_arguments(principal: Principal, spec: ScheduleSpec) -> bool:
     """Return whether the principal may read a job's arguments. No read-only role may."""
     return principal.role not in READ_ONLY_ROLES and (principal.targets is None or allows_spec(principal.targets, spec))
+
+
+def may_read_every_target(principal: Principal) -> bool:
+    """Return whether the principal may export any definition of its namespaces, and so read earlier versions too."""
+    return principal.role in {"operator", LOCAL.role} and principal.targets is None
+
+
+def visible_error(db: sqlite3.Connection, principal: Principal, run: Run) -> str | None:
+    """Return the line that explains why a run's latest attempt failed, if it did and the principal may read it."""
+    if run.state is RunState.SUCCEEDED or not may_read_output(principal, run):
+        return None
+    attempts = queries.attempts(db, run.run_id)
+    return (failure_line(attempts[-1].tail)[:MAX_ERROR_CHARS] if attempts else "") or None
 
 
 def redact_output(principal: Principal, run: Run, attempts: Sequence[Attempt]) -> Sequence[Attempt]:

@@ -109,3 +109,9 @@ class OwnerRequest:
 
 
 ParsedRequest = Read | Change | DeferredChange | OwnerRequest
+
+
+def after_yield(read: Read) -> Steps[Read]:
+    """Continue with another read after yielding to the event loop."""
+    yield
+    return read

@@ -28,6 +28,7 @@ from fencepost.runner.management.api.resources import (
     recovery,
     runs,
     schedules,
+    tasks,
     webhooks,
 )
 from fencepost.runner.management.api.retired import unless_retired
@@ -46,6 +47,7 @@ _RESOURCES: Final = (
     recovery,
     runs,
     schedules,
+    tasks,
     webhooks,
 )
 ENDPOINTS: Final = tuple(endpoint for resource in _RESOURCES for endpoint in resource.router.endpoints)

@@ -100,11 +100,12 @@ _PUBLIC: Final = (
 def describe_event(event: Event, *, with_evidence: bool = True) -> tuple[Fact | None, str | None, str | None]:
     """Return an event's fact, `why` and `evidence`. Text stored under cluster version 1 is returned unchanged.
 
-    Without `with_evidence`, the evidence is None and the fact has only its public fields.
+    Without `with_evidence`, the evidence is None and the fact has only its public fields. It never has `changes`,
+    for which `describe_changes` needs another permission.
     """
     fact, why, evidence = fact_of(event), event.why, event.evidence
     if fact is not None and event.fact is not None:
-        fact = _with_poll_message(replace(fact, keys=fact.keys and describe_keys(fact.keys)))
+        fact = _with_poll_message(replace(fact, keys=fact.keys and describe_keys(fact.keys), changes=None))
         why = legacy_text.event_text(_WHY, fact) or why
         values = describe_values(fact.params) if fact.params else None
         evidence = "; ".join(filter(None, (evidence, legacy_text.event_text(_EVIDENCE, fact), values))) or None

@@ -81,4 +81,4 @@ async def test_only_a_later_successful_run_counts_as_having_succeeded_since():
         name: ["Has succeeded since" in each for each in failed if name in each]
         for name in ("ping", "backup", "Order-42")
     }
-    assert claims == {"ping": [True], "backup": [False], "Order-42": [False]}
+    assert claims == {"ping": [True], "backup": [False], "Order-42": []}

@@ -6,9 +6,12 @@ from functools import partial
 from itertools import takewhile
 from typing import Final
 
+from msgspec.structs import replace
+
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.queries import LIST_EVENTS, MAX_ROWS, EventsQuery
+from fencepost.models.runs import EventForm
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries
@@ -18,10 +21,11 @@ from fencepost.runner.management.api.parameters import (
     name_parts,
     parse_before,
 )
-from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_run
+from fencepost.runner.management.api.permissions import may_access, may_read_every_target, may_read_output, visible_run
 from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import event_form
+from fencepost.runner.management.forms.value_changes import describe_changes
 
 _OF_DEFINITIONS: Final = frozenset({"schedule", "endpoint", "endpoint_state"})
 """Codes of the events without a run that a namespace may see."""
@@ -89,11 +93,16 @@ def _event_page(
     principal: Principal, rows: Sequence[Event], last: Event | None, schedule_by_run: Mapping[str, tuple[str, str]]
 ) -> Page:
     """Build a page of events with a cursor at `last`, omitting evidence that the principal may not read."""
-    forms = (
-        event_form(event, schedule_by_run.get(event.run_id or ""), with_evidence=may_read_output(principal))
-        for event in rows
-    )
+    forms = (_visible_event(principal, event, schedule_by_run.get(event.run_id or "")) for event in rows)
     return Page(forms, None if last is None else str(EventCursor.of(last)), CHEAP_ROWS_PER_STEP)
+
+
+def _visible_event(principal: Principal, event: Event, schedule: tuple[str, str] | None) -> EventForm:
+    form = event_form(event, schedule, with_evidence=may_read_output(principal))
+    if event.run_id is not None or form.fact is None or (stored := fact_of(event)) is None:
+        return form
+    changes = describe_changes(stored, with_targets=may_read_every_target(principal))
+    return replace(form, fact=replace(form.fact, changes=changes))
 
 
 def _changes_schedule(event: Event, full_name: tuple[str, str] | None) -> bool:

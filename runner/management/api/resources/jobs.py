@@ -32,7 +32,7 @@ from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
 from fencepost.runner.management.api.parameters import decode_query
-from fencepost.runner.management.api.permissions import may_access, may_read_arguments, require_access
+from fencepost.runner.management.api.permissions import may_access, may_read_arguments, require_access, visible_error
 from fencepost.runner.management.api.replies import TITLES, not_found
 from fencepost.runner.management.api.request_kinds import (
     Change,
@@ -144,11 +144,12 @@ def get_jobs(request: Request, query: JobsQuery) -> ParsedRequest:
     selection = dataclasses.replace(
         selection_of(query, request.principal), states=None if query.state is None else (query.state,)
     )
+    forms = partial(_job_forms, principal=request.principal)
     if query.order == "newest":
         due = parameters.parse_before(query.after, DueCursor.parse, "after")
-        return Read(partial(PageSearch(selection, page_of_newest_jobs, _job_forms).read, cursor=due, limit=query.limit))
+        return Read(partial(PageSearch(selection, page_of_newest_jobs, forms).read, cursor=due, limit=query.limit))
     name = None if query.after is None else "/".join(parameters.split_name(query.after, "after"))
-    return Read(partial(PageSearch(selection, page_of_jobs, _job_forms).read, cursor=name, limit=query.limit))
+    return Read(partial(PageSearch(selection, page_of_jobs, forms).read, cursor=name, limit=query.limit))
 
 
 def find_job(
@@ -158,7 +159,7 @@ def find_job(
     job = jobs.by_name(db, namespace, job_name(caller_id)) if may_access(principal, namespace) else None
     if job is None:
         raise not_found("job", f"{namespace}/{caller_id}")
-    form = job_form(db, queries.head(db).cluster_id, job)
+    form = job_form(db, queries.head(db).cluster_id, job, principal)
     target = queries.verified_target(db, job.digest)
     if diagnose is not None and form.state in {SCHEDULED, "Pending"}:
         problem = diagnose(target, form.pool, namespace)
@@ -167,12 +168,13 @@ def find_job(
     return replace(form, call=target) if is_shown else form
 
 
-def _job_forms(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[JobForm]:
+def _job_forms(db: sqlite3.Connection, schedule_ids: Sequence[str], principal: Principal) -> list[JobForm]:
     cluster_id = queries.head(db).cluster_id
-    return [job_form(db, cluster_id, job) for job in jobs.by_ids(db, schedule_ids)]
+    return [job_form(db, cluster_id, job, principal) for job in jobs.by_ids(db, schedule_ids)]
 
 
-def job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm:
+def job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job, reader: Principal | None = None) -> JobForm:
+    """Describe a job. Its error is included only for a `reader` who may see it."""
     spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
     ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
     form = JobForm(
@@ -191,6 +193,7 @@ def job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm:
         on_unknown=None if spec.is_delivery else spec.on_unknown,
         submitted_at=format_timestamp(job.submitted_ms),
         ended_at=None if ended_ms is None else format_timestamp(ended_ms),
+        error=visible_error(db, reader, run) if run and reader else None,
         started=False if job.cancelled_ms is not None else None,
     )
     return form if run is None else with_cancelled_work(form, db, run)

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
@@ -26,11 +27,13 @@ from fencepost.models.schedules import (
     CountForm,
     DisableBody,
     ManualBody,
+    PauseForm,
 )
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables import events, queries, schedule_lists
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
 from fencepost.runner.management.api.apply_ownership import check_options
@@ -40,7 +43,7 @@ from fencepost.runner.management.api.parameters import (
     name_parts,
     namespaced_body,
 )
-from fencepost.runner.management.api.permissions import live_schedule, may_access, protect_global_rules
+from fencepost.runner.management.api.permissions import live_schedule, may_access, may_read_output, protect_global_rules
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import (
     Change,
@@ -162,10 +165,18 @@ def list_schedules(
         for chain in map(chains.chain_of, found)
     ]
     last = found[-1].spec if len(found) == limit and filters.named is None else None
+    pauses = {row.schedule_id: _pause_form(db, principal, row) for row in found if not row.enabled}
+    forms = (schedule_form(chain[0], now_ms, blocked, ends, chain[-1], recent) for chain, blocked, ends, recent in rows)
     return Page(
-        (schedule_form(chain[0], now_ms, blocked, ends, chain[-1], recent) for chain, blocked, ends, recent in rows),
+        (form if form.enabled else replace(form, pause=pauses[form.schedule_id]) for form in forms),
         None if last is None else f"{last.namespace}/{last.name}",
     )
+
+
+def _pause_form(db: sqlite3.Connection, principal: Principal, row: Schedule) -> PauseForm | UnsetType:
+    if (event := events.pause_event(db, row)) is None:
+        return UNSET
+    return PauseForm(format_timestamp(event.at_ms), event.actor, event.evidence if may_read_output(principal) else None)
 
 
 def _recent_states(db: sqlite3.Connection, row: Schedule, limit: int) -> list[str] | UnsetType:

@@ -1,0 +1,78 @@
+"""The figures of one-off jobs by task (docs/reference/jobs.md)."""
+
+from collections.abc import Iterable
+
+from msgspec import Struct
+
+from fencepost.models.wording import format_duration
+
+
+class JobCount(Struct, frozen=True):
+    """The number of a task's retained jobs in one state.
+
+    Attributes:
+        is_capped: counting stopped at a limit, so there may be more.
+        hourly: by the hour in which they finished, starting at `since`; empty for unfinished jobs.
+    """
+
+    count: int
+    is_capped: bool
+    hourly: list[int]
+
+    def __str__(self) -> str:
+        return f"{self.count:,}{'+' * self.is_capped}"
+
+
+class TaskFailure(Struct, frozen=True, kw_only=True):
+    """A task's most recently failed or interrupted job.
+
+    Attributes:
+        error: as in `JobForm`.
+    """
+
+    run_id: str
+    state: str
+    reason: str | None
+    ended_at: str
+    error: str | None
+
+
+class TaskForm(Struct, frozen=True, kw_only=True):
+    """A task's one-off jobs that are due and unfinished, or that finished since `since`, by their current state.
+
+    Attributes:
+        task: the task's name, or `endpoint:NAME` for webhooks.
+        since: 24 hours ago, rounded down to the minute.
+        interrupted: Quiesced.
+        expired: Skipped, because they missed their deadline.
+        waiting: Pending, also for a retry.
+        running: Active or Cancelling.
+        median_s: duration of the latest successes; null if there are none.
+    """
+
+    namespace: str
+    task: str
+    since: str
+    succeeded: JobCount
+    failed: JobCount
+    interrupted: JobCount
+    expired: JobCount
+    unknown: JobCount
+    waiting: JobCount
+    running: JobCount
+    median_s: float | None
+    last_failure: TaskFailure | None
+
+    @property
+    def median_text(self) -> str | None:
+        if self.median_s is None:
+            return None
+        return f"{self.median_s * 1_000:.0f} ms" if self.median_s < 1 else format_duration(self.median_s)
+
+    @property
+    def unsuccessful(self) -> int:
+        return self.failed.count + self.interrupted.count + self.expired.count + self.unknown.count
+
+
+def worst_first(tasks: Iterable[TaskForm]) -> list[TaskForm]:
+    return sorted(tasks, key=lambda each: (-each.unsuccessful, -each.waiting.count, each.namespace, each.task))

@@ -1,0 +1,147 @@
+"""The old and new values that the audit log records for an edit.
+
+The log outlives definitions, so it omits values that may be secret. Voters hash the result: any change here, also to a
+limit or pattern, needs a cluster version.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from os.path import commonprefix
+from typing import Final
+
+import msgspec
+from msgspec import UNSET, Struct
+from msgspec.structs import asdict
+
+from fencepost.models.facts import ValueChange
+from fencepost.runner.checkpoint.limits import NO_POOL_LIMIT
+from fencepost.runner.checkpoint.records import Endpoint
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.schedule_spec import (
+    After,
+    AnyOf,
+    At,
+    Cron,
+    EndpointSpec,
+    Every,
+    Manual,
+    ScheduleSpec,
+    TriggerSpec,
+)
+from fencepost.worker.protocol.kinds import TARGET_KINDS, kind_of
+from fencepost.worker.protocol.targets import SecretName
+
+MAX_CHANGES: Final = 20
+MAX_VALUE_CHARS: Final = 240
+MAX_KEY_CHARS: Final = 80
+_CONTEXT_CHARS: Final = 60
+ELLIPSIS: Final = "…"
+
+_NEVER_STORED: Final = re.compile(r"(url|headers|\w+\.(env|body|spec|annotations))(\.|\Z)", re.ASCII)
+_ARGUMENTS: Final = re.compile(r"\w+\.(argv|args|command)(\.|\Z)", re.ASCII)
+_SECRET_HINT: Final = re.compile(
+    r"pass|pwd|secret|token|key|auth|bearer|credential|://|[a-z0-9]{20}|:[^\s:@]{1,64}@|[\" ]-p\w",
+    re.ASCII | re.IGNORECASE,
+)
+_ORIGIN: Final = re.compile(r"https?://[^/?#@]*(?=[/?#]|\Z)")
+_EMPTY: Final[tuple[object, ...]] = (None, UNSET, ())
+
+_encoder = msgspec.json.Encoder(order="deterministic")
+
+
+def of_schedule(old: ScheduleSpec, new: ScheduleSpec, *, has_new_target: bool) -> tuple[ValueChange, ...]:
+    """Compare two versions of a schedule or notification rule."""
+    fields = [
+        name
+        for name in ScheduleSpec.__struct_fields__
+        if name != "schedule_id" and (getattr(old, name) != getattr(new, name) or (name == "target" and has_new_target))
+    ]
+    return compare(*({key: value for name in fields for key, value in _settings(spec, name)} for spec in (old, new)))
+
+
+def of_endpoint(old: Endpoint, new: EndpointSpec) -> tuple[ValueChange, ...]:
+    """Compare two versions of an endpoint. Of a URL, only the scheme, host and port are recorded."""
+
+    def settings(row: Endpoint | EndpointSpec) -> dict[str, object]:
+        origin = _ORIGIN.match(row.spec.url) if isinstance(row.spec.url, str) else None
+        return dict(_flatten(asdict(row.spec) | {"origin": origin and origin[0], "places": row.places}))
+
+    return compare(settings(old), settings(new))
+
+
+def of_pools(old: Mapping[str, int], changed: Mapping[str, int]) -> tuple[ValueChange, ...]:
+    def settings(limits: Mapping[str, int]) -> dict[str, object]:
+        known = (name for name in changed if name in limits)
+        return {f"limit of {name}": "unlimited" if limits[name] == NO_POOL_LIMIT else limits[name] for name in known}
+
+    return compare(settings(old), settings(changed))
+
+
+def compare(old: Mapping[str, object], new: Mapping[str, object]) -> tuple[ValueChange, ...]:
+    """Return the values that differ, by key. A last entry with the key `ELLIPSIS` stands for those over the limit."""
+    changes: list[ValueChange] = []
+    for key in sorted(old.keys() | new.keys()):
+        before, after = (_encoder.encode(side[key]).decode() if key in side else None for side in (old, new))
+        if before == after:
+            continue
+        if len(changes) == MAX_CHANGES:
+            return *changes, ValueChange(ELLIPSIS, hidden=True)
+        is_literal = any(key in side and not isinstance(side[key], SecretName) for side in (old, new))
+        is_suspect = _ARGUMENTS.match(key) and _SECRET_HINT.search(f"{key} {before} {after}")
+        if is_suspect or (is_literal and _NEVER_STORED.match(key)):
+            changes.append(ValueChange(key[:MAX_KEY_CHARS], hidden=True))
+        else:
+            changes.append(ValueChange(key[:MAX_KEY_CHARS], _excerpt(before, after), _excerpt(after, before)))
+    return tuple(changes)
+
+
+def _excerpt(text: str | None, other: str | None) -> str | None:
+    """Cut a long value down to the part in which it first differs from the other."""
+    if text is None or len(text) <= MAX_VALUE_CHARS:
+        return text
+    start = max(0, len(commonprefix([text, other or ""])) - _CONTEXT_CHARS)  # noqa: RUF071 -- not paths
+    end = start + MAX_VALUE_CHARS
+    return f"{ELLIPSIS * (start > 0)}{text[start:end]}{ELLIPSIS * (end < len(text))}"
+
+
+def _settings(spec: ScheduleSpec, name: str) -> Iterator[tuple[str, object]]:
+    """Yield the dotted keys and the values that one field of a definition holds."""
+    value = getattr(spec, name)
+    match name:
+        case "trigger":
+            return _flatten(_trigger_settings(value))
+        case "target":
+            return _flatten({TARGET_KINDS[kind_of(value)].file_key: value})
+        case "calendars":
+            return _flatten({"calendar": {each.name: each.dates for each in value}})
+        case "start_ms" | "end_ms":
+            return _flatten({name.removesuffix("_ms"): None if value is None else format_timestamp(value)})
+    return _flatten({name: value})
+
+
+def _trigger_settings(trigger: TriggerSpec) -> dict[str, object]:  # noqa: PLR0911 -- one for each kind
+    match trigger:
+        case Cron(expression):
+            return {"cron": expression}
+        case Every(interval_s):
+            return {"every_s": interval_s}
+        case At(instants_ms):
+            return {"at": [*map(format_timestamp, instants_ms)]}
+        case AnyOf(parts):
+            return {"triggers": [*map(_trigger_settings, parts)]}
+        case After(schedule):
+            return {"after": schedule}
+        case Manual():
+            return {"manual": True}
+    return {"on" if name == "kinds" else name: value for name, value in asdict(trigger).items()}
+
+
+def _flatten(fields: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, object]]:
+    """Yield the fields that are set, expanding nested structs and the first level of tables."""
+    for name, value in fields.items():
+        if isinstance(value, dict):
+            yield from ((f"{prefix}{name}.{key}", each) for key, each in value.items())
+        elif isinstance(value, Struct) and not isinstance(value, SecretName):
+            yield from _flatten(asdict(value), f"{prefix}{name}.")
+        elif value not in _EMPTY:
+            yield prefix + name, value

@@ -1,0 +1,66 @@
+"""The figures of one-off jobs by task."""
+
+import sqlite3
+from functools import partial
+from typing import Final
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.models.queries import LIST_TASKS, TasksQuery
+from fencepost.models.tasks import TaskFailure, TaskForm
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.tables import queries, task_counts
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.permissions import may_access, visible_error
+from fencepost.runner.management.api.request_kinds import Page, ParsedRequest, Read, Steps, after_yield
+from fencepost.runner.management.api.router import Router
+
+router: Final = Router()
+
+
+@router.get(LIST_TASKS)
+def get_tasks(request: Request, query: TasksQuery) -> ParsedRequest:
+    """Examine up to `limit` tasks, each in a read of its own, so that the voter's other work continues."""
+    principal, rows = request.principal, list[TaskForm]()
+    namespaces = principal.namespaces
+    if query.namespace is not None:
+        namespaces = frozenset([query.namespace] if may_access(principal, query.namespace) else [])
+
+    def read_next(db: sqlite3.Connection, now_ms: int, after: str, remaining: int) -> Page | Steps[Read]:
+        task = task_counts.next_task(db, after, namespaces)
+        if task is None or not remaining:
+            return Page(rows, task and after)
+        form = _task_form(db, principal, task, now_ms - now_ms % 60_000 - task_counts.HOURS * task_counts.HOUR_MS)
+        if form.unsuccessful or form.succeeded.count or form.waiting.count or form.running.count:
+            rows.append(form)
+        return after_yield(Read(partial(read_next, now_ms=now_ms, after=task, remaining=remaining - 1)))
+
+    return Read(partial(read_next, after=query.after or "", remaining=query.limit), needs_clock=True)
+
+
+def _task_form(db: sqlite3.Connection, principal: Principal, task: str, since_ms: int) -> TaskForm:
+    namespace, _, name = task.partition("/")
+    finished = partial(task_counts.count_finished, db, task, since_ms=since_ms)
+    unfinished = partial(task_counts.count_unfinished, db, task)
+    failure = task_counts.latest_finished(db, task, since_ms, RunState.FAILED, RunState.QUIESCED)
+    return TaskForm(
+        namespace=namespace,
+        task=name,
+        since=format_timestamp(since_ms),
+        succeeded=finished(RunState.SUCCEEDED),
+        failed=finished(RunState.FAILED),
+        interrupted=finished(RunState.QUIESCED),
+        expired=finished(RunState.SKIPPED),
+        unknown=unfinished(RunState.UNKNOWN),
+        waiting=unfinished(RunState.PENDING),
+        running=unfinished(RunState.ACTIVE, RunState.CANCELLING),
+        median_s=task_counts.median_duration_s(db, task, since_ms),
+        last_failure=failure and _failure_form(db, principal, *failure),
+    )
+
+
+def _failure_form(db: sqlite3.Connection, principal: Principal, ended_ms: int, run_id: str) -> TaskFailure:
+    run = queries.run(db, run_id)
+    assert run is not None, "found in the same read"
+    error, ended_at = visible_error(db, principal, run), format_timestamp(ended_ms)
+    return TaskFailure(run_id=run_id, state=run.state.value, reason=run.reason, ended_at=ended_at, error=error)

@@ -1,0 +1,93 @@
+"""The figures of one-off jobs by task, in the API and the CLI."""
+
+import asyncio
+import json
+
+import pytest
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.tables import task_counts
+from fencepost.runner.management.api.permissions import visible_error, visible_run
+from fencepost.worker.protocol import Acceptance
+from tests.support.management import INSPECTOR, TENANT, VIEWER, decoded
+from tests.support.shop import Shop
+
+HOUR_MS = 3_600_000
+ERROR = "ValueError: <b>declined</b>"
+TRACEBACK = f'Traceback (most recent call last):\n  File "shop.py", line 1\n{ERROR}\n'
+
+
+def ask(shop, path="/v1/tasks", **query):
+    return asyncio.run(shop.owner.ask("GET", path, **query))
+
+
+def succeed(shop, run_id, took_ms=1):
+    shop.run(run_id, succeeded=True, accepted=Acceptance("e1", shop.owner.clock.now_ms + 1 - took_ms))
+
+
+@pytest.fixture
+def shop():
+    made = Shop()
+    made.run(made.submit("demo/old", "retired"))
+    made.run(made.submit("demo/yesterday", "refund"))
+    overnight = made.submit("demo/overnight", "refund")
+    made.owner.clock.now_ms += 22 * HOUR_MS + HOUR_MS // 2
+    made.run(overnight)
+    made.owner.clock.now_ms += 2 * HOUR_MS + HOUR_MS // 2
+    for took_ms in (100, 300, 9_000):
+        succeed(made, made.submit(f"demo/ok-{took_ms}", "refund"), took_ms)
+    made.failed = made.run(made.submit("demo/bad", "refund"), reason="raised", tail=TRACEBACK)
+    made.submit("demo/waits", "refund")
+    made.submit("demo/later", "refund", HOUR_MS)
+    made.start(made.submit("demo-eu/runs"))
+    return made
+
+
+def test_jobs_count_by_when_they_finished_and_by_their_current_state(shop):
+    assert [line.split(None, 10) for line in shop.cli("tasks").splitlines()[1:]] == [
+        ["demo/refund", "3", "2", "0", "0", "0", "1", "0", "300", "ms", ERROR],
+        ["demo-eu/charge", "0", "0", "0", "0", "0", "0", "1", "-", "-"],
+    ]
+    (refund,) = json.loads(shop.cli("tasks --namespace demo --json"))
+    assert refund["failed"] == {"count": 2, "is_capped": False, "hourly": [*[0] * 21, 1, 0, 1]}
+    shop.post("/v1/rerun", {"run_id": shop.failed})
+    succeed(shop, shop.failed)
+    (refund,) = decoded(ask(shop, namespace="demo"))
+    assert (refund["succeeded"]["count"], refund["failed"]["count"]) == (4, 1)
+
+
+def test_readers_see_only_their_namespaces_and_the_errors_that_they_may_read(shop):
+    assert [each["task"] for each in decoded(ask(shop, principal=TENANT))] == ["refund"]
+    assert decoded(ask(shop, principal=TENANT, namespace="demo-eu")) == []
+    for path in ("/v1/tasks", "/v1/jobs", f"/v1/runs/{shop.failed}"):
+        assert [ERROR in ask(shop, path, principal=each).body.decode() for each in (INSPECTOR, VIEWER)] == [True, False]
+    assert decoded(ask(shop, "/v1/job", principal=INSPECTOR, namespace="demo", id="bad"))["call"] is None
+    app = Principal("app", "operator", frozenset({"demo"}), targets=("task:charge",))
+    assert visible_error(shop.owner.db, app, visible_run(shop.owner.db, app, shop.failed)) is None
+
+
+def test_pages_cover_every_task_once(shop):
+    first = ask(shop, limit="1")
+    rest = ask(shop, after=first.headers["Fencepost-Next"])
+    assert [[each["task"] for each in decoded(page)] for page in (first, rest)] == [["charge"], ["refund"]]
+    assert "Fencepost-Next" not in rest.headers
+
+
+def test_the_cost_does_not_grow_with_history_and_a_capped_count_is_marked(shop, monkeypatch):
+    monkeypatch.setattr(task_counts, "MAX_COUNT", 2)
+    monkeypatch.setattr(task_counts, "DURATION_SAMPLE", 2)
+
+    def count_steps():
+        steps = []
+        shop.owner.db.set_progress_handler(lambda: steps.append(1), 1)
+        assert str(task_counts.count_finished(shop.owner.db, "demo/refund", RunState.SUCCEEDED, 0)) == "2+"
+        ask(shop)
+        shop.owner.db.set_progress_handler(None, 1)
+        return len(steps)
+
+    count_steps()  # prepares the statements
+    before = count_steps()
+    for n in range(40):
+        succeed(shop, shop.submit(f"demo/more-{n}", "refund"))
+    assert count_steps() <= before + 20
