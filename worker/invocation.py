@@ -22,7 +22,7 @@ from fencepost.worker.engine.base import (
 from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
 from fencepost.worker.ledger.incarnation import Incarnation, random_id
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.ledger.lineage import Host, mark_of_permit
 from fencepost.worker.ledger.row import (
     Consume,
     Denied,
@@ -221,7 +221,8 @@ class Invocation:
         if self._is_barred_by_rollback(answer.token):
             await self._fence("the cluster's data was rolled back", permit_known=True)
             return None
-        self._context.ledger.record_position(token=answer.token, mark=answer.mark or None)
+        mark = mark_of_permit(self._context.ledger.witnessed, answer.mark or None)
+        self._context.ledger.record_position(token=answer.token, mark=mark)
         waited_s = self._context.clock.mono_s() - asked_mono_s
         command = Consume(self._context.incarnation.id, answer.token, waited_s, self._context.timing.grant_expiry_s)
         capability = await self._context.ledger.consume(*self.key, command, asked_mono_s=asked_mono_s, receipt=receipt)

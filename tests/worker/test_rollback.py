@@ -124,3 +124,13 @@ def test_a_mark_of_the_reverted_history_does_not_replace_the_evidence():
     seen = Witnessed(3, 9, HistoryMark(1, 3, 0, 9, "lost"))
     assert advance(seen, 1, epoch=0, token=0, mark=HistoryMark(1, 4, 0, 8, "new")) == replace(seen, epoch=4)
     assert advance(seen, 1, epoch=0, token=0, mark=HistoryMark(2, 4, 0, 10, "restored")) == seen
+
+
+@pytest.mark.parametrize(("epoch", "acquired_ms", "kept"), [(1, 0, "permit"), (2, 7, "poll"), (1, 7, "poll")])
+def test_only_the_owner_that_signed_the_stored_mark_replaces_it_with_a_permit(loop, world, epoch, acquired_ms, kept):
+    owner, permit = world.owner, world.owner.permit
+    owner.alter = lambda reply: replace(reply, mark=None if owner.tokens else HistoryMark(1, 1, 0, 0, "poll"))
+    owner.permit = lambda *request: replace(permit(*request), mark=HistoryMark(1, epoch, acquired_ms, 1, "permit"))
+    finish(loop, world, ("r1", 1))
+    seen = witnessed(world)
+    assert (seen.token, seen.mark.signature) == (1, kept)

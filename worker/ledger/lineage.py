@@ -81,6 +81,18 @@ def advance(seen: Witnessed, generation: int, *, epoch: int, token: int, mark: H
     return Witnessed(max(seen.epoch, epoch), max(seen.token, token), kept)
 
 
+def mark_of_permit(seen: Witnessed, granted: HistoryMark | None) -> HistoryMark | None:
+    """Return a permit's mark if it may replace the stored one, otherwise None.
+
+    A permit request can reach a new owner before any poll. That owner has not yet seen the stored mark, which may be
+    the only evidence of a rollback.
+    """
+    if seen.mark is None or granted is None:
+        return granted
+    is_same_owner = (granted.epoch, granted.acquired_ms) == (seen.mark.epoch, seen.mark.acquired_ms)
+    return granted if is_same_owner else None
+
+
 def contradicts(claimed: Binding, consumed: Binding, reply_epoch: int) -> bool:
     """Return whether an open claim proves that the cluster has lost a permit which this ledger consumed for that run.
 
