@@ -37,7 +37,7 @@ def show(found: SearchResult) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.explore.search", description=__doc__)
     parser.add_argument("walks", nargs="*", help="names of walks; all if none is given")
-    parser.add_argument("--short", action="store_true", help="the bounds of make test")
+    parser.add_argument("--short", action="store_true", help="only the short walks")
     parser.add_argument("--large", action="store_true")
     parser.add_argument("--first", action="store_true")
     parser.add_argument("--limit", type=int, default=3_000_000, help="states per walk (about 1 KB each)")

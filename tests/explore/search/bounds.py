@@ -18,9 +18,13 @@ class Bounds:
         capacity: the pool's limit.
         remote: the engine may lose a request or response, and a restarted worker can reattach to its jobs. Otherwise
             it accepts or refuses immediately, and only the launching incarnation sees the outcome.
+        elsewhere: the target is a remote job, which survives its host and can be adopted. Use it with `remote`.
+        witnesses: fencing tokens are exact, and workers and owners compare them to detect a rollback.
+        slots: of each worker.
         keeps: commands have keepers and each worker has its own cgroup, so that jobs can be handed over, reattached
             and rechecked after being lost.
         expiry: a worker may stop waiting for its permit, or receive it too late.
+        timeouts: the owner may fence or lose an attempt at a deadline, and a worker may lose sight of running work.
         ends: the possible outcomes: S (succeeded), F (failed) and R (refused).
         late_messages: a message may arrive after later ones about the same attempt.
         late_polls: a poll may arrive after later messages from the same incarnation.
@@ -40,11 +44,20 @@ class Bounds:
     capacity: int = 2
     batch: bool = False
     remote: bool = False
+    elsewhere: bool = False
+    witnesses: bool = False
+    slots: int = 1
     keeps: bool = False
     expiry: bool = False
+    timeouts: bool = True
     ends: str = "SFR"
     late_messages: bool = True
     late_polls: bool = False
     overlap: str = "skip"
     concurrent: int = 1
     budget: dict[str, int] = field(default_factory=dict)
+
+    @property
+    def has_clock(self) -> bool:
+        """Whether cluster time follows `clock.py`. Otherwise it stands still, and any deadline may pass at any point."""
+        return "rewind" in self.budget

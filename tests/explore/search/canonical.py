@@ -5,12 +5,15 @@ from collections.abc import Callable
 from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_CONSUMED, NOT_STARTED
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
+from tests.explore.search.bounds import Bounds
 
 NOW_MS = 600_000
 PAST_MS, FAR_MS = 0, 1_000_000_000
 CLOSING = {"closes_ms", "closing_ms", "deadline_ms"}
 KEPT = {"scheduled_for_ms", "watermark_ms", "anchor_ms", "first_ms", "last_ms", "pruned_before_ms", "restored_ms"}
 KEPT |= {"backoff_ms", "max_backoff_ms"}
+CLOCK = {*CLOSING, "now_ms", "not_before_ms", "from_ms", "to_ms"}
+TOKENS = {"token", "token_counter"}
 SIGNIFICANT_REASONS = {
     PROVED_STOPPED,
     NOT_CONSUMED,
@@ -44,10 +47,11 @@ def _reason(value: object) -> object:
     return value if value is None or value in SIGNIFICANT_REASONS else "lost"
 
 
-def rules_of(names: list[str]) -> list[Rule]:
+def rules_of(names: list[str], bounds: Bounds) -> list[Rule]:
     """Return (column index, normalizer) pairs. Unrecognized columns are left unchanged."""
     found: list[Rule] = []
-    for at, name in enumerate(names):
+    exact = (CLOCK if bounds.has_clock else set()) | (TOKENS if bounds.witnesses else set())
+    for at, name in (each for each in enumerate(names) if each[1] not in exact):
         if name in CLOSING:
             found.append((at, _deadline))
         elif name == "line_ordinal" or (
@@ -60,7 +64,7 @@ def rules_of(names: list[str]) -> list[Rule]:
             found.append((at, lambda _: ""))
         elif name == "reason":
             found.append((at, _reason))
-        elif name in {"token", "token_counter"}:
+        elif name in TOKENS:
             found.append((at, lambda value: value and 1 if value is not None else None))
         elif name == "now_ms" and "token_counter" in names:
             found.append((at, lambda _: NOW_MS))

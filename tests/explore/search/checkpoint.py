@@ -15,17 +15,18 @@ from fencepost.runner.checkpoint.apply import write_run
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
-from fencepost.runner.checkpoint.ops.management_ops import Operation, Redeliver, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import Note, Operation, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run, RunState, SkipRange
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Prune
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt import TERMINAL as ATTEMPT_TERMINAL
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.contact import AttemptKey
-from fencepost.worker.protocol import CannotTell, Held
+from fencepost.worker.protocol import CannotTell, Held, RemoteTarget
+from fencepost.worker.protocol.kinds import required_capability
 from tests.explore.search.bounds import Bounds
 from tests.explore.search.canonical import NOW_MS, PAST_MS, canonical_row, rules_of
 from tests.explore.search.state import Incarnation, Interned
@@ -35,7 +36,7 @@ from tests.support.scans import ready_deliveries, ready_runs
 
 CLUSTER = "7a6e2f3c-0000-4000-8000-000000000001"
 SCHEDULE = "0190a0a0-0000-7000-8000-00000000000a"
-INTERVAL_MS = 60_000
+DAY_MS = 86_400_000
 TABLES = {
     "head": "id",
     "schedules": "schedule_id",
@@ -44,6 +45,8 @@ TABLES = {
     "attempts": "run_id, n",
     "skips": "first_ms",
     "retired": "worker, incarnation",
+    "rollbacks": "generation",
+    "time_jumps": "from_ms",
 }
 TOO_LARGE = "beyond the bounds"
 REPORTS = (ReportOp, LoseOp)
@@ -65,6 +68,7 @@ class CheckpointView:
     """One state of the checkpoint, read with the product's own queries."""
 
     head: Head
+    schedule: Schedule
     slot: str | None
     definition_revision: int
     watermark_ms: int
@@ -96,11 +100,12 @@ class MemoizedCheckpoint:
         self._views: dict[int, CheckpointView] = {}
         self._listings: dict[tuple[int, str, str, str], Listing] = {}
         self._columns = {table: self._columns_of(table) for table in TABLES}
-        self._rules = {table: rules_of(names) for table, names in self._columns.items()}
-        self._send(ops.Acquire(owner="n1"), epoch=0, now_ms=0)
+        self._rules = {table: rules_of(names, self.bounds) for table, names in self._columns.items()}
+        self._send(ops.Acquire(owner="n1"), epoch=0)
         pool = schedule_spec.PoolSpec(name="default", limit=self.bounds.capacity)
-        applied = self._send(Apply(OPERATOR, (pool,), (_spec(self.bounds),), (rows.endpoint(),)), now_ms=0)
+        applied = self._send(Apply(OPERATOR, (pool,), (_spec(self.bounds),), (rows.endpoint(),)))
         assert applied.kind == "done", applied
+        self._send(Note(()), now_ms=1)  # a jump from time 0 is not recorded
         self.start = self.states.number(self._canonical())
         for table in (*TABLES, *IGNORED_TABLES):
             self._db.execute(f"DELETE FROM {table}")
@@ -153,6 +158,21 @@ class MemoizedCheckpoint:
             self._db.execute("UPDATE runs SET closing_ms = ? WHERE run_id = ?", (runs_of.expiry_ms(moved), run_id))
         return self._capture_and_roll_back()
 
+    def at_time(self, checkpoint: int, now_ms: int) -> int:
+        """Return the state after an idle owner has committed a later cluster time."""
+        epoch = self.view(checkpoint).head.epoch
+        self._load(checkpoint)
+        self._db.execute("SAVEPOINT before")
+        self._send(Note(()), epoch, now_ms)
+        return self._capture_and_roll_back()
+
+    def after_other_permit(self, checkpoint: int) -> int:
+        """Return the state after a schedule and a worker outside the model have used a fencing token."""
+        self._load(checkpoint)
+        self._db.execute("SAVEPOINT before")
+        self._db.execute("UPDATE head SET token_counter = token_counter + 1")
+        return self._capture_and_roll_back()
+
     def closing_ms(self, checkpoint: int, run_id: str) -> int | None:
         """Return the time at which a run expires, if any."""
         view = self.view(checkpoint)
@@ -187,7 +207,7 @@ class MemoizedCheckpoint:
         self._db.execute("RELEASE before")
         return self.states.number(rows)
 
-    def _send(self, op: ops.Op, epoch: int = 1, now_ms: int = NOW_MS) -> OpResult:
+    def _send(self, op: ops.Op, epoch: int = 1, now_ms: int = 0) -> OpResult:
         """Apply one operation to the loaded tables. A compare-and-set failure is returned as a refusal."""
         command = ops.Command(
             version=ops.VERSION,
@@ -230,12 +250,14 @@ class MemoizedCheckpoint:
 
     def _read_view(self, checkpoint: int) -> CheckpointView:
         self._load(checkpoint)
-        db = self._db
+        db, head = self._db, queries.head(self._db)
         (schedule,) = queries.schedules(db)
+        now_ms, needs = head.now_ms, (required_capability(schedule.spec.target) or "",)
         run_ids = [row[0] for row in db.execute("SELECT run_id FROM runs ORDER BY run_id")]
         skips = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips"
         return CheckpointView(
-            head=queries.head(db),
+            head=head,
+            schedule=schedule,
             slot=schedule.slot_run_id,
             definition_revision=schedule.definition_revision,
             watermark_ms=schedule.watermark_ms,
@@ -243,10 +265,10 @@ class MemoizedCheckpoint:
             attempts={run_id: queries.attempts(db, run_id) for run_id in run_ids},
             skips=list(starmap(SkipRange, db.execute(f"{skips} ORDER BY first_ms"))),
             held=queries.pool(db, "default").held,
-            claimable=[each.run_id for each in ready_runs(db, {"default": None}, NOW_MS)[0]]
-            + [each.run_id for each in ready_deliveries(db, {"default": None}, NOW_MS, None, {"default": 100})[0]],
+            claimable=[each.run_id for each in ready_runs(db, {"default": None}, now_ms, capabilities=needs)[0]]
+            + [each.run_id for each in ready_deliveries(db, {"default": None}, now_ms, None, {"default": 100})[0]],
             open=queries.open_attempts(db),
-            closing=queries.expired_pending_run_ids(db, NOW_MS, 100),
+            closing=queries.expired_pending_run_ids(db, now_ms, 100),
             retired=frozenset(db.execute("SELECT worker, incarnation FROM retired")),
         )
 
@@ -255,11 +277,20 @@ OPERATOR = Operation(principal="olga", key="k", digest="d")
 RECOVERY = Operation(principal="rita", key="k", digest="d")
 
 
+def interval_ms(bounds: Bounds) -> int:
+    """Return the time between occurrences. With a clock, it exceeds the catch-up window."""
+    return DAY_MS if bounds.has_clock else 60_000
+
+
 def _spec(bounds: Bounds) -> schedule_spec.ScheduleSpec:
     """Return the definition of the search's only schedule."""
-    when = {"trigger": schedule_spec.Every(interval_s=INTERVAL_MS // 1_000), "schedule_id": SCHEDULE}
+    when = {"trigger": schedule_spec.Every(interval_s=interval_ms(bounds) // 1_000), "schedule_id": SCHEDULE}
     if bounds.webhook:
         return rows.webhook(**when)
+    if bounds.elsewhere:
+        when["target"] = RemoteTarget("ledger")
+    if bounds.has_clock:
+        when["retention_s"] = 3_600
     return rows.spec(
         **when,
         overlap=bounds.overlap,
@@ -276,9 +307,11 @@ def _illegal_change(before: CheckpointView, after: CheckpointView, op: ops.Op | 
         return "invariant 5: an instant is on record twice"
     for run_id, run in before.runs.items():
         now = after.runs.get(run_id)
+        if now is None and isinstance(op, Prune) and run.state in TERMINAL:
+            continue
         if now is None:
             return f"a run disappeared: {run_id}"
-        reopened = now.state is RunState.PENDING and isinstance(op, Redeliver | Rerun)
+        reopened = now.state is RunState.PENDING and isinstance(op, Backfill | Redeliver | Rerun)
         if run.state in TERMINAL and now.state is not run.state and not reopened:
             return f"promise 2: a terminal run moved from {run.state.value} to {now.state.value}"
         for attempt, moved in zip(before.attempts[run_id], after.attempts[run_id], strict=False):

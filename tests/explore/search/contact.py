@@ -15,8 +15,6 @@ from tests.explore.search.world import NOBODY, World, is_handled_by
 from tests.support.rows import by_worker, worker_capacities
 
 TIMING = Timing()
-SLOTS = 1
-"""Of each worker."""
 POLL, LATER = 1, 2
 """Numbers of a worker's messages: of its poll, and of what it sent after that."""
 
@@ -54,7 +52,7 @@ def _listed(world: World, s: State, who: Incarnation) -> Listed:
             row = world.ledgers.row(task)
             held = world.ledgers.held(task, who.incarnation)
             if held is not None and (row.binding.worker, row.binding.ledger) == (who.worker, who.ledger):
-                found.append((at, held, is_handled_by(world.ledgers, task, who)))
+                found.append((at, held, is_handled_by(task, who)))
     return tuple(found)
 
 
@@ -70,7 +68,7 @@ def _with_capacity(world: World, s: State, polled: tuple[tuple[int, Listed], ...
     known = []
     for i, lists in polled:
         held = {world.key(at): each for at, each, _ in lists}
-        free = 0 if s.lives[i].closing else SLOTS - sum(mine for _, _, mine in lists)
+        free = 0 if s.lives[i].closing else world.bounds.slots - sum(mine for _, _, mine in lists)
         known.append(contact(s, i, held, complete=True, polled_s=0.0, slots=max(free, 0)))
     serving = (each for each in known if (each.worker, each.incarnation) not in view.retired)
     found = worker_capacities(serving, by_worker(view.open), served_s=0.0, poll_s=TIMING.poll_s)
@@ -128,7 +126,7 @@ def contact(
     complete: bool,
     polled_s: float,
     epoch: int = 1,
-    slots: int = SLOTS,
+    slots: int = 1,
 ) -> Contact:
     """Return the owner's record of one poll."""
     who = s.lives[i]

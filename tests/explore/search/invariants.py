@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunS
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.worker.ledger.row import RowState
 from tests import promises
+from tests.explore.search import clock, rollback
 from tests.explore.search.bounds import Bounds
 from tests.explore.search.checkpoint import CheckpointView
 from tests.explore.search.invalid_requests import check_rejections
@@ -36,17 +37,28 @@ CheckedRows = tuple[str, list[tuple[Run, list[tuple[int, promises.Attempt]]]]]
 
 def first_violation(world: World, s: State) -> str:
     """Return a state's first violation, or an empty string."""
+    found = next(chain(_check_ledgers(world, s), rollback.violations(world, s), clock.violations(world, s)), "")
+    if found or s.reverted:
+        return found
     found, runs = world.memoized(("judged", s.checkpoint), lambda: _check_rows(world, s))
     if found:
         return found
     alive, most = {}, world.bounds.concurrent
     for run, attempts in runs:
-        seen = [_with_observations(world.ledgers, one, s.tasks[at]) for at, one in attempts]
+        seen = [_with_observations(world, s, one, at) for at, one in attempts]
         if found := next(chain(*map(promises.check_attempt, seen), promises.check_run_work(run.state.value, seen)), ""):
             return found
         if count := sum(one.counts for one in seen):
             alive[run.run_id] = count
     return next(chain(promises.check_overlap(alive, most), _check_capacity(alive, world.bounds)), "")
+
+
+def _check_ledgers(world: World, s: State) -> Iterator[str]:
+    """Yield a violation if a ledger would show an attester that submitted work was never launched."""
+    for task in s.tasks:
+        row = world.ledgers.row(task)
+        if task.submissions and (row is None or not (row.is_compact or row.consumed_ms is not None)):
+            yield "promise 2: submitted, but its ledger shows no consumed permit"
 
 
 def _check_rows(world: World, s: State) -> CheckedRows:
@@ -58,7 +70,7 @@ def _check_rows(world: World, s: State) -> CheckedRows:
         chain(
             *runs,
             _check_slots(view),
-            _check_occurrences(view, world.instants),
+            () if world.bounds.has_clock else _check_occurrences(view, world.instants),
             check_rejections(world.checkpoint, s.checkpoint),
         ),
         "",
@@ -86,9 +98,12 @@ def _claimed(attempt: Attempt) -> promises.Attempt:
     return promises.Attempt(attempt.n, attempt.state.value, attempt.reason, attempt.fenced, attempt.released)
 
 
-def _with_observations(ledgers: LedgerModel, one: promises.Attempt, task: Task) -> promises.Attempt:
+def _with_observations(world: World, s: State, one: promises.Attempt, at: int) -> promises.Attempt:
     """Add the observed permits, submissions and job state to an attempt."""
-    work = "alive" if _may_start(ledgers, task) else WORK[task.engine]
+    task = s.tasks[at]
+    work = "alive" if _may_start(world.ledgers, task) else WORK[task.engine]
+    if work == "gone" and len({s.tasks[each].stopping for each in world.holders(s, at) if s.tasks[each].row}) > 1:
+        work = "failed"  # to the holder that never received the stop request (docs/internals/pods.md, Adoption)
     permits, n_submissions = len(set(task.permits)), task.submissions
     vouched = one.state == "Quiesced"  # `operators.py` checks each attestation when it is accepted
     return one._replace(permits=permits, submissions=n_submissions, work=work, vouched=vouched)
@@ -133,14 +148,16 @@ def _check_capacity(alive: dict[str, int], bounds: Bounds) -> Iterator[str]:
 
 def is_goal(world: World, s: State) -> bool:
     """Return whether this is a goal state, with no work left. Liveness requires one to be reachable."""
+    if s.reverted:
+        return True  # only a restore resumes work
     workers = any(each.alive and not each.closing for each in s.lives)
     done = world.memoized(("done", s.checkpoint, workers), lambda: (_done(world, world.view(s), workers),))[0]
-    return done and all(_answered(world, s, task) for task in s.tasks)
+    return done and clock.has_finished(world, s) and all(_answered(world, s, task) for task in s.tasks)
 
 
 def _done(world: World, view: CheckpointView, workers: bool) -> bool:
     """Return whether all occurrences are planned and each run is settled or cannot proceed within the bounds."""
-    if view.watermark_ms < world.instants[-1]:
+    if view.watermark_ms < world.instants[-1] and not world.bounds.has_clock:
         return False
     beyond = any(len(view.attempts[run_id]) == world.bounds.attempts for run_id in view.claimable)
     return all(

@@ -15,12 +15,15 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.worker.admission.reports import PendingReport, command_for_answer, pending_reports, poll_entry
 from fencepost.worker.engine.base import Liveness, WorkRef
-from fencepost.worker.ledger import recovery
+from fencepost.worker.engine.container import Container
+from fencepost.worker.ledger import compact, recovery
+from fencepost.worker.ledger.commit_plan import plan_commit
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import Command, Decision, Denied, LedgerRow, RowState, step
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Answer, CannotTell, FenceRequest, HandOver, Held, PermitRequest
-from tests.explore.search.state import NONE, Interned, Task
+from tests.explore.search.bounds import Bounds
+from tests.explore.search.state import NONE, Incarnation, Interned, Task
 
 SUCCEEDED = Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=0)
 FAILED = Outcome(succeeded=False, reason="exit", exit_code=1, ended_ms=0)
@@ -28,6 +31,8 @@ STOPPED = Outcome(succeeded=False, reason="exit", exit_code=-15, ended_ms=0)
 REFUSED = Outcome(succeeded=False, reason="refused", exit_code=None, ended_ms=0)
 ENDS = {"S": SUCCEEDED, "F": FAILED, "X": STOPPED, "R": REFUSED}
 """The outcome that the ledger stores for each final value of `Task.engine`."""
+
+_KEY = ("run", 1)
 
 Message = PendingReport | PermitRequest
 
@@ -44,14 +49,15 @@ class Envelope(NamedTuple):
 class LedgerModel:
     """Ledger rows and the messages sent for them."""
 
-    def __init__(self, ops: Interned, *, addressable: bool, keeps: bool = False) -> None:
-        self._engines = {state: _Engine(state, addressable=addressable, keeps=keeps) for state in "-iLaSFRX"}
-        self._keeps = keeps
+    def __init__(self, ops: Interned, bounds: Bounds) -> None:
+        self._engines = {state: _Engine(state, addressable=bounds.remote, keeps=bounds.keeps) for state in "-iLaSFRX"}
+        self._bounds, self._keeps = bounds, bounds.keeps
+        self._loses_power = "power_loss" in bounds.budget
         self.rows = Interned()
         self.messages = Interned()
-        self._steps: dict[tuple[int, Command], tuple[int, Decision]] = {}
+        self._steps: dict[tuple[int, Command], tuple[int, Decision, bool]] = {}
         self._pending: dict[int, tuple[int, ...]] = {}
-        self._recovered: dict[tuple[int, str], tuple[int, str]] = {}
+        self._recovered: dict[tuple[int, Incarnation, str], tuple[int, str]] = {}
         self._sets = Interned()
         self._ops = ops
         self._envelopes: dict[int, Envelope] = {}
@@ -60,14 +66,29 @@ class LedgerModel:
         return self.rows[task.row]
 
     def step(self, task: Task, command: Command) -> tuple[Task, Decision]:
-        """Apply a ledger command to a task's row; return the new task and the decision."""
-        key = (task.row, command)
-        found = self._steps.get(key)
+        """Commit a ledger command; return the new task and the decision.
+
+        If `plan_commit` withholds the change from everyone until its sync, the write and the sync are one step: a crash
+        between them equals one just before or after. Any other change is visible while a power loss can still undo it.
+        """
+        found = self._steps.get((task.row, command))
         if found is None:
-            after, decision = step(self.rows[task.row], command, now_ms=0)
-            number = NONE if after is None else self.rows.number(_canonical(after))
-            found = self._steps[key] = (number, decision)
-        return self.with_row(task, found[0]), found[1]
+            plan = plan_commit([[(_KEY, command)]], lambda _: self.rows[task.row], {}, now_ms=0)
+            (((decision,), awaits_sync),) = plan.results
+            number = self.rows.number(_canonical(plan.rows[_KEY])) if plan.rows else task.row
+            found = self._steps[task.row, command] = (number, decision, awaits_sync and _KEY in plan.withheld)
+        number, decision, is_synced = found
+        if self._loses_power and number != task.row:
+            task = task._replace(unsynced_from=() if is_synced else (*task.unsynced_from, task.row))
+        return self.with_row(task, number), decision
+
+    def compacted(self, task: Task) -> Task | None:
+        """Return the task with its row in the compact form, or None if the row is not settled or already compact."""
+        row = self.row(task)
+        if row is None or row.answer is None or row.state is RowState.LOST or row.is_compact:
+            return None
+        (stored,) = compact.decode_valid_rows([compact.encode(row)])
+        return task._replace(row=self.rows.number(_canonical(stored)))
 
     def with_row(self, task: Task, row: int) -> Task:
         """Replace a task's row and add the row's pending messages to the sent set."""
@@ -86,31 +107,35 @@ class LedgerModel:
             found = self._pending[row] = tuple(self.messages.number(message_id) for message_id in pending)
         return found
 
-    def recovered(self, task: Task, incarnation: str) -> Task:
-        """Return the task after startup recovery by a new incarnation."""
-        key = (task.row, incarnation, task.engine if self._keeps else "")
+    def recovered(self, task: Task, who: Incarnation) -> Task:
+        """Return the task after startup recovery by a new incarnation. Opening a ledger syncs it."""
+        key = (task.row, who, task.engine if self._keeps else "")
         if key not in self._recovered:
             row: LedgerRow = self.rows[task.row]
             open_rows = [row] if row.answer is None else []
             observed, lost = recovery.recover_rows(
-                open_rows, self._engines[task.engine], incarnation, self.host(incarnation)
+                open_rows, self._engines[task.engine], who.incarnation, self.host(who)
             )
             for _, loss in lost:
                 row, _ = step(row, loss, now_ms=0)
             self._recovered[key] = (self.rows.number(_canonical(row)), "watching" if observed else "")
         number, phase = self._recovered[key]
-        return self.with_row(task, number)._replace(phase=phase)
+        return self.with_row(task, number)._replace(phase=phase, unsynced_from=())
 
-    def host(self, incarnation: str) -> Host | None:
-        """Return an incarnation's host and cgroup, if the search models keepers."""
-        return Host("m", "b", incarnation, is_confined=True) if self._keeps else None
+    def host(self, who: Incarnation) -> Host | None:
+        """Return where an incarnation runs, in as much detail as the search's host proofs need."""
+        if "adopt_ledger" in self._bounds.budget:
+            return Host(None, "0", container=Container(who.container, 0, 0))
+        if self._keeps:
+            return Host(who.worker, "0", who.incarnation, is_confined=True)
+        return Host(who.worker, str(who.boot)) if self._loses_power else None
 
-    def recheck_lost(self, task: Task, incarnation: str) -> Task | None:
+    def recheck_lost(self, task: Task, who: Incarnation) -> Task | None:
         """Recheck a lost attempt and return the updated task, or None if unchanged."""
         row: LedgerRow | None = self.rows[task.row]
         if not self._keeps or row is None or row.state is not RowState.LOST or row.answer is None:
             return None
-        found = recovery.recheck_lost(row, self._engines[task.engine], self.host(incarnation), scan_processes=True)
+        found = recovery.recheck_lost(row, self._engines[task.engine], self.host(who), scan_processes=True)
         return None if found is None else self.step(task, found)[0]
 
     def hands_over(self, task: Task, by: str) -> Task:
@@ -212,6 +237,10 @@ class _Engine:
     def is_cgroup_empty(self, cgroup: str) -> bool:
         del cgroup
         return self._keeps and self._state not in "ia"
+
+    def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
+        del earlier, current
+        return None if self._state in "ia" else "its container has exited"
 
     def check_liveness(self, trace: object) -> Liveness:
         del trace

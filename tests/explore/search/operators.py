@@ -1,6 +1,7 @@
 """Operator actions, attestations and faults, each limited by its budget."""
 
 from collections.abc import Iterator
+from itertools import product
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.management_ops import (
@@ -14,10 +15,11 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 )
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from tests import promises
+from tests.explore.search import rollback
 from tests.explore.search.checkpoint import OPERATOR, RECOVERY
 from tests.explore.search.contact import last_contact, sign_of_life
 from tests.explore.search.owner import proposals
-from tests.explore.search.state import NONE, State, Task
+from tests.explore.search.state import NONE, Incarnation, State, Task
 from tests.explore.search.world import (
     FAULT,
     NOBODY,
@@ -37,6 +39,7 @@ def steps(world: World, s: State) -> Iterator[Step]:
     yield from _attests(world, s)
     yield from _freezes(world, s)
     yield from _worker_faults(world, s)
+    yield from _compactions(world, s)
     yield from _failovers(world, s)
     yield from _restores(world, s)
 
@@ -108,10 +111,13 @@ def _attestation_violation(world: World, s: State, stated: list[int], *, whole: 
     """
     for at in stated:
         attempt, task = world.attempt(s, at), s.tasks[at]
-        # A restore's placeholder has no incarnation, so any connected one may be running it.
-        holders = [incarnation_index(s, attempt.incarnation)] if attempt.incarnation else s.in_contact
+        # Any connected incarnation may be observing an adopted attempt, or running a restore's placeholder.
+        has_one_holder = attempt.incarnation and (whole or attempt.adopted_from is None)
+        holders = [incarnation_index(s, attempt.incarnation)] if has_one_holder else s.in_contact
         connected = [s.lives[i] for i in holders if i != NOBODY and i in s.in_contact and s.lives[i].alive]
-        reported_alive = any(whole or is_handled_by(world.ledgers, task, who) for who in connected)
+        reported_alive = any(
+            whole or is_handled_by(s.tasks[each], who) for who in connected for each in world.holders(s, at)
+        )
         work: promises.Work = "alive" if whole or task.engine == "a" else "none"
         for found in promises.check_attestation(work, reported_alive=reported_alive, insists=False):
             return found
@@ -130,6 +136,7 @@ def _freezes(world: World, s: State) -> Iterator[Step]:
         return
     after, change, wrong = world.commit(changed, world.checkpoint.numbered.number(SetFrozen(OPERATOR, not s.frozen)))
     if change.result.kind == "done":
+        wrong = wrong or ("rule: an unfreeze lifted the halt after a rollback" if s.reverted else "")
         description = "an operator ends the freeze" if s.frozen else "an operator freezes"
         yield Step((description,), PERSON if s.frozen else FAULT, after._replace(frozen=not s.frozen), wrong)
 
@@ -139,9 +146,11 @@ def _worker_faults(world: World, s: State) -> Iterator[Step]:
     for i, who in enumerate(s.lives):
         if who.alive and (left := s.spend("crash")) is not None:
             yield Step(("%s is killed", who.incarnation), FAULT, _dead(world, left, i))
+        if who.alive and (left := s.spend("power_loss")) is not None:
+            yield from _power_losses(world, left, i)
         if who.alive and (left := s.spend("hand_over")) is not None:
             yield from _hands_over(world, left, i)
-        if who.alive and who.closing and not _busy(world, s, i):
+        if who.alive and who.closing and not _busy(s, i):
             yield Step(("%s ends", who.incarnation), FAULT, _dead(world, s, i))
         if who.alive and not who.closing and (left := s.spend("drain")) is not None:
             yield Step(
@@ -153,9 +162,34 @@ def _worker_faults(world: World, s: State) -> Iterator[Step]:
         yield from _starts(world, s, worker)
 
 
+def _power_losses(world: World, s: State, i: int) -> Iterator[Step]:
+    """Yield a host's power loss, for each choice of unsynced writes that it undoes. Work on the host ends with it."""
+    s = _dead(world, s, i)
+    who = s.lives[i]
+    s = s.with_incarnation(i, who._replace(boot=who.boot + 1))
+    outcomes = (_after_power_loss(world, task) if task.ledger == who.ledger else [task] for task in s.tasks)
+    for tasks in product(*outcomes):
+        undone = sum(after.row != before.row for before, after in zip(s.tasks, tasks, strict=True))
+        description = ("the host of %s loses power, which undoes writes to %s rows", who.incarnation, undone)
+        yield Step(description, FAULT, s._replace(tasks=tasks))
+
+
+def _after_power_loss(world: World, task: Task) -> list[Task]:
+    engine = "X" if task.engine == "a" and not world.bounds.elsewhere else task.engine
+    return [task._replace(row=row, unsynced_from=(), engine=engine) for row in (*task.unsynced_from, task.row)]
+
+
+def _compactions(world: World, s: State) -> Iterator[Step]:
+    """Yield the compaction of each settled ledger row."""
+    left = s.spend("compact")
+    for at, task in enumerate(s.tasks if left else ()):
+        if (compacted := world.ledgers.compacted(task)) is not None:
+            yield Step(("the row of %s is compacted", world.name(at)), FAULT, left.with_task(at, compacted))
+
+
 def _hands_over(world: World, s: State, i: int) -> Iterator[Step]:
     """Yield a graceful exit with handover. The handover report may arrive late or never."""
-    mine = [at for at, task in enumerate(s.tasks) if is_handled_by(world.ledgers, task, s.lives[i])]
+    mine = [at for at, task in enumerate(s.tasks) if is_handled_by(task, s.lives[i])]
     if mine and all(s.tasks[at].phase == "watching" for at in mine):
         who = s.lives[i].incarnation
         for at in mine:
@@ -164,7 +198,7 @@ def _hands_over(world: World, s: State, i: int) -> Iterator[Step]:
 
 
 def _starts(world: World, s: State, worker: str) -> Iterator[Step]:
-    """Yield the cloning of a live worker, or a dead one's restart with its own or a wiped ledger."""
+    """Yield the cloning of a live worker, a dead one's restart with its own or a wiped ledger, or its adoption."""
     mine = [each for each in s.lives if each.worker == worker]
     fresh = f"{worker}-disk{len({each.ledger for each in mine}) + 1}"
     if any(each.alive for each in mine):
@@ -174,28 +208,28 @@ def _starts(world: World, s: State, worker: str) -> Iterator[Step]:
             yield Step(description, FAULT, left._replace(lives=(*s.lives, new)))
         return
     new = new_incarnation(worker, mine[-1].ledger, mine[-1].number + 1, s.lives)
-    tasks = tuple(
-        world.ledgers.recovered(task, new.incarnation) if task.row and _ledger(world, task) == new.ledger else task
-        for task in s.tasks
-    )
-    yield Step(
-        ("%s starts again as %s", worker, new.incarnation), FAULT, s._replace(lives=(*s.lives, new), tasks=tasks)
-    )
+    yield Step(("%s starts again as %s", worker, new.incarnation), FAULT, _opens_ledger(world, s, new))
+    if (left := s.spend("adopt_ledger")) is not None:
+        for container, where in enumerate(("the same", "another")):
+            adopter = new._replace(closing=True, container=container)
+            description = ("an instance in %s container adopts the ledger as %s", where, new.incarnation)
+            yield Step(description, FAULT, _opens_ledger(world, left, adopter))
     if (left := s.spend("wipe")) is not None:
         new = new_incarnation(worker, fresh, 1, s.lives)
         description = ("%s starts with a wiped ledger as %s", worker, new.incarnation)
         yield Step(description, FAULT, left._replace(lives=(*s.lives, new)))
 
 
-def _ledger(world: World, task: Task) -> str:
-    """Return the ID of the ledger that holds a task's row."""
-    return world.ledgers.row(task).binding.ledger
+def _opens_ledger(world: World, s: State, new: Incarnation) -> State:
+    """Start an incarnation on an existing ledger, and recover its rows."""
+    tasks = (world.ledgers.recovered(task, new) if task.row and task.ledger == new.ledger else task for task in s.tasks)
+    return s._replace(lives=(*s.lives, new), tasks=tuple(tasks))
 
 
 def _dead(world: World, s: State, i: int) -> State:
     """Kill an incarnation, discarding its in-memory state. Its jobs may survive."""
     who = s.lives[i]
-    tasks = tuple(_orphaned(world, task) if is_handled_by(world.ledgers, task, who) else task for task in s.tasks)
+    tasks = tuple(_orphaned(world, task) if is_handled_by(task, who) else task for task in s.tasks)
     return s.with_incarnation(i, who._replace(alive=False))._replace(tasks=tasks)
 
 
@@ -205,9 +239,9 @@ def _orphaned(world: World, task: Task) -> Task:
     return task._replace(phase="", engine="X" if is_cut_off else task.engine)
 
 
-def _busy(world: World, s: State, i: int) -> bool:
+def _busy(s: State, i: int) -> bool:
     """Return whether incarnation `i` is handling any task."""
-    return any(is_handled_by(world.ledgers, task, s.lives[i]) for task in s.tasks)
+    return any(is_handled_by(task, s.lives[i]) for task in s.tasks)
 
 
 def _failovers(world: World, s: State) -> Iterator[Step]:
@@ -215,9 +249,7 @@ def _failovers(world: World, s: State) -> Iterator[Step]:
     left = s.spend("takeover")
     if left is not None:
         after, _, wrong = world.commit(left, world.checkpoint.numbered.number(ops.Acquire("n2")))
-        after = after._replace(
-            in_contact=(NOBODY,) * len(s.in_contact), flight=s.flight and s.flight._replace(asked=())
-        )
+        after = rollback.with_new_owner(world, after)._replace(flight=s.flight and s.flight._replace(asked=()))
         yield Step(("another voter takes over",), FAULT, after, wrong)
         if (flying := after.spend("stale")) is not None:
             for proposal, _, op in proposals(world, s):

@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Attempt, RunState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
 from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.planning.due_schedules import plan_catch_up
 from fencepost.runner.workers.failure_detector import HANDOVER_TIMEOUT_MS
 from tests.explore.search.canonical import NOW_MS
 from tests.explore.search.checkpoint import SCHEDULE
@@ -37,7 +38,7 @@ def _effects(world: World, s: State) -> list[Effect]:
         after, change, wrong = world.commit(s, world.checkpoint.numbered.number(op))
         if change.checkpoint != s.checkpoint:
             found.append((description, kind, after.checkpoint, _in_contact_after(s, op), wrong))
-    return [*found, *_time_passes(world, s)]
+    return found if world.bounds.has_clock else [*found, *_time_passes(world, s)]
 
 
 def _in_contact_after(s: State, op: ops.Op) -> tuple[int, ...]:
@@ -54,7 +55,7 @@ def proposals(world: World, s: State) -> Iterator[Proposal]:
     for run_id in view.closing:
         yield ("run %s is closed", _run_number(world, run_id)), ONWARD, CloseOp(run_id)
     yield from _claims(world, s)
-    if view.open:
+    if view.open and world.bounds.timeouts:
         yield from _deadlines(world, s, view.open)
         yield from _delivery_timeouts(world, s, view.open)
 
@@ -62,6 +63,10 @@ def proposals(world: World, s: State) -> Iterator[Proposal]:
 def _calendar(world: World, s: State) -> Iterator[Proposal]:
     """Yield the planning of the next occurrence or batch, skipping it if it precedes a restore."""
     view = world.view(s)
+    if world.bounds.has_clock:
+        for op in plan_catch_up(view.schedule, view.head.now_ms)[0][:1]:
+            yield ("the calendar: %s due, %s missed", len(op.due), sum(each.count for each in op.missed)), ONWARD, op
+        return
     due = [ms for ms in world.instants if ms > view.watermark_ms]
     if not due:
         return

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ResumeOp
 from fencepost.runner.workers.registry import IncarnationRefused, PermitRequestSeen, WorkerRegistry
 from fencepost.worker.ledger.row import Fence, RowState
+from tests.explore.search import rollback
 from tests.explore.search.contact import LATER, TIMING, ContactOf, contact, contacts, listed, overdue_ops, record_poll
 from tests.explore.search.state import DelayedPoll, State
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World
@@ -35,11 +36,15 @@ def _arrives(world: World, s: State, flight: DelayedPoll, description: str, kind
     polled = s if in_contact == s.in_contact else s._replace(in_contact=in_contact)
     if who.alive and not who.closing and world.checkpoint.listing(s.checkpoint, who).retired:
         polled = polled.with_incarnation(i, who._replace(closing=True))
+    if world.bounds.witnesses and who.alive:
+        yield from rollback.poll(world, polled, i)
+        if rollback.evidence_of(world, s, i) is not None:
+            return
     generation = world.view(s).head.generation
     if who.alive and generation > who.generation:
         polled = _adopt_generation(world, polled, i, generation)
     # Judge a loss by the attempts it handles now, not those at the time of the poll.
-    in_hand = tuple(at for at, _, mine in listed(world, s, i) if mine)
+    in_hand = tuple(world.original(at) for at, _, mine in listed(world, s, i) if mine)
     key = ("polled", s.checkpoint, in_contact, s.lives, flight, in_hand)
     found = world.memoized(key, lambda: _owner_reactions(world, s, flight, in_hand))
     if not found and (polled is not s or kind == FAULT):

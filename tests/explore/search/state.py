@@ -6,7 +6,8 @@ parts are interned as integers.
 
 from typing import Any, NamedTuple
 
-from fencepost.worker.protocol import Held
+from fencepost.worker.protocol import Answer, Held
+from fencepost.worker.protocol.history import Witnessed
 
 NONE = 0
 """The interned number of an absent value."""
@@ -25,6 +26,16 @@ BUDGETS = (
     "takeover",
     "stale",
     "hand_over",
+    "adopt",
+    "adopt_ledger",
+    "power_loss",
+    "compact",
+    "repeat_claim",
+    "revert",
+    "other_permit",
+    "rewind",
+    "prune",
+    "backfill",
 )
 
 
@@ -37,6 +48,9 @@ class Incarnation(NamedTuple):
         closing: it was asked to drain, or was told that it is retired.
         attested: recovery staff attested that all its jobs have stopped.
         generation: the highest generation that its ledger has seen.
+        witnessed: the history that its ledger has seen.
+        boot: counts its host's reboots.
+        container: 0 for the worker's own, 1 for that of an instance which adopted its ledger.
     """
 
     worker: str
@@ -47,6 +61,9 @@ class Incarnation(NamedTuple):
     closing: bool = False
     attested: bool = False
     generation: int = 1
+    witnessed: Witnessed = Witnessed()
+    boot: int = 0
+    container: int = 0
 
 
 class Task(NamedTuple):
@@ -54,6 +71,8 @@ class Task(NamedTuple):
 
     Attributes:
         row: the ledger row.
+        ledger: the ID of the ledger that holds it.
+        unsynced_from: the earlier versions of the row to which a power loss can return it.
         sent: the interned set of messages sent; each may arrive late, repeatedly or never.
         phase: the worker's activity: `asking` for the permit, `launching` under the lock, `watching`, or empty.
         engine: `-` never asked, `i` the request is on its way, `L` it got lost, `a` the work is alive,
@@ -61,15 +80,21 @@ class Task(NamedTuple):
         stopping: the engine was asked to stop it.
         submissions: how often the engine was asked to start it.
         permits: the (incarnation, reservation) pairs that were granted a permit.
+        token_before: with witnesses, the highest token that the ledger had seen at the reservation.
+        grant: with witnesses, the answer that granted the permit.
     """
 
     row: int = NONE
+    ledger: str = ""
+    unsynced_from: tuple[int, ...] = ()
     sent: int = NONE
     phase: str = ""
     engine: str = "-"
     stopping: bool = False
     submissions: int = 0
     permits: tuple[tuple[str, str], ...] = ()
+    token_before: int = 0
+    grant: Answer | None = None
 
 
 Listed = tuple[tuple[int, Held, bool], ...]
@@ -96,10 +121,16 @@ class State(NamedTuple):
     Attributes:
         checkpoint: the interned checkpoint rows.
         in_contact: per worker, the incarnation that last polled this owner, or `NOBODY`.
-        tasks: for each run and each of its attempts, in order.
+        tasks: for each run and each of its attempts, in order. With adoption, the adopter's follow in the same order.
         flight: the delayed poll, if any.
         stale: the operation that a replaced owner still has in flight.
-        image: the checkpoint's rows as a backup holds them.
+        image: the checkpoint's rows as a backup or a VM snapshot holds them.
+        delayed_claim: an encoded claim, in a poll reply that has yet to arrive.
+        inherited: with witnesses, the token counter when the epoch began.
+        reverted: the voters have returned to `image` without a restore, so their records prove nothing.
+        must_detect: the ledgers whose next poll must halt the cluster.
+        clock: the position in `clock.TIMELINE`.
+        pruned: the IDs of the runs that were launched and then pruned.
     """
 
     checkpoint: int
@@ -111,6 +142,12 @@ class State(NamedTuple):
     image: int = NONE
     frozen: bool = False
     flight: DelayedPoll | None = None
+    delayed_claim: bytes | None = None
+    inherited: int = 0
+    reverted: bool = False
+    must_detect: frozenset[str] = frozenset()
+    clock: int = 0
+    pruned: frozenset[str] = frozenset()
 
     def spend(self, what: str) -> "State | None":
         """Return the state with one less of a budget, or None if nothing of it is left."""

@@ -1,7 +1,11 @@
-"""Every interleaving within the full bounds keeps the invariants and terminates (see README.md)."""
+"""Every interleaving within the full bounds keeps the invariants and terminates, and planted bugs are found (see README.md)."""
+
+from dataclasses import replace
 
 import pytest
 
+from tests.explore.mutants.faults import read_faults
+from tests.explore.mutants.run import run_mutant
 from tests.explore.search.walk import walk
 from tests.explore.search.walks import FULL
 
@@ -12,5 +16,12 @@ pytestmark = [pytest.mark.host, pytest.mark.timeout(4 * 3_600)]
 def test_no_interleaving_breaks_an_invariant(bounds, record_property):
     found = walk(bounds)
     record_property("states visited", found.states)
-    assert not found.traces, "\n".join(line for lines in found.traces.values() for line in lines)
+    assert not found.traces, "\n".join(line for wrong, lines in found.traces.items() for line in (wrong, *lines))
     assert found.whole, f"the search stopped at {found.states:,} states"
+
+
+@pytest.mark.parametrize("fault", [each for each in read_faults("product") if each.walk], ids=lambda fault: fault.name)
+def test_a_planted_bug_is_found_by_its_walk(fault):
+    verdict = run_mutant("product", replace(fault, test=None))
+    assert verdict.killed, verdict.detail
+    assert "vacuous" not in verdict.detail

@@ -23,9 +23,16 @@ STATES = {
     "line": 1_606,
     "queue": 1_734,
     "beside": 1_532,
-    "restore": 1_335,
+    "restore": 1_359,
     "rerun": 11_366,
     "webhook": 18_095,
+    "adopt": 4_660,
+    "sibling": 1_585,
+    "power": 1_007,
+    "outlives": 915,
+    "compact": 3_399,
+    "rollback": 2_518,
+    "rewind": 4_664,
 }
 
 
@@ -39,5 +46,5 @@ MARKS = {"one": (), "release": pytest.mark.host, "webhook": pytest.mark.host}
 def test_no_interleaving_breaks_an_invariant(bounds: Bounds, record_property: Callable[[str, object], None]) -> None:
     found = walk(bounds)
     record_property("states visited", found.states)
-    assert not found.traces, "\n".join(line for lines in found.traces.values() for line in lines)
+    assert not found.traces, "\n".join(line for wrong, lines in found.traces.items() for line in (wrong, *lines))
     assert found.states == STATES[bounds.name]

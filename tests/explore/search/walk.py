@@ -5,11 +5,11 @@ from array import array
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from tests.explore.search import operators, owner, polls, workers
+from tests.explore.search import adoption, clock, operators, owner, polls, rollback, workers
 from tests.explore.search.bounds import Bounds
 from tests.explore.search.checkpoint import TOO_LARGE
 from tests.explore.search.invariants import first_violation, is_goal
-from tests.explore.search.state import State
+from tests.explore.search.state import BUDGETS, State
 from tests.explore.search.world import FAULT, Step, World
 
 STUCK = "invariant 11: without new faults no end can be reached from here"
@@ -30,7 +30,7 @@ class SearchResult:
 
 def successors(world: World, s: State) -> Iterator[Step]:
     """Yield every step out of a state that the walk follows."""
-    for part in (owner.steps, polls.steps, workers.steps, operators.steps):
+    for part in (owner.steps, polls.steps, workers.steps, operators.steps, adoption.steps, rollback.steps, clock.steps):
         for step in part(world, s):
             if step.wrong != TOO_LARGE:
                 yield step
@@ -57,12 +57,22 @@ def walk(bounds: Bounds, *, first: bool = False, limit: int = 3_000_000) -> Sear
                 found.whole = False
         at += 1
     if found.whole and not found.traces:
+        found.traces |= {f"the walk is vacuous: it has no {what}": [] for what in _never_reached(tree.states)}
         stuck = tree.stuck()
         if stuck is not None:
             found.traces[STUCK] = [*tree.trace(stuck), *_describe_state(world, tree.states[stuck])]
     found.states, found.checkpoints = len(tree.states), len(world.checkpoint.states)
     found.seconds = time.process_time() - began
     return found
+
+
+def _never_reached(states: list[State]) -> Iterator[str]:
+    """Yield what the bounds allow but no state shows. A walk that lost those steps would find nothing wrong."""
+    if not any(task.submissions for state in states for task in state.tasks):
+        yield "launch"
+    for at, allowed in enumerate(states[0].budget):
+        if allowed and all(state.budget[at] == allowed for state in states):
+            yield BUDGETS[at]
 
 
 class _Tree:

@@ -12,6 +12,9 @@ from tests.explore.search.bounds import Bounds
 
 _ONE: Final = Bounds("one", attempts=1, allowed=1)
 _TWO: Final = Bounds("two", runs=2, attempts=1, allowed=1, lives=1)
+_PLAIN: Final = replace(_ONE, ends="S", late_messages=False)
+_REMOTE: Final = replace(_PLAIN, remote=True, elsewhere=True)
+_WITNESS: Final = replace(_PLAIN, lives=1, witnesses=True)
 
 SHORT: Final = (
     replace(_ONE, remote=True, expiry=True, budget={"crash": 1, "cancel": 1}),
@@ -42,6 +45,13 @@ SHORT: Final = (
     replace(_ONE, name="restore", lives=1, ends="S", late_messages=False, budget={"restore": 1}),
     Bounds("rerun", allowed=1, lives=1, ends="S", late_messages=False, budget={"rerun": 1, "attest": 1}),
     Bounds("webhook", webhook=True, ends="S", late_messages=False, budget={"crash": 1}),
+    replace(_REMOTE, name="adopt", workers=2, lives=1, budget={"adopt": 1, "attest": 1}),
+    replace(_PLAIN, name="sibling", keeps=True, on_unknown="prove", budget={"crash": 1, "adopt_ledger": 1}),
+    replace(_PLAIN, name="power", on_unknown="prove", budget={"power_loss": 1}),
+    replace(_REMOTE, name="outlives", on_unknown="prove", budget={"power_loss": 1}),
+    replace(_WITNESS, name="compact", budget={"compact": 1, "repeat_claim": 1, "takeover": 1}),
+    replace(_WITNESS, name="rollback", timeouts=False, budget={"revert": 1, "other_permit": 1}),
+    replace(_PLAIN, name="rewind", runs=2, lives=1, timeouts=False, budget={"rewind": 1, "prune": 1}),
 )
 
 FULL: Final = (
@@ -74,6 +84,31 @@ FULL: Final = (
     replace(_ONE, name="restore+", attempts=2, budget={"restore": 1, "crash": 1, "cancel": 1, "attest": 1}),
     Bounds("redeliver", webhook=True, lives=1, ends="SF", budget={"redeliver": 1}),
     Bounds("webhook+", webhook=True, ends="SF", expiry=True, budget={"crash": 1, "cancel": 1}),
+    replace(
+        _REMOTE, name="adopt+", workers=2, lives=1, late_messages=True, budget={"adopt": 2, "cancel": 1, "crash": 1}
+    ),
+    replace(
+        _ONE,
+        name="sibling+",
+        keeps=True,
+        on_unknown="prove",
+        lives=3,
+        budget={"crash": 2, "hand_over": 1, "adopt_ledger": 1, "cancel": 1},
+    ),
+    Bounds("power+", on_unknown="prove", budget={"power_loss": 1, "cancel": 1}),
+    replace(_WITNESS, name="compact+", attempts=2, budget={"compact": 1, "revert": 1, "other_permit": 1}),
+    replace(
+        _WITNESS,
+        name="rollback+",
+        runs=2,
+        batch=True,
+        slots=2,
+        overlap="allow",
+        concurrent=2,
+        timeouts=False,
+        budget={"revert": 1},
+    ),
+    replace(_PLAIN, name="rewind+", runs=2, lives=1, budget={"rewind": 1, "prune": 1, "backfill": 1}),
 )
 
 _LARGER: Final = MappingProxyType(
@@ -98,4 +133,4 @@ _LARGER: Final = MappingProxyType(
         "webhook+": {"attempts": 3},
     }
 )
-LARGE: Final = tuple(replace(bounds, **_LARGER[bounds.name]) for bounds in FULL)
+LARGE: Final = tuple(replace(bounds, **_LARGER[bounds.name]) for bounds in FULL if bounds.name in _LARGER)

@@ -6,6 +6,8 @@ Ledger transitions and reports come from the product. This module models only th
 
 from collections.abc import Iterator
 
+from msgspec import json
+
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.worker.admission.reports import RETRYABLE_DENIALS
 from fencepost.worker.ledger.row import (
@@ -19,7 +21,8 @@ from fencepost.worker.ledger.row import (
     StoreReceipt,
 )
 from fencepost.worker.outcome import Receipt
-from fencepost.worker.protocol import Claim, PermitRequest
+from fencepost.worker.protocol import Claim, PermitRequest, kind_of
+from tests.explore.search import rollback
 from tests.explore.search.ledgers import ENDS, REFUSED, refused
 from tests.explore.search.state import NONE, State, Task
 from tests.explore.search.world import FAULT, NOBODY, ONWARD, Step, World, host_of, incarnation_index
@@ -42,14 +45,26 @@ def steps(world: World, s: State) -> Iterator[Step]:
             moves = _watches(world, s, task)
         else:
             moves = _rechecks(world, s, task)
-        for description, kind, changed in (*moves, *_engine(task, world.bounds.ends)):
+        for description, kind, changed in moves:
             yield Step((description + " (%s)", world.name(at)), kind, s.with_task(at, changed))
+        if at == world.original(at):
+            yield from _engine_steps(world, s, at)
+        if task.phase == "asking" and task.grant is not None:
+            yield rollback.receive_grant(world, s, at)
         yield from _message_arrivals(world, s, at)
 
 
-def _reserved(world: World, claim: Claim, incarnation: str) -> Reserve:
-    """Build the ledger command that reserves a claim for an incarnation."""
-    return Reserve(claim.binding, f"x-{incarnation}", host=world.ledgers.host(incarnation))
+def _engine_steps(world: World, s: State, at: int) -> Iterator[Step]:
+    """Yield the engine's moves. Every holder of the attempt observes the same work, and any of them can stop it."""
+    if s.tasks[at].engine not in "ia":
+        return
+    holders = [each for each in world.holders(s, at) if each == at or s.tasks[each].row]
+    work = s.tasks[at]._replace(stopping=any(s.tasks[each].stopping for each in holders))
+    for description, kind, changed in _engine(work, world.bounds.ends):
+        after = s
+        for each in holders:
+            after = after.with_task(each, s.tasks[each]._replace(engine=changed.engine))
+        yield Step((description + " (%s)", world.name(at)), kind, after)
 
 
 Move = tuple[str, str, Task]
@@ -60,15 +75,34 @@ def _reserves(world: World, s: State) -> Iterator[Step]:
     for i, who in enumerate(s.lives):
         if not who.alive or who.closing:
             continue
+        if world.bounds.witnesses and i not in s.in_contact:
+            continue
         for claim in world.checkpoint.listing(s.checkpoint, who).claims:
-            at = world.task_indexes[claim.binding.run_id, claim.binding.attempt]
-            task = s.tasks[at]
-            if claim.binding.generation != who.generation:
-                continue
-            changed, decision = world.ledgers.step(task, _reserved(world, claim, who.incarnation))
-            if not refused(decision):
-                description = ("%s reserves %s", s.lives[i].incarnation, world.name(at))
-                yield Step(description, ONWARD, s.with_task(at, changed._replace(phase="asking")))
+            if claim.binding.generation == who.generation:
+                yield from _receives_claim(world, s, i, claim, ONWARD)
+                if s.delayed_claim is None and (left := s.spend("repeat_claim")) is not None:
+                    yield Step(
+                        ("a copy of the claim is delayed",), FAULT, left._replace(delayed_claim=json.encode(claim))
+                    )
+        delayed = s.delayed_claim and json.decode(s.delayed_claim, type=Claim)
+        if delayed is not None and delayed.binding.incarnation == who.incarnation:
+            yield from _receives_claim(world, s._replace(delayed_claim=None), i, delayed, FAULT)
+
+
+def _receives_claim(world: World, s: State, i: int, claim: Claim, kind: str) -> Iterator[Step]:
+    """Yield the reservation of a claim, or what the worker learns from a claim that it refuses."""
+    at = world.task_indexes[claim.binding.run_id, claim.binding.attempt]
+    if s.tasks[at].phase:
+        return
+    after, allowed = rollback.receive_reply(world, s, i, [claim]) if world.bounds.witnesses else (s, [claim])
+    who, target = after.lives[i], kind_of(claim.target) if world.bounds.elsewhere else "command"
+    reserve = Reserve(claim.binding, f"x-{who.incarnation}", target, world.ledgers.host(who))
+    changed, decision = world.ledgers.step(s.tasks[at], reserve)
+    if allowed and not refused(decision):
+        changed = changed._replace(phase="asking", ledger=who.ledger, token_before=who.witnessed.token)
+        yield Step(("%s reserves %s", who.incarnation, world.name(at)), kind, after.with_task(at, changed))
+    elif after != s:
+        yield Step(("%s refuses the claim of %s", who.incarnation, world.name(at)), kind, after)
 
 
 def _stops(world: World, s: State) -> Iterator[Step]:
@@ -78,6 +112,7 @@ def _stops(world: World, s: State) -> Iterator[Step]:
             continue
         for stop in world.checkpoint.listing(s.checkpoint, who).stops:
             at = world.task_indexes[stop.run_id, stop.attempt]
+            at = next((each for each in world.holders(s, at) if s.tasks[each].ledger == who.ledger), at)
             task = s.tasks[at]
             changed = _stopped(world, task, who.incarnation, who.ledger, at)
             if changed is not None and changed != task:
@@ -89,7 +124,7 @@ def _stops(world: World, s: State) -> Iterator[Step]:
 def _stopped(world: World, task: Task, incarnation: str, ledger: str, at: int) -> Task | None:
     """Return the task after its worker handles a stop request, or None while the launch lock is held."""
     row: LedgerRow | None = world.ledgers.row(task)
-    if row is None or row.binding.ledger != ledger:
+    if row is None or task.ledger != ledger:
         message_id = world.ledgers.missing_row_report(*world.key(at), incarnation, ledger)
         return task._replace(sent=world.ledgers.add(task.sent, (message_id,)))
     if task.phase == "launching":
@@ -105,7 +140,7 @@ def _with_permit(world: World, s: State, at: int) -> Iterator[Move]:
     task = s.tasks[at]
     row: LedgerRow = world.ledgers.row(task)
     incarnation = row.binding.incarnation
-    if (incarnation, row.reservation) in task.permits:
+    if (incarnation, row.reservation) in task.permits and not world.bounds.witnesses:
         yield "its grant is heard: consume", ONWARD, _consumed(world, task, incarnation, waited_s=0.0)
         if world.bounds.expiry:
             yield "its grant is heard too late", FAULT, _consumed(world, task, incarnation, waited_s=LIMIT_S + 1)
@@ -161,7 +196,7 @@ def _watches(world: World, s: State, task: Task) -> Iterator[Move]:
             ONWARD,
             ledgers.step(task, StoreOutcome(ENDS[task.engine]))[0]._replace(phase=""),
         )
-    elif task.engine == "a" and not world.bounds.webhook:  # a delivery's worker ends it within its time
+    elif task.engine == "a" and world.bounds.timeouts and not world.bounds.webhook:
         kind = ONWARD if task.stopping else FAULT
         yield (
             "its end cannot be proved: lost",
@@ -174,7 +209,7 @@ def _rechecks(world: World, s: State, task: Task) -> Iterator[Move]:
     """Yield a live worker's recheck of a lost attempt."""
     row: LedgerRow | None = world.ledgers.row(task)
     i = NOBODY if row is None else host_of(s, row.binding.worker, row.binding.ledger)
-    news = None if i == NOBODY else world.ledgers.recheck_lost(task, s.lives[i].incarnation)
+    news = None if i == NOBODY else world.ledgers.recheck_lost(task, s.lives[i])
     if news is not None and news != task:
         yield "something new comes to light of it", ONWARD, news
 
@@ -207,6 +242,8 @@ def _message_arrivals(world: World, s: State, at: int) -> Iterator[Step]:
         if not (is_current or world.bounds.late_messages or task.row == NONE or is_last):
             continue
         after, change, wrong = world.commit(s, envelope.op)
+        if world.bounds.witnesses and change.result.kind == "granted" and task.phase == "asking":
+            after = rollback.send_grant(world, after, at, change.result)
         if s.flight is not None and envelope.name == "ask":
             after = _note_permit_request(s, after, at)
         if after is s and not (living and is_current):

@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Attempt
 from tests.explore.search.bounds import Bounds
-from tests.explore.search.checkpoint import CLUSTER, INTERVAL_MS, SCHEDULE, Change, CheckpointView, MemoizedCheckpoint
+from tests.explore.search.checkpoint import CLUSTER, SCHEDULE, Change, CheckpointView, MemoizedCheckpoint, interval_ms
 from tests.explore.search.ledgers import LedgerModel
 from tests.explore.search.state import BUDGETS, Incarnation, State, Task
 
@@ -40,8 +40,8 @@ class World:
 
     def __post_init__(self) -> None:
         self.checkpoint = MemoizedCheckpoint(self.bounds)
-        self.ledgers = LedgerModel(self.checkpoint.numbered, addressable=self.bounds.remote, keeps=self.bounds.keeps)
-        self.instants = [INTERVAL_MS * (r + 1) for r in range(self.bounds.runs)]
+        self.ledgers = LedgerModel(self.checkpoint.numbered, self.bounds)
+        self.instants = [interval_ms(self.bounds) * (r + 1) for r in range(self.bounds.runs)]
         self.run_ids = [ids.run_id(CLUSTER, SCHEDULE, ids.format_timestamp(ms), ms) for ms in self.instants]
         self.task_indexes = {
             (run_id, n + 1): r * self.bounds.attempts + n
@@ -63,7 +63,7 @@ class World:
             checkpoint=self.checkpoint.start,
             in_contact=(NOBODY,) * self.bounds.workers,
             lives=lives,
-            tasks=(Task(),) * len(self.task_indexes),
+            tasks=(Task(),) * len(self.task_indexes) * (2 if "adopt" in self.bounds.budget else 1),
             budget=tuple(self.bounds.budget.get(what, 0) for what in BUDGETS),
         )
 
@@ -84,13 +84,21 @@ class World:
 
     def key(self, at: int) -> tuple[str, int]:
         """Return the run ID and attempt number for a task index."""
-        run, n = divmod(at, self.bounds.attempts)
+        run, n = divmod(self.original(at), self.bounds.attempts)
         return self.run_ids[run], n + 1
 
     def name(self, at: int) -> str:
         """Return the trace label for a task index."""
-        run, n = divmod(at, self.bounds.attempts)
-        return f"{run + 1}.{n + 1}"
+        run, n = divmod(self.original(at), self.bounds.attempts)
+        return f"{run + 1}.{n + 1}{'' if at == self.original(at) else ' at its adopter'}"
+
+    def original(self, at: int) -> int:
+        """Return the index of the task that launched the work of task `at`, which may be an adopter's."""
+        return at % len(self.task_indexes)
+
+    def holders(self, s: State, at: int) -> range:
+        """Return the indexes of all tasks of the same attempt: the original, then any adopter's."""
+        return range(self.original(at), len(s.tasks), len(self.task_indexes))
 
     def commit(self, s: State, op: int) -> tuple[State, Change, str]:
         """Commit an operation; return the new state, the change and any violation."""
@@ -135,8 +143,9 @@ def _grant_violation(s: State, incarnation: str, what: str) -> str:
 def new_incarnation(worker: str, ledger: str, number: int, lives: tuple[Incarnation, ...]) -> Incarnation:
     """Return a new incarnation of a worker."""
     nth = sum(each.worker == worker for each in lives)
-    generations = (each.generation for each in lives if (each.worker, each.ledger) == (worker, ledger))
-    return Incarnation(worker, ledger, f"{worker}{'abcdef'[nth]}", number, generation=max(generations, default=1))
+    new = Incarnation(worker, ledger, f"{worker}{'abcdef'[nth]}", number)
+    last = next((each for each in reversed(lives) if each.ledger == ledger), new)
+    return new._replace(generation=last.generation, witnessed=last.witnessed, boot=last.boot)
 
 
 def host_of(s: State, worker: str, ledger: str) -> int:
@@ -147,12 +156,9 @@ def host_of(s: State, worker: str, ledger: str) -> int:
     return NOBODY
 
 
-def is_handled_by(ledgers: LedgerModel, task: Task, who: Incarnation) -> bool:
+def is_handled_by(task: Task, who: Incarnation) -> bool:
     """Return whether this incarnation is handling a task. Only one process uses a ledger at a time."""
-    if not (task.phase and who.alive):
-        return False
-    row = ledgers.row(task)
-    return (row.binding.worker, row.binding.ledger) == (who.worker, who.ledger)
+    return bool(task.phase) and who.alive and task.ledger == who.ledger
 
 
 def incarnation_index(s: State, incarnation: str) -> int:
