@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Table, Verbatim, state
-from fencepost.client.formatting import cell, format_duration
-from fencepost.client.lost_hosts import runs_elsewhere
+from fencepost.client.formatting import cell, format_duration, plural
+from fencepost.client.lost_hosts import attested_rows, format_row, has_exited, is_proved_stopped, runs_elsewhere
 from fencepost.client.records import (
     AnyRun,
     blocking_run,
@@ -25,6 +25,8 @@ from fencepost.client.records import (
     unconfirmed_host,
     value_changes,
 )
+from fencepost.models.cluster import StatusForm
+from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.definitions import RetryBody
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
 
@@ -96,7 +98,7 @@ def events(rows: Sequence[EventForm]) -> Page:
     return [Table(headings, cells, droppable=("REVISION", "ACTOR", "FROM", "RUN STATE"), empty="No events.")]
 
 
-def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None) -> Page:
+def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, status: StatusForm | None = None) -> Page:
     """Format a table of unconfirmed attempts, recovery advice and up to `MAX_COMMANDS` commands that attest them."""
     cells = [
         (
@@ -111,17 +113,42 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None) -> 
     page: list[Part] = [Table(headings, cells, droppable=("REVISION", "INCARNATION"), empty="No unconfirmed attempts.")]
     if not rows:
         return page
+    if proved := list(filter(is_proved_stopped, rows)):
+        page += [
+            "",
+            f"{plural(len(proved), 'attempt')} proved stopped, with no result. Check the effects, then attest:",
+        ]
+        page += list(_proved_commands(proved, recovery_config))[:MAX_COMMANDS]
+    if not (rows := [row for row in rows if not is_proved_stopped(row)]):
+        return page
     page.append("")
     if any(row.reason == "worker_out_of_contact" for row in rows):
         page.append("First restart any worker that is down: its report usually resolves its attempts.")
     if any(row.reason == "worker_out_of_contact" and "/" in (row.worker or "") for row in rows):
-        page.append("Start one process on the same data_dir for each instance (NAME/ID) that is down.")
+        page.append("One process on the same data_dir reports for all instances (NAME/ID) that are down.")
     page += [advice for kind, advice in _ADVICE_BY_KIND.items() if any(row.kind == kind for row in rows)]
     page.append("See `fencepost show RUN` for the evidence. After verifying that the work has stopped, attest it:")
-    return [*page, *list(_attest_commands(rows, recovery_config))[:MAX_COMMANDS]]
+    return [*page, *list(_attest_commands(rows, recovery_config, status))[:MAX_COMMANDS]]
 
 
-def _attest_commands(rows: Sequence[UnknownForm], recovery_config: str | None) -> Iterator[ShellCommand]:
+def _proved_commands(rows: Sequence[UnknownForm], recovery_config: str | None) -> Iterator[ShellCommand]:
+    """Yield one command per host. It lists its attempts, so that it covers none without a proof."""
+    by_host: dict[str | None, list[UnknownForm]] = {}
+    for row in rows:
+        by_host.setdefault(row.host, []).append(row)
+    for host, group in by_host.items():
+        if host is None or len(group) == 1:
+            yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in group)
+            continue
+        options = [f"--row {cell(format_row(row))}" for row in attested_rows(group)]
+        for first in range(0, len(options), MAX_ATTESTED):
+            listed = " ".join(options[first : first + MAX_ATTESTED])
+            yield _attest_command_hint(f"--host {cell(host)} {listed}", recovery_config)
+
+
+def _attest_commands(
+    rows: Sequence[UnknownForm], recovery_config: str | None, status: StatusForm | None
+) -> Iterator[ShellCommand]:
     """Yield one command per lost host or incarnation, and then one for each remaining attempt.
 
     Those forms retire incarnations, so they are not suggested for a worker that is still in contact.
@@ -131,7 +158,8 @@ def _attest_commands(rows: Sequence[UnknownForm], recovery_config: str | None) -
         groups.setdefault(_group_selector(row), []).append(row)
     singles = groups.pop(None, [])
     for selector, group in groups.items():
-        if selector and len(group) > 1 and any(row.reason in _INCARNATION_LOST or row.kind == "pod" for row in group):
+        is_lost = any(row.reason in _INCARNATION_LOST or row.kind == "pod" for row in group)
+        if selector and len(group) > 1 and (is_lost or all(has_exited(row, status) for row in group)):
             yield _attest_command_hint(selector, recovery_config)
         else:
             singles += group

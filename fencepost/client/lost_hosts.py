@@ -33,6 +33,18 @@ def runs_elsewhere(row: UnknownForm) -> bool:
     return row.kind in _RUN_ELSEWHERE
 
 
+def is_proved_stopped(row: UnknownForm) -> bool:
+    """Return whether the attempt's own ledger has reported a proof of its stop, and no restore hides a later attempt."""
+    return not row.restored and any(each.code == "quiet" and each.same_ledger is not False for each in row.reports)
+
+
+def has_exited(row: UnknownForm, status: StatusForm | None) -> bool:
+    """Return whether the owner's list of workers is known, and lacks the incarnation that ran the attempt."""
+    if status is None or status.workers is None:
+        return False
+    return all((each.name, each.incarnation) != (row.worker, row.incarnation) for each in status.workers)
+
+
 def preview_host(host: str, rows: Iterable[UnknownForm], status: StatusForm | None) -> HostPreview:
     """Divide the host's attempts among `rows`. `status` has the owner's list of workers, if that is available."""
     workers = [each for each in status.workers or () if not health.is_out_of_contact(each, status)] if status else []

@@ -28,7 +28,11 @@ def _list_unknown(arguments: Namespace, shell: Shell) -> Exit:
     """Print all unresolved attempts; if there are none but the cluster was restored, print a warning."""
     call = api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, host=arguments.host, limit=PAGE)
     result = shell.client.read_all(call)
-    shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery_config()))
+    status = None
+    if not arguments.json and sum(row.reason == "cannot_tell" for row in result.value) > 1:
+        with suppress(Failure):  # it shows whether their workers have exited, so that one command can attest them
+            status = shell.client.full_status().value
+    shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery_config(), status=status))
     if not arguments.json and not result.value:
         with suppress(Failure):  # the list itself was read
             if shell.client.read(api.status()).value.generation > 1:

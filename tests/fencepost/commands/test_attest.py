@@ -202,7 +202,7 @@ def test_attest_requires_either_an_attempt_or_an_incarnation(
 
 
 @pytest.mark.parametrize(("worker", "is_advised"), [("web/0badcafe", True), ("w1", False), (None, False)])
-def test_unknown_advises_restoring_the_number_of_instances(worker, is_advised):
+def test_unknown_advises_starting_an_instance_on_the_same_volume(worker, is_advised):
     rows = build(list[UnknownForm], [row("r1", 14) | {"worker": worker, "reason": "worker_out_of_contact"}])
     assert ("on the same data_dir" in plain(run_text.unknown(rows))) is is_advised
 
@@ -220,6 +220,27 @@ def test_unknown_suggests_one_command_per_lost_incarnation() -> None:
     assert commands(*LISTED, other) == lost
     lives = [row(f"r{n}", n, reason="cannot_tell") for n in (1, 2)]
     assert commands(*lives) == [f"  fencepost attest r{n} 1 --row-revision {n}" for n in (1, 2)]
+
+
+def selectors(rows, status=None):
+    lines = plain(run_text.unknown(build(list[UnknownForm], rows), status=status)).split("\n")
+    return [line.split(" --config")[0].split("attest ")[1] for line in lines if "fencepost attest " in line]
+
+
+@pytest.mark.parametrize(
+    "doubt",
+    [{"reports": [{"code": "lost"}]}, {"reports": [{"code": "quiet", "same_ledger": False}]}, {"restored": True}],
+)
+def test_one_command_covers_exactly_the_proved_attempts_of_a_host(doubt):
+    proved = {"host": "h1", "reason": "cannot_tell", "reports": [{"code": "quiet"}]}
+    rows = [row("r1", 11, **proved), row("r2", 12, **proved | doubt), row("r3", 13, **proved, worker="w2")]
+    assert selectors(rows) == ["--host h1 --row r1:1:11 --row r3:1:13", "r2 1 --row-revision 12"]
+
+
+@pytest.mark.parametrize(("polling", "commands"), [("a4", 2), ("b5", 1)])
+def test_attempts_that_a_successor_reported_as_lost_share_a_command(polling, commands):
+    rows = [row(f"r{n}", n, host="h1", reason="cannot_tell") for n in (1, 2)]
+    assert len(selectors(rows, build(StatusForm, {"workers": [{"name": "w1", "incarnation": polling}]}))) == commands
 
 
 def test_unknown_lists_the_worker_time_and_reason(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
