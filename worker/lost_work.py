@@ -8,10 +8,12 @@ from fencepost.log import get_logger
 from fencepost.worker.engine.base import HostEngine
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.ledger.recovery import recheck_lost
+from fencepost.worker.ledger.recovery import recheck_lost, recheck_on_host
 from fencepost.worker.ledger.row import LedgerRow, MarkLost, StoreOutcome
 
 CHECK_INTERVAL_S: Final = 2.0
+HOST_CHECK_INTERVAL_S: Final = 10.0
+"""The interval between calls of `recheck_on_host`, which may read all of /proc for each row."""
 
 _log = get_logger("worker.lost_work")
 
@@ -44,6 +46,19 @@ class LostWorkMonitor:
             found = recheck_lost(row, self._engine, self._host, scan_processes=row is searched)
             if found is not None:
                 updates.append(((row.binding.run_id, row.binding.attempt), found))
+        await self._store(updates)
+
+    async def run_on_host(self) -> None:
+        """Repeat `check_on_host` until cancelled."""
+        while True:
+            await asyncio.sleep(HOST_CHECK_INTERVAL_S)
+            await self.check_on_host()
+
+    async def check_on_host(self) -> None:
+        """Like `check`, for an adopted ledger. The owner offers its lost pods and remote jobs to other workers."""
+        await self._store(recheck_on_host(self._ledger.lost(), self._engine, self._host))
+
+    async def _store(self, updates: list[tuple[Key, StoreOutcome | MarkLost]]) -> None:
         if updates:
             _log.info("lost_attempts_updated", attempts=[f"{run_id}.{attempt}" for (run_id, attempt), _ in updates])
             await self._ledger.steps(updates)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, KeysView, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.adopter import Adopter
@@ -44,6 +44,15 @@ _STOPPING: Final = "the worker is stopping"
 _MAX_LISTED: Final = 20
 _RUNS_ON_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_on_host)
 _CLOSE_TIMEOUT_S: Final = 1.0  # a lost shutdown notification only delays an attempt by one claim deadline
+_SETTLED_CHECK_S: Final = 0.5
+
+
+class Siblings(Protocol):
+    """Reports for the other instances on a worker's volume that have exited."""
+
+    async def run(self, worker: "Worker") -> None:
+        """Call `run_adopted` for their ledgers, and return once `worker` is draining and those calls have returned."""
+        ...
 
 
 class Worker:
@@ -53,6 +62,11 @@ class Worker:
         incarnation: the ID of this incarnation.
         plan: the steps of its shutdown.
     """
+
+    _group: asyncio.TaskGroup | None = None  # set by `run`
+    _adopted_by: "Worker | None" = None  # set by `run_adopted`
+    _stopping = Stopping.PROCESS  # set by `drain`
+    _signal_age_s = 0.0
 
     def __init__(
         self,
@@ -77,6 +91,7 @@ class Worker:
         output_retention: OutputRetention | None = None,
         pods: PodEngine | None = None,
         unused: UnusedInstances | None = None,
+        siblings: Siblings | None = None,
     ) -> None:
         """Create the worker for an open ledger, which the caller closes after `run`.
 
@@ -88,9 +103,8 @@ class Worker:
         self.incarnation, self._ledger, self._engine, self._timing, self._host = me.id, ledger, engine, timing, host
         self._live, self._occupied, self._in_reserve = dict[Key, ActiveAttempt](), Occupancy(places), set[Key]()
         self._attempt_finished, self._drain_requested = asyncio.Event(), asyncio.Event()
-        self.plan, self._signal_age_s = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), 0.0
+        self.plan, self._siblings = plan_shutdown(timing, Stopping.PROCESS, hands_over=hands_over), siblings
         self._hands_over, self._output_log, self._output_retention = hands_over, output_log, output_retention
-        self._group: asyncio.TaskGroup | None = None
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
         self._permits, self._tasks = PermitRequests(admission, me, backoff()), set[asyncio.Task[object]]()
         self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, delete_files=self._delete_files)
@@ -124,6 +138,13 @@ class Worker:
     def free_reserve(self) -> int:
         return NOTIFICATION_RESERVE - len(self._in_reserve)
 
+    @property
+    def is_draining(self) -> bool:
+        return self._drain_requested.is_set()
+
+    async def wait_draining(self) -> None:
+        await self._drain_requested.wait()
+
     async def run(self) -> None:
         """Recover earlier attempts, then work until drained. Cancellation leaves jobs running and rows unchanged.
 
@@ -142,13 +163,7 @@ class Worker:
         try:
             async with asyncio.TaskGroup() as group:
                 self._group = group
-                for active in list(self._live.values()):
-                    self._track_task(group.create_task(self._run_and_free_slot(active)))
-                parts = (self._poller, self._permits, self._reporter, self._pruner, self._lost_work, self._pods)
-                for part in (*parts, self._adopter, self._output_retention, self._unused):
-                    if part is not None:
-                        self._track_task(group.create_task(part.run()))
-                self._track_task(group.create_task(self._ledger.watch()))
+                self._start_parts(group)
                 await self._drain_requested.wait()
                 await self._shut_down(group)
                 for task in self._tasks:
@@ -162,6 +177,52 @@ class Worker:
             if self._output_log is not None:
                 await self._output_log.close()
 
+    def _start_parts(self, group: asyncio.TaskGroup) -> None:
+        loops = [self._run_and_free_slot(active) for active in self._live.values()]
+        loops += [self._poller.run(), self._permits.run(), self._reporter.run()]
+        if self._adopted_by is None:
+            loops += [self._pruner.run(), self._lost_work.run()]
+        else:  # `UnusedInstances` prunes it later, by a rule that keeps the evidence of a rollback
+            loops += [self._lost_work.run_on_host(), self._drain_when_settled(), self._adopted_by.forward_drain(self)]
+        optional = (self._pods, self._adopter, self._output_retention, self._unused)
+        for loop in (*loops, *(part.run() for part in optional if part is not None), self._ledger.watch()):
+            self._track_task(group.create_task(loop))
+        if self._siblings is not None:
+            group.create_task(self._siblings.run(self))  # not cancelled at shutdown: it drains by the same plan
+
+    async def run_adopted(self, adopter: "Worker") -> None:
+        """Like `run`, for the ledger of an exited instance: launch nothing, and return once all is reported.
+
+        Its running work takes slots of `adopter`, the worker of this process, and shares that worker's shutdown.
+        """
+        self._adopted_by = adopter
+        self._poller.stop_accepting_claims()
+        await self._lost_work.check_on_host()
+        try:
+            await self.run()
+        finally:
+            for active in self._live.values():  # cancelled before their tasks could start
+                adopter.count_adopted(active, -1)
+
+    async def _drain_when_settled(self) -> None:
+        """Drain once nothing is running or unreported, and a later poll has had the owner's stop requests in reply."""
+        while not self.is_draining:
+            while self._live or self._ledger.unanswered_count:  # noqa: ASYNC110 - the ledger has no notifications
+                await asyncio.sleep(_SETTLED_CHECK_S)
+            await self._poller.announce_exit()
+            if not self._live:
+                self.drain()
+
+    async def forward_drain(self, adopted: "Worker") -> None:
+        """Wait until this worker drains, then drain the worker of an adopted ledger in the same way."""
+        await self.wait_draining()
+        adopted.drain(self._stopping, elapsed_s=self._signal_age_s, hands_over=self._hands_over)
+
+    def count_adopted(self, active: ActiveAttempt, count: int) -> None:
+        """Occupy (1) or free (-1) a slot for the work of an adopted ledger, even if none is free."""
+        self._occupied.add(active.kind, active.pool, count)
+        self._poller.on_slots_lent()
+
     def drain(self, stopping: Stopping = Stopping.PROCESS, *, elapsed_s: float = 0.0, hands_over: bool = False) -> None:
         """Request graceful shutdown without blocking; `run` then fences unlaunched attempts and drains the rest.
 
@@ -172,8 +233,8 @@ class Worker:
         if not self._drain_requested.is_set():
             self._hands_over |= hands_over
             self.plan = plan_shutdown(self._timing, stopping, hands_over=self._hands_over)
-            self._signal_age_s = elapsed_s
-            if self.plan.stops_jobs:
+            self._stopping, self._signal_age_s = stopping, elapsed_s
+            if self.plan.stops_jobs and self._adopted_by is None:
                 _log.info("host_shutdown", stopping=stopping.value, within_s=self.plan.drain_s)
         self._poller.stop_accepting_claims()
         self._drain_requested.set()
@@ -190,7 +251,7 @@ class Worker:
         """Reserve claims in one commit and start the new ones; return whether any was started.
 
         Each takes a slot, and its output is logged if that is enabled.
-        During shutdown they are fenced immediately, so that their runs need not wait for the claim deadline.
+        During shutdown and on an adopted ledger they are fenced, so that their runs need not wait for the claim deadline.
         """
         assert self._group is not None, "claims arrive only while the worker runs"
         invocations = [Invocation(claim, self._context) for claim in claims]
@@ -198,7 +259,7 @@ class Worker:
         fresh = [
             each for each, decision in zip(invocations, decisions, strict=True) if not isinstance(decision, Denied)
         ]
-        if self._drain_requested.is_set():
+        if self._drain_requested.is_set() or self._adopted_by is not None:
             await asyncio.gather(*(each.fence_if_unlaunched(_STOPPING) for each in fresh))
             return False
         for each in fresh:
@@ -283,6 +344,8 @@ class Worker:
     def _occupy_slot(self, active: ActiveAttempt) -> None:
         """Register an attempt as live and count it against the notification reserve or the slots of its kind and pool."""
         self._live[active.key] = active
+        if self._adopted_by is not None:
+            self._adopted_by.count_adopted(active, 1)
         row = self._ledger.row(*active.key)
         if row is not None and row.binding.is_notification and self.free_reserve > 0:
             self._in_reserve.add(active.key)
@@ -297,6 +360,8 @@ class Worker:
                 self._output_log.finish(active.key)
         finally:
             del self._live[active.key]
+            if self._adopted_by is not None:
+                self._adopted_by.count_adopted(active, -1)
             if active.key in self._in_reserve:
                 self._in_reserve.remove(active.key)
             else:
@@ -374,7 +439,8 @@ class Worker:
         with suppress(TimeoutError):
             async with asyncio.timeout_at(min(flush_until_s, now_s() + self.plan.flush_s)):
                 await self._poller.wait_exit_acknowledged()
-        _log.info("drained", left_running=len(self._live))
+        if self._adopted_by is None:
+            _log.info("drained", left_running=len(self._live))
 
     def _track_task(self, task: asyncio.Task[object]) -> None:
         """Keep a reference to the task until it finishes, so that shutdown can cancel it."""

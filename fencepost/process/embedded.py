@@ -3,8 +3,8 @@
 import asyncio
 import logging
 import os
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -18,6 +18,7 @@ from fencepost.config.secret_source import process_variables, withhold_secrets
 from fencepost.config.worker_variables import configure_worker
 from fencepost.log import ROOT, get_logger
 from fencepost.process.accounts import root_warnings
+from fencepost.process.adopted_workers import AdoptedWorkers
 from fencepost.process.certificates import open_admission
 from fencepost.process.client_secret_file import share_client_secret
 from fencepost.process.host_identity import identify_host
@@ -63,12 +64,10 @@ async def run_embedded(
     """
     _add_fallback_handler()
     settings, scope = _load_settings(None if config is None else Path(config)), stop_scope(hands_over=False)
-    clock, randomness = SystemClock(), SystemRandom()
-    try:
+    clock, randomness, host = SystemClock(), SystemRandom(), identify_host()
+    with _as_startup_error():
         tasks = _find_tasks()
         ledger, folder = await _open_ledger(settings, clock, randomness)
-    except errors.Unfit as error:
-        raise Unfit(str(error)) from error
     engine, unused_output = TaskEngine(tasks, clock, folder), UnusedOutput(folder, ledger, clock, randomness)
     try:
         share_client_secret(folder)
@@ -90,10 +89,11 @@ async def run_embedded(
                 isolated_tasks=isolated_names(tasks),
                 code_version=code_version(),
                 host_id=settings.host_id,
-                host=identify_host(),
+                host=host,
                 output_log=OutputLog(folder, ledger, clock) if settings.log_output else None,
                 output_retention=OutputRetention(folder, ledger, settings.output_limits, clock, unused=unused_output),
                 unused=UnusedInstances(folder, ledger, admission.as_instance, clock, randomness, settings.timing),
+                siblings=AdoptedWorkers(settings, admission, host, clock, randomness).beside(folder, ledger),
             )
             _log_start(settings, ledger.worker, tasks, scope)
             worker_task, stop_requested = asyncio.get_running_loop().create_task(worker.run()), asyncio.Event()
@@ -108,6 +108,14 @@ async def run_embedded(
         if engine.calls:
             _log.warning("tasks_still_run", worker=ledger.worker, attempts=sorted(map(str, engine.calls)))
         await ledger.aclose(keep_lock=bool(engine.calls))  # while they run, no successor may report them stopped
+
+
+@contextmanager
+def _as_startup_error() -> Iterator[None]:
+    try:
+        yield
+    except errors.Unfit as error:
+        raise Unfit(str(error)) from error
 
 
 def _find_tasks() -> Mapping[str, Signature]:

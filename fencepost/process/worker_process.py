@@ -18,6 +18,7 @@ from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.config.secret_source import SecretSource, withhold_secrets
 from fencepost.config.worker_variables import restart_variables
 from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
+from fencepost.process.adopted_workers import AdoptedWorkers
 from fencepost.process.certificates import open_admission
 from fencepost.process.client_secret_file import share_client_secret
 from fencepost.process.crash_dumps import enable_crash_dumps, report_freezes
@@ -29,6 +30,7 @@ from fencepost.process.ledger_upgrade import await_migrated_voters
 from fencepost.process.orphans import adopt_orphans
 from fencepost.process.other_systems import supported_tasks, with_supported_kinds
 from fencepost.process.pod_engine import check_kubernetes_client, open_pod_engine
+from fencepost.process.remote_engine import open_remote_engine
 from fencepost.process.shutdown import exit_now, exit_on, log_failures, on_signal
 from fencepost.process.stuck_tasks import LastReport, end_stuck_tasks
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
@@ -41,7 +43,6 @@ from fencepost.worker.engine.code_version import code_version
 from fencepost.worker.engine.command import CommandEngine
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable
-from fencepost.worker.engine.remote import PollSettings, RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_result import EscapingFormatter
@@ -217,14 +218,13 @@ async def _run_worker(
     if (tasks or os.getpid() == 1) and not adopt_orphans():
         policy = replace(policy, config_file=None)
     secrets = SecretFiles(config.secrets)
-    polling = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
     task_engine = TaskEngine(tasks, clock, folder)
     if tasks:
         report_freezes(task_engine.calls.running_since)
     with _command_engine(config, folder, clock, secrets) as commands:
         async with (
             WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
-            RemoteEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock, polling=polling) as remote,
+            open_remote_engine(config, secrets, clock) as remote,
             open_pod_engine(config, ledger.id, folder, clock) as pods,
             open_admission(config, folder.name if config.copies else "", clock) as admission,
         ):
@@ -235,6 +235,7 @@ async def _run_worker(
                 others["pod"] = pods
             unused = UnusedInstances(folder, ledger, admission.as_instance, clock, randomness, config.timing)
             unused_output = UnusedOutput(folder, ledger, clock, randomness) if config.copies else None
+            siblings = AdoptedWorkers(config, admission, this_host, clock, randomness).beside(folder, ledger)
             worker = Worker(
                 places=config.slots,
                 ledger=ledger,
@@ -256,6 +257,7 @@ async def _run_worker(
                 output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
                 output_retention=OutputRetention(folder, ledger, config.output_limits, clock, unused=unused_output),
                 unused=unused if config.copies else None,
+                siblings=siblings if config.copies else None,
             )
             _drain_on_signal(worker, config, policy.scope)
             _log.info("working", incarnation=worker.incarnation, host=config.host_id, slots=config.slots.total)

@@ -143,5 +143,8 @@ class Contact:
 
     @property
     def takes_nothing(self) -> bool:
-        """Whether the worker is idle but offers no slots, because its disk is full or it is shutting down."""
-        return self.slots == 0 and self.complete and not (self.held or self.reported)
+        """Whether the worker is idle but offers no slots, because its disk is full or it is shutting down.
+
+        One whose slots are taken by the work of an adopted ledger lists no attempt, but is not idle.
+        """
+        return self.slots == 0 and self.complete and not (self.held or self.reported or self.taken)

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import os
 import signal
 from contextlib import closing
 
@@ -44,6 +45,11 @@ def application(environ, start_response):
     start_response("200 OK", [])
     return [json.dumps({"pid": os.getpid(), "effects": Path("effects").read_text().split()}).encode()]
 """
+AS_ON_HOST = """
+from fencepost.worker.engine import host
+host.is_in_host_pid_namespace = lambda: True
+"""
+"""The tests may run in a container, where a worker stops its isolated tasks before it exits."""
 
 
 @pytest.fixture(scope="module")
@@ -53,9 +59,9 @@ def cluster(tmp_path_factory):
 
 
 class Site(Application):
-    def deploy(self, name, options, task, *, is_embedded):
+    def deploy(self, name, options, task, *, is_embedded, as_on_host=False):
         """Start gunicorn and a worker, and in that worker a task that runs until `finish`."""
-        self.write({"jobs.py": JOBS, "wsgi.py": WSGI})
+        self.write({"jobs.py": JOBS, "wsgi.py": WSGI + AS_ON_HOST * as_on_host})
         self.port, variables = self.cluster.base + 402, self.issue(name) | {"SHOP_NAMESPACE": name}
         self.run(commands(PAGE, "3. Apply the schedules at each release")[0], **variables)
         gunicorn = f"gunicorn --preload --bind 127.0.0.1:{self.port} {options} wsgi"
@@ -119,6 +125,20 @@ def test_recycling_serves_nothing_until_an_in_process_task_has_finished(site):
     waiting = site.send()
     site.assert_task_runs_once()
     assert site.get(waiting)["effects"] == ["start", "done"]
+
+
+@pytest.mark.parametrize("ending", ["exits", "is-killed"])
+def test_after_a_reload_the_new_process_reports_the_isolated_task_of_the_old_one(site, ending):
+    site.deploy(ending, "", "isolated", is_embedded=True, as_on_host=True)
+    old = site.get()["pid"]
+    site.gunicorn.send_signal(signal.SIGHUP)
+    assert wait_for("the new process", lambda: site.get()["pid"] != old)
+    if ending == "is-killed":
+        os.kill(old, signal.SIGKILL)
+    wait_for("the adoption", lambda: "ledger_adopted" in site.log.read_text())
+    site.assert_task_runs_once()
+    assert "Unknown" not in {each["to"] for each in site.cluster.json("events", "--run", site.run_id)}
+    wait_for("the release", lambda: "ledger_released" in site.log.read_text())
 
 
 def test_a_reload_serves_requests_while_the_old_process_finishes_its_task(site):

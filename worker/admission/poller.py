@@ -178,6 +178,13 @@ class Poller:
         if self._in_contact and not self._handler.live:
             await self._exit_acknowledged.wait()
 
+    async def announce_exit(self) -> None:
+        """After `stop_accepting_claims`, poll again, and wait for the reply to a poll that lists no running work."""
+        await self.wait_reply_handled()
+        self._exit_acknowledged.clear()
+        self._interrupt_poll()
+        await self._exit_acknowledged.wait()
+
     async def wait_reply_handled(self) -> None:
         """Wait until the claims already received are in the ledger, which takes long if the disk stalls."""
         async with self._handling_reply:
@@ -217,6 +224,10 @@ class Poller:
 
     def on_attempt_lost(self) -> None:
         """Restart the current poll, which lists a lost attempt as observable and so blocks its attestation."""
+        self._interrupt_poll()
+
+    def on_slots_lent(self) -> None:
+        """Restart the current poll, because another ledger's work took or freed a slot, which no report will state."""
         self._interrupt_poll()
 
     def _on_orphan_found(self) -> None:

@@ -102,6 +102,10 @@ class CommandEngine:
         """Close the keeper pool. Running commands continue."""
         self._keepers.__exit__()
 
+    def load_records(self) -> None:
+        """Prepare to follow earlier commands without launching any, instead of entering the engine. Raises OSError."""
+        self._keepers.load_records()
+
     def start_task_server(self, argv: Sequence[str], env: Mapping[str, str]) -> None:
         """Start the fork server of isolated tasks' keepers."""
         self._keepers.start_task_server(argv, env)

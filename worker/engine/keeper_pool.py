@@ -154,7 +154,13 @@ class KeeperPool:
     def __enter__(self) -> Self:
         """Create the folder, index the records left by earlier workers and start the fork server."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        found = list(self._folder.iterdir())
+        self.load_records()
+        self._command_server.start()
+        return self
+
+    def load_records(self) -> None:
+        """Index the records left by earlier workers. Raises OSError."""
+        found = list(self._folder.iterdir()) if self._folder.exists() else []
         self._unclaimed = set(found)
         for path in found:
             record = read_record(path)
@@ -166,8 +172,6 @@ class KeeperPool:
             key = (record.run_id, record.attempt)
             if key not in self._detached or record.state != "refused":
                 self._detached[key] = (path, record)
-        self._command_server.start()
-        return self
 
     def __exit__(self, *_: object) -> None:
         """Cancel the idle sweep, close the connections to this pool's keepers and stop the fork servers."""

@@ -4,15 +4,24 @@ import asyncio
 import fcntl
 import os
 import re
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.errors import DataDirLocked, Unfit
 from fencepost.worker.ledger.disk_thread import DiskThread
-from fencepost.worker.ledger.file import COPY_LOCK, LOCK, Backlog, read_backlog, unusable_directory
+from fencepost.worker.ledger.file import (
+    COPY_LOCK,
+    LOCK,
+    Backlog,
+    UnusedLedger,
+    read_backlog,
+    read_unused_ledger,
+    unusable_directory,
+)
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import COPY_PATTERN
@@ -58,15 +67,33 @@ def instance_folders(data_dir: Path) -> list[Path]:
     return sorted(each for each in data_dir.iterdir() if re.fullmatch(COPY_PATTERN, each.name))
 
 
-async def open_unused(folder: Path, credential: str, clock: Clock, randomness: Randomness) -> Ledger | None:
-    """Open an instance's ledger to prune it; None if it has attempts to report, or another instance is starting.
+def read_unused(folders: Sequence[Path], credential: str) -> dict[Path, UnusedLedger | Unfit] | None:
+    """Return the content or fault of this credential's unlocked ledgers; None while an instance is starting. Blocks."""
+    found: dict[Path, UnusedLedger | Unfit] = {}
+    with exclude_starts(folders[0].parent) as is_alone:
+        if not is_alone:
+            return None
+        for folder in folders:
+            try:
+                if (content := read_unused_ledger(folder, f"{credential}/{folder.name}")) is not None:
+                    found[folder] = content
+            except Unfit as fault:
+                found[folder] = fault
+    return found
+
+
+async def open_unused(
+    folder: Path, credential: str, clock: Clock, randomness: Randomness, *, adopts: bool = False
+) -> Ledger | None:
+    """Open an instance's ledger; None if another is starting or, unless the caller `adopts` it, it has unreported rows.
 
     It opens in a thread, because it syncs. If cancelled, this closes the ledger once it is open.
 
     Raises:
         Unfit, OSError: it is in use or unusable.
     """
-    opening = asyncio.get_running_loop().run_in_executor(None, _open_unused, folder, credential, clock, randomness)
+    open_it = partial(_open_unused, folder, credential, clock, randomness, adopts=adopts)
+    opening = asyncio.get_running_loop().run_in_executor(None, open_it)
     try:
         return await asyncio.shield(opening)
     except asyncio.CancelledError:
@@ -76,12 +103,12 @@ async def open_unused(folder: Path, credential: str, clock: Clock, randomness: R
         raise
 
 
-def _open_unused(folder: Path, credential: str, clock: Clock, randomness: Randomness) -> Ledger | None:
+def _open_unused(folder: Path, credential: str, clock: Clock, randomness: Randomness, *, adopts: bool) -> Ledger | None:
     with exclude_starts(folder.parent) as is_locked:
-        if not is_locked or not _is_instance(folder) or read_backlog(folder) is Backlog.UNREPORTED:
+        if not is_locked or not _is_instance(folder) or (not adopts and read_backlog(folder) is Backlog.UNREPORTED):
             return None
         ledger = _open_ledger(folder, credential, clock, randomness)
-        if ledger.unanswered_count:  # its process exited between the two checks
+        if not adopts and ledger.unanswered_count:  # its process exited between the two checks
             ledger.close()
             return None
         return ledger
@@ -134,7 +161,7 @@ def _locked(data_dir: Path, mode: int) -> Iterator[bool]:
     """Lock the shared directory, and yield whether that succeeded.
 
     Starting instances share the lock. Pruning therefore never makes one skip a ledger that has attempts to report, or
-    take one that is being deleted. Where directories cannot be locked, nothing is pruned.
+    take one that is being deleted. Where directories cannot be locked, nothing is pruned or adopted.
     """
     with ExitStack() as held:
         is_locked = False

@@ -103,6 +103,16 @@ class OpenLedgerFile:
     lost: Sequence[LedgerRow]
 
 
+@dataclass(frozen=True, slots=True)
+class UnusedLedger:
+    """What a ledger held while no process had it, as in `OpenLedgerFile`. `lost` omits rows that have an outcome."""
+
+    cluster_id: str
+    life: int
+    unanswered: Sequence[LedgerRow]
+    lost: Sequence[LedgerRow]
+
+
 def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> OpenLedgerFile:
     """Lock a data directory, open, migrate or create its ledger, and increment its start counter. Raises Unfit."""
     path = data_dir / "ledger.db"
@@ -150,6 +160,36 @@ def read_backlog(data_dir: Path) -> Backlog:
         if db.execute(_SELECT_UNSETTLED).fetchone():
             return Backlog.LOST
     return Backlog.NONE
+
+
+def read_unused_ledger(data_dir: Path, worker: str) -> UnusedLedger | None:
+    """Read an instance's ledger without changing it; None if it is in use, was never created or is another worker's.
+
+    Raises:
+        Unfit: it is unreadable, or from a newer version.
+    """
+    path = data_dir / "ledger.db"
+    try:
+        if data_dir.is_symlink() or not path.exists():
+            return None
+        with _inspect_instance(data_dir) as db:
+            (version,) = db.execute("PRAGMA user_version").fetchone()
+            _check_format(path, version)
+            values = dict(db.execute(_METADATA)) if version == FORMAT else {}
+            if values.get("worker") != worker:
+                return None
+            conditions = "answered_ms IS NULL", "state = 'lost'"
+            unanswered, lost = (
+                decode_valid_rows(filter(_is_intact, db.execute(f"SELECT {COLUMNS} FROM attempt WHERE {each}")))
+                for each in conditions
+            )
+        lost = [row for row in lost if row.outcome is None]
+        return UnusedLedger(values["cluster_id"], int(values["life"]), unanswered, lost)
+    except DataDirLocked:
+        return None
+    except (sqlite3.Error, OSError, ValueError, KeyError, TypeError, msgspec.MsgspecError) as fault:
+        why = " ".join(str(fault).split())
+        raise Unfit(f"{path} cannot be read ({why}): check the disk, permissions and Fencepost version") from fault
 
 
 @contextmanager
@@ -215,13 +255,17 @@ def decode_valid_rows(found: Iterable[Stored]) -> list[LedgerRow]:
     """Decode stored rows, logging and skipping those that fail their checksum."""
     rows = []
     for row in found:
-        values, body, checksum = row[:-1], row[-2], row[-1]
-        # Corruption can also turn a text column into bytes.
-        if isinstance(body, str) and checksum in {None, _row_checksum(*values)}:
-            rows.append(_decoder.decode(body))
+        if _is_intact(row):
+            rows.append(_decoder.decode(row[-2]))
         else:
-            _log.error("ignored a corrupt ledger row; its attempt is unknown", run_id=values[0], attempt=values[1])
+            _log.error("ignored a corrupt ledger row; its attempt is unknown", run_id=row[0], attempt=row[1])
     return rows
+
+
+def _is_intact(row: Stored) -> bool:
+    values, body, checksum = row[:-1], row[-2], row[-1]
+    # Corruption can also turn a text column into bytes.
+    return isinstance(body, str) and checksum in {None, _row_checksum(*values)}
 
 
 def update_metadata_checksum(db: sqlite3.Connection) -> None:
@@ -294,14 +338,18 @@ def _open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
         yield db
 
 
+def _check_format(path: Path, version: int) -> None:
+    if version > FORMAT:
+        raise Unfit(f"{path} has format {version} but this version supports {FORMAT}: upgrade Fencepost")
+
+
 def _check_existing(path: Path, worker: str) -> None:
     """Raise Unfit if an existing ledger is too new, another worker's or corrupt. Opens it read-only."""
     if not path.exists() or path.stat().st_size == 0:
         return
     with _open_read_only(path) as db:
         (version,) = db.execute("PRAGMA user_version").fetchone()
-        if version > FORMAT:
-            raise Unfit(f"{path} has format {version} but this version supports {FORMAT}: upgrade Fencepost")
+        _check_format(path, version)
         if version == 0:
             if db.execute("SELECT 1 FROM sqlite_schema").fetchone():
                 raise Unfit(f"{path} is not a ledger: use another data_dir")

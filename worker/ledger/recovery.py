@@ -26,6 +26,7 @@ _OUT_OF_SIGHT: Final = Liveness(
     "it ran in another container, whose processes this worker cannot see; it stops when that container exits",
     alive=False,
 )
+_OUTSIDE: Final = Liveness("it is not running in this worker's container, but may be outside it", alive=False)
 _TASK_ENDED: Final = (
     "stopped by a shutdown of its worker: the task ignored the stop request, so its threads and processes were killed"
 )
@@ -52,7 +53,7 @@ def recover_rows(
         if row.state not in open_states or row.binding.incarnation == incarnation:
             continue
         key = (row.binding.run_id, row.binding.attempt)
-        is_hidden = _is_in_another_container(row, host) and engine.late_outcome(work_ref(row)) is None
+        is_hidden = _is_hidden(row, engine, host)
         work = None if row.state is RowState.RESERVED or is_hidden else engine.reattach(work_ref(row))
         if work is not None:
             resumed.append((row, work))
@@ -76,7 +77,32 @@ def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
     if row.kind != "command" or row.host is None or host is None or row.host.boot != host.boot:
         return False
     earlier, current = row.host.container, host.container
-    return earlier is not None and current is not None and not earlier.shares_namespace_with(current)
+    return earlier is not None and (current is None or not earlier.shares_namespace_with(current))
+
+
+def _is_hidden(row: LedgerRow, engine: HostEngine, host: Host | None) -> bool:
+    """Return whether a command or isolated task has no result, and ran where this worker cannot see its processes."""
+    if row.kind != "command" or row.host is None or host is None or row.host.boot != host.boot:
+        return False
+    if row.host.container is None and host.container is not None:  # on the host, or by a release that recorded none
+        is_elsewhere = not engine.check_liveness(work_ref(row)).alive
+    else:
+        is_elsewhere = _is_in_another_container(row, host)
+    return is_elsewhere and engine.late_outcome(work_ref(row)) is None
+
+
+def may_run_unseen(row: LedgerRow, engine: HostEngine, host: Host, *, sees_pods: bool) -> bool:
+    """Return whether recovery here would lose work that a worker elsewhere on this volume may be able to follow."""
+    if row.state not in {RowState.CONSUMED, RowState.ACCEPTED}:
+        return False
+    if row.kind == "pod":
+        return not sees_pods
+    return _is_hidden(row, engine, host) and _proof_of_stop(row, engine, host) is None
+
+
+def has_only_stop_proof(row: LedgerRow) -> bool:
+    """Return whether a lost attempt has provably stopped without a result, so that its policy may keep it Unknown."""
+    return row.quiet and row.outcome is None and row.kind not in _ENDS_WITH_WORKER
 
 
 def stuck_tasks(rows: Iterable[LedgerRow], incarnation: str) -> list[Key]:
@@ -120,9 +146,22 @@ def recheck_lost(
     if row.kind == "pod":  # may also be found running again, after an outage
         now = engine.check_liveness(work_ref(row))
         return None if now.alive == row.alive else MarkLost(now.description, now.alive)
-    if row.alive and scan_processes and not (now := engine.check_liveness(work_ref(row))).alive:
+    may_scan = scan_processes and not _is_in_another_container(row, host)
+    if row.alive and may_scan and not (now := engine.check_liveness(work_ref(row))).alive:
         return MarkLost(f"the surviving processes have exited; {now.description}{_cgroup_evidence(row, engine, host)}")
     return None
+
+
+def recheck_on_host(
+    rows: Iterable[LedgerRow], engine: HostEngine, host: Host | None
+) -> list[tuple[Key, StoreOutcome | MarkLost]]:
+    """Return the results of `recheck_lost`, with scans, for the acknowledged commands and tasks among lost rows."""
+    return [
+        ((row.binding.run_id, row.binding.attempt), found)
+        for row in rows
+        if row.kind in _RUNS_ON_HOST and row.answer is not None and row.outcome is None
+        if (found := recheck_lost(row, engine, host, scan_processes=True)) is not None
+    ]
 
 
 def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None, *, may_scan: bool = True) -> str | None:
@@ -159,7 +198,8 @@ def loss_command(row: LedgerRow, engine: Engine, *, is_hidden: bool = False) -> 
             " the process that reserved it has exited"
         )
     stop = "" if row.stop_noted_ms is None else "; a stop had been requested"
-    host = _OUT_OF_SIGHT if is_hidden else engine.check_liveness(work_ref(row))
+    unseen = _OUT_OF_SIGHT if row.host and row.host.container else _OUTSIDE
+    host = unseen if is_hidden else engine.check_liveness(work_ref(row))
     if row.receipt is None:
         perhaps = "" if host.quiet else ": it may or may not have been launched"
         phase = f"consumed_without_receipt{perhaps}{stop}"

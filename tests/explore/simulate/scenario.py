@@ -33,6 +33,8 @@ from tests.explore.simulate.reverts.plans import draw_reverts
 from tests.explore.simulate.reverts.scenario import RevertScenario
 from tests.explore.simulate.timings import permits_expire_early
 from tests.explore.simulate.twins import find_divergence
+from tests.explore.simulate.volumes.plans import draw_volumes
+from tests.explore.simulate.volumes.scenario import VolumeScenario
 from tests.explore.simulate.world import CLUSTER_ID, World
 
 MEMORY = Path("/dev/shm")
@@ -45,6 +47,7 @@ DRAW = {
     "reverts": draw_reverts,
     "pairs": lambda seed: with_cache_size(draw_pairs(seed)),
     "adoption": draw_adoption,
+    "volumes": lambda seed: with_cache_size(draw_volumes(seed)),
     "overload": draw_overload,
 }
 _SCENARIOS = {
@@ -54,6 +57,7 @@ _SCENARIOS = {
     "edits": EditScenario,
     "reverts": RevertScenario,
     "pairs": PairScenario,
+    "volumes": VolumeScenario,
     "overload": OverloadScenario,
 }
 

@@ -26,6 +26,7 @@ ROOT = Path(__file__).parents[3]
         ("reverts", 60),
         ("pairs", 400),
         ("adoption", 20),
+        ("volumes", 60),
         ("overload", 2),
     ],
 )

@@ -6,8 +6,9 @@ from collections import Counter
 
 import pytest
 
+from tests.support.instances import share_volume, start_sibling
 from tests.support.pods import MARKS, FaultProxy, PodNamespace, one_run, pod_cluster
-from tests.support.processes import HANG_S, running_cluster, wait_for
+from tests.support.processes import HANG_S, events, running_cluster, wait_for
 
 pytestmark = MARKS
 FAULTS = ("worker", "owner", "api", "worker", "api", "owner", "worker")
@@ -63,6 +64,21 @@ def test_show_logs_cancel_and_attest(tmp_path):
         wait_for("cleanup after the attestation", attest)
         wait_for_state(lost, "Quiesced")
         assert len(node.starts) == 2
+
+
+def test_the_pod_of_an_adopted_ledger_is_followed_stopped_and_deleted(tmp_path):
+    kube = PodNamespace(tmp_path)
+    made = share_volume(pod_cluster(kube, 1, 4)).set_timing(contact_s=600)  # the owner offers it to no other worker
+    with kube.kubelet as node, running_cluster(tmp_path, made=made) as cluster:
+        cluster.apply(one_run("long", "sleep 600"))
+        run_id = wait_for("the pod", lambda: node.starts)[0].env["FENCEPOST_RUN_ID"]
+        start_sibling(cluster)
+        cluster.kill("worker")
+        wait_for("the adoption", lambda: events(cluster, "worker2", "attempt_resumed"))
+        cluster.cli("cancel", run_id).check_returncode()
+        wait_for("the release", lambda: events(cluster, "worker2", "ledger_released"))
+        wait_for("cleanup", lambda: not kube.pods())
+        assert (cluster.json("show", run_id)["state"], len(node.starts)) == ("Cancelled", 1)
 
 
 PRINT = 'command = ["sh", "-c", \'printf "%s %s" "$PARAM_PATH" "$PARAM_DAYS" > "seen-$FENCEPOST_RUN_ID"\']'

@@ -1,0 +1,124 @@
+"""One process of a worker with `copies = true`: real ledgers, file locks, adoption and pruning, on virtual time."""
+
+import asyncio
+from contextlib import ExitStack, contextmanager, nullcontext
+from random import Random
+from unittest.mock import patch
+
+from fencepost.worker.admission.client import Unreachable
+from fencepost.worker.adopted_ledgers import AdoptedLedgers
+from fencepost.worker.ledger import copies
+from fencepost.worker.ledger.disk_thread import InlineRunner
+from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.protocol.slots import Places
+from fencepost.worker.timing import Timing
+from fencepost.worker.unused_instances import UnusedInstances
+from fencepost.worker.worker import Worker
+from tests.explore.simulate.jobs.worker_host import DirectAdmission
+from tests.explore.simulate.loop import INCARNATION, Incarnation, Loop
+from tests.explore.simulate.volumes.commands import Commands
+
+CREDENTIAL = "web"
+SLOTS = 3
+TIMING = Timing(backoff_most_s=2, drain_s=3, prune_every_s=20, retention_s=240)  # prunes every 30 s
+
+
+@contextmanager
+def deterministic_ledgers(instances):
+    """Replace threads with steps of the loop, and record each process's ledgers, so that its death unlocks them."""
+    open_ledger = copies._open_ledger
+
+    def open_and_record(*arguments):
+        ledger = open_ledger(*arguments)
+        instances[INCARNATION.get().name].ledgers.append(ledger)
+        return ledger
+
+    async def call_slowly(function, arguments):
+        await asyncio.sleep(0.01)
+        return function(*arguments)
+
+    def run_in_executor(loop, _, function, *arguments):
+        return loop.create_task(call_slowly(function, arguments))
+
+    with ExitStack() as stack:
+        stack.enter_context(patch.multiple(copies, _open_ledger=open_and_record, DiskThread=InlineRunner))
+        stack.enter_context(patch.object(Loop, "run_in_executor", run_in_executor))
+        yield
+
+
+class Link(DirectAdmission):
+    def __init__(self, scenario, instance):
+        super().__init__(scenario.cluster, scenario.life.context, f"{CREDENTIAL}/{instance}")
+        self._scenario = scenario
+
+    def _spawn(self, method, message):
+        if self._cluster.now_s() < self._scenario.outage_until_s:
+            raise Unreachable("the network is down")
+        return super()._spawn(method, message)
+
+
+class Instance:
+    """Implements `WorkerFactory`."""
+
+    sees_pods = False
+
+    def __init__(self, scenario, name, container):
+        self._scenario, self.container, self._host = scenario, container, Host(None, "boot 1", container=container)
+        self._loop, self._random = asyncio.get_running_loop(), Random(f"{scenario.plan.seed} {name}")
+        self.life, self.ledgers, self.worker = Incarnation(name), [], None
+        self.lives, self.life.died = [self.life], self.kill
+        self._loop.spawn(self.life, self._run())
+
+    @property
+    def locked_ledgers(self):
+        return [each for each in self.ledgers if each._locks]
+
+    def drain(self, *, hands_over):
+        self._loop.after(0, self.life, lambda: self.worker.drain(hands_over=hands_over))
+
+    def kill(self):
+        self.life.alive = False
+        for ledger in self.locked_ledgers:
+            ledger.close()
+
+    def host_engine(self, _folder):
+        return Commands(self._scenario, self.container, is_adopted=True)
+
+    def open_worker(self, ledger, folder):
+        self._scenario.note(f"{self.life.name} adopts {ledger.worker}")
+        self._scenario.oracle.counts["adopted ledgers"] += 1
+        return nullcontext(self._create_worker(ledger, folder, self.host_engine(folder)))
+
+    def _create_worker(self, ledger, folder, engine, **parts):
+        return Worker(
+            places=Places(SLOTS),
+            ledger=ledger,
+            engine=engine,
+            admission=Link(self._scenario, folder.name),
+            clock=self._scenario.cluster.clock,
+            randomness=self._random,
+            timing=TIMING,
+            host=self._host,
+            **parts,
+        )
+
+    async def _run(self):
+        scenario = self._scenario
+        ports = {"clock": scenario.cluster.clock, "randomness": self._random}
+        try:
+            ledger, folder = copies.open_instance(scenario.home, credential=CREDENTIAL, **ports)
+            scenario.note(f"{self.life.name} starts as {ledger.worker}")
+            self.worker = self._create_worker(
+                ledger,
+                folder,
+                Commands(scenario, self.container, is_adopted=False),
+                unused=UnusedInstances(folder, ledger, lambda name: Link(scenario, name), timing=TIMING, **ports),
+                siblings=AdoptedLedgers(folder, ledger, self, self._host, **ports),
+            )
+            await self.worker.run()
+            if self.locked_ledgers != [ledger]:
+                scenario.report(f"{self.life.name} has drained, but still has an adopted ledger")
+        except Exception as fault:  # noqa: BLE001 - any error kills the process
+            if self.life.alive:  # otherwise this is the cleanup after the simulation
+                scenario.report(f"{self.life.name} failed: {fault!r}")
+        self.kill()
