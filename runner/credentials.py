@@ -7,7 +7,7 @@ from typing import Final, NoReturn
 
 from fencepost.cluster.http.auth import INVITED, Authenticator, Principal
 from fencepost.cluster.ports import Clock
-from fencepost.runner.checkpoint.records import Credential
+from fencepost.runner.checkpoint.credential_record import Credential
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.ports import CredentialHook, Node
 

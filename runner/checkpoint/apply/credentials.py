@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import value_changes
+from fencepost.runner.checkpoint.credential_record import Credential, InvitationState
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
     JoinCredential,
@@ -17,7 +18,6 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
 )
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Credential, InvitationState
 from fencepost.runner.checkpoint.tables import credentials
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, format_timestamp

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.records import Credential
+from fencepost.runner.checkpoint.credential_record import Credential
 from fencepost.runner.checkpoint.tables.schema import CHANGES
 
 _COLUMNS: Final = ", ".join(Credential.__struct_fields__)

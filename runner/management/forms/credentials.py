@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.credentials import CredentialForm
-from fencepost.runner.checkpoint.records import Credential, InvitationState
+from fencepost.runner.checkpoint.credential_record import Credential, InvitationState
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.ids import format_timestamp
 

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from fencepost.runner.checkpoint.apply import credentials as rules
+from fencepost.runner.checkpoint.credential_record import Credential
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
     JoinCredential,
@@ -13,7 +14,6 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     SetWorkerPools,
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Credential
 from fencepost.runner.checkpoint.tables import credentials
 from fencepost.runner.credentials import principals_by_digest
 from tests.support.checkpoint import HOUR_MS, CheckpointDriver, owned_checkpoint
