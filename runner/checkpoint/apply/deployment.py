@@ -91,6 +91,8 @@ def _select_removals(db: sqlite3.Connection, op: Apply, pruning: Pruning, found:
     for each in found.unowned:
         for spec in (spec for spec in arrivals.get(each.digest, ()) if spec.namespace == each.namespace):
             return _refusal(POSSIBLE_DUPLICATE, spec, each.full_name)
+    if sum(row.digest in arrivals for row in omitted) > MAX_ROWS:  # each step would have to read them all
+        return OpResult("refused", TOO_MANY_DELETIONS)
     # An upstream has to wait for its dependants, which this apply may be about to edit.
     upstreams = _upstreams(db, omitted) if len(op.schedules) + len(omitted) > MAX_ROWS else set()
     omitted.sort(key=lambda row: (row.full_name in upstreams, row.digest in arrivals))

@@ -212,8 +212,8 @@ _ADVICE: Final = {
         "the cluster has reached its credential limit", "remove unused ones with {}", "fencepost credential revoke"
     ),
     "too_many_deletions": Advice(
-        f"more than {MAX_ROWS} schedules to prune have dependants",
-        "prune one namespace at a time, or first remove some with {}",
+        f"more than {MAX_ROWS} schedules to prune have dependants, or the target of a new schedule",
+        "prune one namespace at a time, add the new schedules afterwards, or first remove some with {}",
         "fencepost delete",
     ),
     "too_many_dependants": Advice(

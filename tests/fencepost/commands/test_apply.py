@@ -182,6 +182,13 @@ def test_a_large_apply_whose_last_step_is_out_of_scope_prunes_nothing(site, monk
     assert (reply.get("code"), site.names()) == ("out_of_scope", set("klmnz"))
 
 
+@pytest.mark.usefixtures("steps")
+def test_an_apply_is_refused_if_one_command_cannot_compare_its_possible_renames(site):
+    site.deploy(code=[hourly(name, "pay") for name in "wxyz"])
+    assert "add the new schedules afterwards" in site.deploy(code=[hourly("n", "pay")], status=1)
+    assert site.names() == set("wxyz")
+
+
 def test_a_large_apply_that_is_invalid_prunes_nothing(site, steps):
     site.deploy(code=[hourly("n", pool="missing")], status=1)
     assert steps == ["abcdez"]

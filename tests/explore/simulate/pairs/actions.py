@@ -216,6 +216,13 @@ class Operator:
                 outcome = await self._command("job cancel", f"{NAMESPACE}/{work.removeprefix('job:')}")
             self._oracle.cancelled([work] if outcome.succeeded else [])
 
+    async def cancel_stranded_reruns(self):
+        """Cancel the reruns of a removed task. A restored run may have had a permit, so it follows no edit."""
+        for row in (await self._cluster.get("/v1/runs", state="Pending", task=self.project.first_task))[1]:
+            if any(each["state"] == "Quiesced" for each in row["attempts"]):
+                await self._change("cancel", "cancel", row["run_id"])
+                self._oracle.cancelled([work_of(row)])
+
     async def rerun(self, **options):
         overrides = {UNKNOWN}.union(*(_OVERRIDES[each] for each in options))
         for row in self.listing.runs:

@@ -38,7 +38,7 @@ class Project:
     def __init__(self, folder, *, attempts=1, timeout_s=None, has_dependant=False, task=TASK, policies=None):
         self._folder, self.attempts, self._timeout_s, self.has_dependant = folder, attempts, timeout_s, has_dependant
         self._policies = {"cron": f"*/{PERIOD_S // 60} * * * *"} | (policies or {})
-        self._releases, self._changes = [Release(call=Call(task, 1))], 1
+        self._releases, self._changes, self.first_task = [Release(call=Call(task, 1))], 1, task
 
     @property
     def latest(self):

@@ -228,6 +228,8 @@ class PairScenario(Deployment):
         for name, is_needed in (("unfreeze", oracle.intent.is_frozen), ("undrain", oracle.intent.drained is not None)):
             if is_needed:
                 await self._operate(ACTIONS[name])
+        if self.operator.project.first_task != TASK:
+            await self._operate(Operator.cancel_stranded_reruns)
         await self._run_next_occurrence()
         if oracle.owed:
             await self._operate(Operator.attest)
