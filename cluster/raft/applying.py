@@ -15,7 +15,7 @@ MAX_ENTRIES_PER_TICK: Final = 256
 MAX_BYTES_PER_TICK: Final = 32 << 10
 """About 10 ms of work, since a tick delays heartbeats. The entry that reaches the limit is still applied."""
 MAX_TICK_S: Final = 0.02
-"""The same limit as measured, because a short entry can write many rows."""
+"""A tick also stops applying after this long, because a short entry can write many rows."""
 
 MAX_DEFERRED_S: Final = 2.0
 MAX_DEFERRED_ENTRIES: Final = 2000

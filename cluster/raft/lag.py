@@ -6,14 +6,16 @@ from typing import Final
 STALLED_SAMPLES: Final = 3
 """A log that lacks committed entries and has not grown for this many samples is behind."""
 SLOW_SAMPLES: Final = 10
-"""So is one that grows, but takes this many to reach an entry that was committed."""
+"""A growing log is behind if it still lacks an entry that was committed this many samples ago."""
 FAR_ENTRIES: Final = 4_096
-"""A log that lacks this many on connection is behind at once, so that a restarted voter is not briefly ready."""
+"""A log that lacks this many entries on connection is behind at once, so a restarted voter is not briefly ready."""
 
 
 @dataclass(slots=True)
 class Lag:
-    """Compares one voter's log with what another has applied. It counts samples, so a stalled process blames nobody.
+    """Compares one voter's log with what another has applied.
+
+    It counts samples instead of seconds, so that a pause of this process does not make a peer seem behind.
 
     Attributes:
         is_behind: the log cannot be relied on to acknowledge the next entry.

@@ -22,7 +22,7 @@ PATIENCE_S: Final = 0.05
 TRANSFER_AFTER_S: Final = 2.0
 """A leader transfers leadership once a single flush has taken this long."""
 MAX_AHEAD_S: Final = 2.0
-MAX_AHEAD_BYTES: Final = 4 << 20  # two saves of checkpoint.db
+MAX_AHEAD_BYTES: Final = 4 << 20  # twice the size at which checkpoint.db is normally saved
 """A leader that has been ahead of its disk for this long, or has this much unsaved, appends nothing until it syncs."""
 
 _log = structlog.get_logger("cluster.storage")
@@ -68,7 +68,8 @@ class LogSync:
     def deadlines(self) -> tuple[float, ...]:
         """Return when to begin a transfer of leadership, and when to give it up."""
         now_s = self._now_s()
-        is_due = self._resign_at_s == math.inf and self._should_transfer(now_s)  # followers may have only just answered
+        # A transfer can become due between ticks, when responses show that the followers can commit alone.
+        is_due = self._resign_at_s == math.inf and self._should_transfer(now_s)
         return now_s if is_due else self._flush_began_s + TRANSFER_AFTER_S, self._resign_at_s
 
     def before_tick(self) -> None:
@@ -114,7 +115,7 @@ class LogSync:
             if not detached.is_done:
                 if self.may_detach:
                     return
-                self._proposals.deliver_outcomes()  # of the lost leadership; none depends on this disk
+                self._proposals.deliver_outcomes()  # a deposed leader's callers need not wait for its disk
                 yield detached
             log.collect_detached()
             self._was_collected = True

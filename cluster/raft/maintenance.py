@@ -51,12 +51,12 @@ MAX_UNSAVED_BYTES: Final = 2 << 20
 A commit writes each changed page once: about 12 KiB per run if all runs belong to different schedules.
 """
 LARGE_SAVE_BYTES: Final = 128 << 10
-"""Saving this much blocks a voter noticeably, so it saves at its own time (`staggered_save_delay_s`)."""
+"""Saving this much blocks a voter noticeably, so voters take turns (`staggered_save_delay_s`)."""
 LONG_TICK_S: Final = 0.05
-"""A tick that has spent this long on saving applies nothing, and the reverse, so that peers are answered in between."""
+"""After this long on saving or on applying, a tick leaves the other to the next, so peers are answered in between."""
 MAX_OPEN_BACKUPS: Final = 2  # backup copies open at once
 PERIOD_S: Final = 0.1  # between WAL checks, since a reader may pin a WAL for a long time
-SHRINK_PAGES: Final = 512  # per step
+SHRINK_PAGES: Final = 512  # moved per incremental vacuum
 SHRINK_STEP_S: Final = 0.01
 SHRINK_TURN_MS: Final = 2_000
 """Voters take turns by their wall clocks, so that only one is slowed down. Clock skew affects only latency."""
@@ -118,10 +118,11 @@ class Maintenance:
         self._saved_mono_s, self._saved_wall_ms = clock.mono_s(), clock.wall_ms()
         self._not_before_mono_s = self._tick_began_s = clock.mono_s()
         self._is_save_postponed = False
-        self._wal_checked_at: tuple[int, int, bool, bool] | None = None  # last, applied, pinned, full
+        # At the last WAL check: the last and applied indices, whether the WAL was pinned, and whether the disk was full.
+        self._wal_checked_at: tuple[int, int, bool, bool] | None = None
         self._voters, self._shrink_at_s, self._is_truncation_due = len(identity.members), clock.mono_s(), False
         self._oversized: Piece | None = None  # the start of a snapshot that fits only in place of the tables
-        self._backup_pins: dict[PinnedFile, tuple[int, float]] = {}  # its count of reads, and since when
+        self._backup_pins: dict[PinnedFile, tuple[int, float]] = {}  # read count, and when it last changed
         if not integrity.is_corrupt:
             rewrite_if_sparse(checkpoint, disk_space, bounds)
 
@@ -186,7 +187,7 @@ class Maintenance:
             return
         if not self._empty_wal():
             return
-        self._log.sync()  # a doubt may have come up since the last write
+        self._log.sync()  # the corruption flag may be unsaved, and an installation needs a synced log
         path, executor = self._checkpoint.path, self._executor
         with freeing_in_background(path, executor), freeing_in_background(path.with_name(QUARANTINE_FILE), executor):
             for step in install_steps(self._log, self._checkpoint, copy):
@@ -236,9 +237,8 @@ class Maintenance:
                     self._checkpoint.close()
                     self._checkpoint.discard((self._log.first_index, self._log.entries[0].term))
                 self._voter.on_snapshot_installed()
-            self._executor.submit(
-                os.truncate, path.with_name(QUARANTINE_FILE), 0
-            )  # its name still marks the placeholder
+            # Empty the file instead of deleting it: its existence tells a restart that the tables were discarded.
+            self._executor.submit(os.truncate, path.with_name(QUARANTINE_FILE), 0)
 
     def _has_space_for_copy(self) -> bool:
         path = self._checkpoint.path
@@ -302,7 +302,7 @@ class Maintenance:
         ):
             return False
         if not checkpoint.request_idle():
-            self._shrink_at_s = self._now_s()  # the next tick without a trial
+            self._shrink_at_s = self._now_s()  # retry as soon as no trial is open
             return False
         until_s = self._now_s() + SHRINK_STEP_S
         checkpoint.release_free_pages(SHRINK_PAGES, lambda: self._now_s() >= until_s)

@@ -28,8 +28,8 @@ class _PeerState:
     doubts: bool = False  # it considers its tables corrupt
     tzdata: str = ""  # its time zone data version
     disk_bytes: tuple[int, int, int] | None = None
-    lag: Lag = field(default_factory=Lag)  # of its log, behind this voter
-    own_lag: Lag = field(default_factory=Lag)  # of this voter's log, behind it
+    lag: Lag = field(default_factory=Lag)  # whether the peer's log is behind this voter
+    own_lag: Lag = field(default_factory=Lag)  # whether this voter's log is behind the peer
 
 
 class Peers:
@@ -70,7 +70,7 @@ class Peers:
 
         The frame confirms the peer for `common_version`; a changed version revokes all other confirmations.
         """
-        if isinstance(frame.message, Goodbye):  # its header has placeholders
+        if isinstance(frame.message, Goodbye):  # its header carries no real clock or applied index
             return
         state = self._states[peer]
         state.clock = PeerClock(peer, frame.wall_ms, seen_mono_s)

@@ -36,7 +36,7 @@ class Field(Generic[T]):
 
 
 class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no types
-    """The parts of Raft left to PySyncObj: candidacy, commit counting, the leader's no-op and step-down.
+    """The parts of Raft left to PySyncObj: candidacy, the commit's term check, the leader's no-op and step-down.
 
     Attributes:
         term: durable once the log is synced.
@@ -127,7 +127,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
     def _SyncObj__applyLogEntries(self) -> bool:
         """Apply committed entries in place of PySyncObj; False tells it that no extra send is needed."""
         self._apply_committed()
-        return False  # nothing is to be sent because of it
+        return False
 
     def _SyncObj__sendAppendEntries(self) -> None:
         """Replace PySyncObj's replication with `_send_entries`."""

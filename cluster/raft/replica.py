@@ -258,7 +258,7 @@ class Replica:
             yield from self._hand_out(self.log_sync.sync(is_full=full))
             self._maintenance.after_commit()
             if self._checkpoint.idle_requested:
-                self._checkpoint.request_idle()  # clears the pause once no trial is open
+                self._checkpoint.request_idle()  # clears `idle_requested` once no trial is open
             self._outbox.send_all(self._checkpoint.applied_index)
         self._interrupted = False
         self._timer.schedule(began_s, self._deadlines())
@@ -282,7 +282,7 @@ class Replica:
     def _tick_voter(self) -> None:
         """Tick the voter, resigning first if its tables are corrupt; on a full disk, resign and reject proposals."""
         if self._disk_space.full:
-            self._voter.resign()  # and skip its tick; the first one after recovery sees a stall
+            self._voter.resign()  # Raft is not ticked; on recovery, the stall guard postpones the election
             self._proposals.reject_queued(NotAppliedReason.STORE_FULL)
         else:
             if self._integrity.must_not_lead:

@@ -1,8 +1,8 @@
 """One voter's Raft logic: elections, replication, commit and apply.
 
-PySyncObj decides candidacy and commitment (`cluster/raft/pysyncobj_translator.py`). This module does the rest, and adds
-the guards without which the library loses acknowledged commands. Hazard letters refer to the table in
-`cluster/DESIGN.md`.
+PySyncObj only starts a candidacy, appends a new leader's no-op, restricts commits to the current term, times heartbeats
+and steps down without a quorum. This module does the rest, with the guards without which the library loses acknowledged
+commands. Hazard letters refer to the table in `cluster/DESIGN.md`.
 """
 
 from collections.abc import Callable, Collection, Sequence

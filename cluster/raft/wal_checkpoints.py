@@ -42,7 +42,7 @@ class WalCheckpoints:
         self._backfill = self._executor.submit(self._copy_wals)
 
     def _copy_wals(self) -> int:
-        """Copy both WALs into their database files; return the bytes of the checkpoint's that readers held back."""
+        """Copy both WALs into their database files; return the bytes of checkpoint.db's WAL that readers pin."""
         if wal.size(self._checkpoint.path) > wal.STEP_BYTES:
             self._copy_checkpoint_wal()  # a slow first pass, so that `finish` need not copy what arrives during it
         self._log.restart_guard.hold()

@@ -16,11 +16,11 @@ class Bounds:
         wal_bytes: WAL size that triggers a WAL checkpoint.
         every_entries: number of applied entries that also triggers one for checkpoint.db.
         keep_entries: maximum compactable entries retained for lagging voters.
-        keep_bytes: the same limit in command bytes.
+        keep_bytes: maximum total size of those entries.
         piece_bytes: snapshot chunk size.
         window_pieces: chunks in flight per voter.
         stall_s: a transfer aborts after this long without progress. It is also the initial backoff, which then doubles.
-        resume_s: the same limit for a transfer whose link has dropped. Its copy and log entries are kept meanwhile.
+        resume_s: replaces `stall_s` while the link is down. Its copy and log entries are kept meanwhile.
         verify_bytes_per_s: the slowest rate at which a voter may verify, sync and install a received snapshot.
         spare_bytes: free pages that checkpoint.db always keeps for reuse.
     """

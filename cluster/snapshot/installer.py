@@ -48,7 +48,7 @@ def install_steps(log: LogStore, checkpoint: CheckpointStore, copy: Copy) -> tup
 def recover_stores(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = False) -> None:
     """At startup, complete or discard an interrupted installation, and check that the two stores match.
 
-    Entries are applied only once synced, so a checkpoint ahead of the log belongs to another log. The exception is a
+    The tables are saved only up to the synced log, so tables ahead of it belong to another log. The exception is a
     rolled-back raft.db, whose log then restarts at the checkpoint.
 
     Corrupt entries are never applied or sent. The log restarts after applied ones, and a leader resends the others.

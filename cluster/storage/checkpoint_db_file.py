@@ -1,6 +1,6 @@
 """Startup verification of checkpoint.db against its page checksums.
 
-A corrupt file is replaced by an empty, *void* one and kept until the leader's snapshot arrives. A single voter rebuilds
+A corrupt file is replaced by an empty placeholder and kept until the leader's snapshot arrives. A single voter rebuilds
 from its log instead, if that still starts at 1.
 """
 

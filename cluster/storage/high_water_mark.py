@@ -23,7 +23,9 @@ FILE_NAME: Final = "raft.mark"
 SLOT_BYTES: Final = 4096  # no write or disk page spans both slots
 
 _MAGIC: Final = b"FPM1"
-_FIELDS: Final = struct.Struct("<4s6Q")  # magic, turn, syncs, term, last index, floor's term and index (0, 0 = none)
+_FIELDS: Final = struct.Struct(
+    "<4s6Q"
+)  # magic, sequence, syncs, term, last index, floor's term and index (0, 0 = none)
 _CHECKSUM: Final = struct.Struct("<I")
 
 

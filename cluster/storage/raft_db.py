@@ -116,7 +116,7 @@ class LogStore:
 
     @property
     def first_index(self) -> int:
-        """Index of the start of the log: committed, applied, and all before it compacted away."""
+        """The index of the oldest retained entry, which is committed and applied."""
         return self.entries[0].index
 
     @property
@@ -164,7 +164,7 @@ class LogStore:
         """Add one entry at the end, in memory until `sync()`.
 
         Raises:
-            FailStop: it would leave a gap or let terms fall.
+            FailStop: it would leave a gap, or its term is below the last one.
         """
         if index != self.last_index + 1 or term < self.last_term or term > self.term:
             raise FailStop(f"entry {index} of term {term} does not follow {self.last_index} of term {self.last_term}")

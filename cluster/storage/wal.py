@@ -163,7 +163,7 @@ def restart_unsynced(db: sqlite3.Connection, path: Path) -> bool:
     Args:
         db: the writer, with `synchronous=NORMAL` and outside of any transaction.
     """
-    if not (old_header := _read_header(path)):  # its truncation may not be durable
+    if not (old_header := _read_header(path)):  # a power loss could bring back the frames of a truncated WAL
         return False
     db.execute("PRAGMA synchronous = OFF")
     try:

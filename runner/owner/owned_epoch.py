@@ -86,8 +86,8 @@ class OwnedEpoch:
         cluster_version: as of the current turn.
         unreported_runs: runs whose workers have not yet reported to this owner; used only just after takeover.
         scan_cursors: cursors of the scans for claimable runs.
-        delivery_cursor: the same for deliveries.
-        notification_cursors: the same two for notifications.
+        delivery_cursor: cursor of the scan for claimable webhook deliveries.
+        notification_cursors: cursors of the run scan and the delivery scan, for notifications only.
         set_aside: the work that those scans skip, because it cannot start.
         scopes: the namespaces that compete for slots.
         overtakers: the schedules that went ahead of waiting jobs.

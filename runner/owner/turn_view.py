@@ -79,8 +79,8 @@ class TurnQuery:
         available_workers: the groups that may have free slots or reserve. Without any, no claimable runs are read.
         poll_s: the workers' poll interval.
         scan_cursors: cursors of the scans for claimable runs.
-        delivery_cursor: the same for deliveries.
-        notification_cursors: the same two for notifications.
+        delivery_cursor: cursor of the scan for claimable webhook deliveries.
+        notification_cursors: cursors of the run scan and the delivery scan, for notifications only.
         retention_after: the retention scan's cursor; None to skip it.
         ended_ms: runs that finished later are not pruned.
         attested_runs: runs that queued operations attest or rerun, or whose rerun they may permit.

@@ -8,17 +8,17 @@ ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "CONTRIBUTING.md").read_text()
 
 
-def names_in(body: list[ast.stmt], above: str = "") -> set[str]:
+def definitions_in(body: list[ast.stmt], above: str = "") -> dict[str, ast.stmt]:
     """Return what a file defines; methods and fields as `Class.name`."""
-    found = set()
+    found = {}
     for node in body:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            found.add(above + node.name)
+            found[above + node.name] = node
         if isinstance(node, ast.ClassDef):
-            found |= names_in(node.body, f"{node.name}.")
+            found |= definitions_in(node.body, f"{node.name}.")
         if isinstance(node, ast.Assign | ast.AnnAssign):
             targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-            found |= {above + target.id for target in targets if isinstance(target, ast.Name)}
+            found |= {above + target.id: node for target in targets if isinstance(target, ast.Name)}
     return found
 
 
@@ -26,5 +26,7 @@ def test_every_entry_point_is_defined_in_its_file() -> None:
     named = re.findall(r"`([\w/]+\.py)::([\w.]+)`", PAGE)
     assert len(named) >= 20
     assert not [
-        f"{path}::{name}" for path, name in named if name not in names_in(ast.parse((ROOT / path).read_text()).body)
+        f"{path}::{name}"
+        for path, name in named
+        if name not in definitions_in(ast.parse((ROOT / path).read_text()).body)
     ]

@@ -54,7 +54,7 @@ from fencepost.worker.protocol import (
 )
 
 MAX_NOT_STARTED: Final = 10
-"""Attempts that did not start which a run keeps: the first and the latest. The backoff needs at least eight."""
+"""How many unstarted attempts a run keeps: its first, and the latest ones. The backoff counts up to eight."""
 
 AttemptReport = AnyReport | Lose | Resume
 _REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED_STOPPED}

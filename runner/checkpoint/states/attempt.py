@@ -204,14 +204,13 @@ MOVES: Final = MappingProxyType[Pair, Rule](
         (_CANCELLING, Accept): Transition((_CANCELLING,), _SAME_LEDGER_AND_EXECUTION),
         (_ADMITTED, Finish): Transition(_RESULT, _SAME_LEDGER),
         (_ACCEPTED, Finish): Transition(_RESULT, _SAME_LEDGER),
-        (_CANCELLING, Finish): Transition(_RESULT, _SAME_LEDGER),  # completion won
+        (_CANCELLING, Finish): Transition(_RESULT, _SAME_LEDGER),  # the work finished before the stop
         (_UNKNOWN, Finish): Transition(_RESULT, _SAME_LEDGER),
         (_ADMITTED, Forfeit): Transition((_FAILED,), _SAME_INCARNATION),
         (_UNKNOWN, Forfeit): Transition((_FAILED,), _SAME_INCARNATION),
         (_CANCELLING, Forfeit): Transition((_CANCELLED,), _SAME_INCARNATION),
-        (_CANCELLING, ConfirmStopped): Transition(
-            (_CANCELLED,), _SAME_INCARNATION
-        ),  # incarnation matters only if unconsumed
+        # Any incarnation can confirm a stop, but only the permit's holder that it was never consumed.
+        (_CANCELLING, ConfirmStopped): Transition((_CANCELLED,), _SAME_INCARNATION),
         # A late 2xx for a delivery that was presumed lost, while no other attempt is in flight.
         (_FAILED, Finish): Transition((_SUCCEEDED,), (Reason.NOT_AWAITED, *_SAME_LEDGER)),
         **{(state, HandOver): Transition((state,), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
@@ -226,9 +225,8 @@ MOVES: Final = MappingProxyType[Pair, Rule](
         },
         (_UNKNOWN, Quiet): Transition((_QUIESCED,), (*_SAME_LEDGER, Reason.HELD)),
         (_CANCELLING, Quiet): Transition((_CANCELLED,), _SAME_LEDGER),
-        (_CANCELLING, CannotTell): Transition(
-            (_CANCELLING, _CANCELLED), (*_LEDGER_MATCHES, *_NOT_IN_FLIGHT)
-        ),  # else unresolved
+        # A lost delivery becomes Cancelled. Other work stays Cancelling, and is marked unresolved.
+        (_CANCELLING, CannotTell): Transition((_CANCELLING, _CANCELLED), (*_LEDGER_MATCHES, *_NOT_IN_FLIGHT)),
         (_CANCELLING, Lose): Transition((_CANCELLING, _CANCELLED), _NOT_IN_FLIGHT),
         (_UNKNOWN, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),
         (_CANCELLING, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),  # only once it is unresolved

@@ -26,7 +26,7 @@ from fencepost.worker.protocol.kinds import Kind
 NOT_CONSUMED: Final = "not_consumed"
 """Reason of an attempt that its own incarnation fenced durably before it consumed the permit."""
 NOT_STARTED: Final = "not_started"
-"""Reason of an attempt that its worker did not start, for certain, for no fault of the work."""
+"""Reason of an attempt that provably never started because of a problem on its worker. It uses no retry."""
 REFUSED: Final = "refused"
 """Reason of an attempt whose target was rejected before the launch. It uses a retry."""
 CANNOT_TELL: Final = "cannot_tell"
