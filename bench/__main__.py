@@ -11,6 +11,7 @@ from bench.peers import comparison, etcd
 from bench.scenarios import (
     against,
     backlog,
+    blocked_work,
     bulk,
     cold_start,
     commands,
@@ -18,8 +19,10 @@ from bench.scenarios import (
     disk_stall,
     each_second,
     failover,
+    filtered_lists,
     idle,
     idle_workers,
+    large_burst,
     listing,
     next_run,
     overload,
@@ -34,6 +37,7 @@ from bench.scenarios import (
     soak,
     stalls,
     submissions,
+    submit_many,
     task_starts,
     throughput,
     tls,
@@ -63,7 +67,10 @@ TARGET_SCENARIOS = (
     "undelayed",
     "realistic",
 )
+SCALING_SCENARIOS = ("filtered-lists", "blocked-work", "submit-many", "large-burst")
 OPTIONAL_SCENARIOS = (
+    "scaling",
+    *SCALING_SCENARIOS,
     "targets",
     *TARGET_SCENARIOS,
     "path",
@@ -111,7 +118,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--retained", type=int, default=1_000_000, help="retained: number of stored runs")
     parser.add_argument("--admissions", type=int, default=1_000, help="retained: admissions per round")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of path and other comparisons, within --budget")
-    parser.add_argument("--burst", type=int, default=3_000, help="path, tls: jobs due at once")
+    parser.add_argument("--burst", type=int, default=3_000, help="path, tls, large-burst: jobs due at once")
     parser.add_argument("--many", type=int, default=10_000, help="path: size of the larger burst; 0 skips it")
     parser.add_argument("--late", type=int, default=10, help="path, webhooks: seconds per latency measurement")
     parser.add_argument("--load", type=int, default=800, help="consoles, each-second: jobs per second")
@@ -149,7 +156,8 @@ def parse_arguments() -> Namespace:
 
 def _add_target_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--against", metavar="COMMIT", help="submit-to-start, *-slots, undelayed: compare with it")
-    parser.add_argument("--build", metavar="COMMIT", help="targets: measure it instead of this checkout")
+    parser.add_argument("--build", metavar="COMMIT", help="targets, large-burst: measure it instead of this checkout")
+    parser.add_argument("--blocked", type=int, default=100_000, help="blocked-work: waiting jobs of another task")
     parser.add_argument("--stall", type=float, default=1.0, help="disk-stall, embedded: seconds")
     parser.add_argument(
         "--conditions",
@@ -198,6 +206,7 @@ def measure(options: Namespace, folder: Path) -> None:
         )
         worker_start.run(folder, options.ledger_rows, options.rounds)
     _measure_targets(options, folder)
+    _measure_scaling(options, folder)
     _measure_end_to_end(options, folder)
     _measure_components(options, folder)
 
@@ -221,6 +230,21 @@ def _measure_targets(options: Namespace, folder: Path) -> None:
     for name in TARGET_SCENARIOS:
         if name in scenarios:
             print_line(f"\n## {name}, {build.title}: median (min-max) of {rounds} rounds\n")
+            runs[name]()
+
+
+def _measure_scaling(options: Namespace, folder: Path) -> None:
+    """Run those requested of `SCALING_SCENARIOS`, or all of them for `scaling`."""
+    build, rounds = builds.export(options.build) if options.build else builds.CHECKOUT, options.rounds
+    runs = {
+        "filtered-lists": lambda: filtered_lists.run(folder, rounds),
+        "blocked-work": lambda: blocked_work.run(folder, rounds, options.blocked),
+        "submit-many": lambda: submit_many.run(folder, rounds),
+        "large-burst": lambda: large_burst.run(folder, rounds, build, options.burst),
+    }
+    for name in SCALING_SCENARIOS:
+        if {name, "scaling"} & set(options.scenarios):
+            print_line(f"\n## {name}: median (min-max) of {rounds} rounds\n")
             runs[name]()
 
 

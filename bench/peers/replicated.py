@@ -1,5 +1,6 @@
 """Procrastinate and DBOS on PostgreSQL with a synchronous standby, under the same delays as Fencepost."""
 
+import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -11,6 +12,7 @@ from bench.peers.comparison import time_program
 from bench.peers.packages import MissingPrerequisite
 from bench.peers.procrastinate import Procrastinate, WorkerConfig
 from bench.support.delays import DIRECT_OFFSET, Condition
+from bench.support.processes import ENVIRON, Failed
 from bench.support.rig import DEFAULT_SLOTS, MANY_SLOTS
 from bench.support.table import print_line, print_progress
 
@@ -44,6 +46,16 @@ class ReplicatedPeers:
             return jobs / self._queue.drain_s(jobs, config, self._database.delays.applied(self._condition))
         finally:
             self._queue.stop()
+
+    def batch_defer_s(self, jobs: int) -> float:
+        """Return the seconds that Procrastinate's client takes to store jobs in empty tables."""
+        self._database.query("TRUNCATE procrastinate_jobs CASCADE")
+        argv = [self._python, "-m", "bench.peers.procrastinate_defer", self._database.conninfo, str(jobs)]
+        with self._database.delays.applied(self._condition):
+            process = subprocess.run(argv, capture_output=True, text=True, env=ENVIRON, check=False)
+        if process.returncode != 0:
+            raise Failed(f"batch_defer: {process.stderr[-800:]}")
+        return float(process.stdout)
 
     def dbos_per_s(self, slots: int, poll_ms: int) -> float:
         """Run a burst in one new process, from empty tables."""

@@ -25,7 +25,7 @@ from fencepost.worker.protocol import TaskTarget
 FEW: Final = 20_000
 MANY: Final = 200_000
 MATCHES: Final = 21
-REPEATS: Final = 20
+REPEATS: Final = 100
 
 _LISTS: Final[Mapping[str, Callable[..., Any]]] = {
     "runs": page_of_history,

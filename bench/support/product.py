@@ -88,11 +88,13 @@ class Product:
         rule = {"namespace": "*", "name": "all", "run_in": "ops", "on": events, "command": {"argv": ["true"]}}
         self._voters.post("/v1/apply", {"notify": [rule]})
 
-    def burst_s(self, jobs: int) -> float:
+    def burst_s(self, jobs: int, on_due: Callable[[], None] = lambda: None) -> float:
         """Return the seconds to finish `jobs` schedules due at once; repeat if they were applied too late."""
         due_s, goal = self._earliest_due_s(jobs), self._succeeded_count() + jobs
         self.add_schedules(jobs, at=timestamp(due_s))
-        return self._finish_burst(due_s, goal) or self.burst_s(jobs)
+        sleep_until(due_s - SUBMIT_MARGIN_S)
+        on_due()
+        return self._finish_burst(due_s, goal) or self.burst_s(jobs, on_due)
 
     def job_burst_s(self, jobs: int, task: str | None = None, condition: Condition = NO_DELAY) -> float:
         """Return the seconds to finish `jobs` one-off jobs due at once; repeat if they were submitted too late.

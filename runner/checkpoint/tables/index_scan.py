@@ -12,8 +12,8 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
-MAX_COUNTED: Final = 10_000
-"""Index entries counted to compare two scans."""
+FIRST_COUNTED: Final = 100
+"""Scans are first compared up to this size, so that a narrow search does not pay for counting the wide ones."""
 MAX_SORTED: Final = 5_000
 """The largest scan that is sorted for each page. Beyond it, an index in the list's order is read instead."""
 
@@ -49,12 +49,14 @@ class Scan:
 
 def choose_scan(db: sqlite3.Connection, scans: Sequence[Scan]) -> Scan:
     """Return the scan with the fewest entries, or the first ordered one if all are large."""
-    best, fewest = next(scan for scan in scans if scan.is_ordered), MAX_COUNTED
-    for scan in scans if len(scans) > 1 else ():
-        limit = fewest if scan.is_ordered else min(fewest, MAX_SORTED)
-        if (count := _count_entries(db, scan, limit)) < limit:
-            best, fewest = scan, count
-    return best
+    for limit in (FIRST_COUNTED, MAX_SORTED) if len(scans) > 1 else ():
+        best, fewest = None, limit
+        for scan in scans:
+            if (count := _count_entries(db, scan, fewest)) < fewest:
+                best, fewest = scan, count
+        if best is not None:
+            return best
+    return next(scan for scan in scans if scan.is_ordered)
 
 
 def _count_entries(db: sqlite3.Connection, scan: Scan, limit: int) -> int:

@@ -200,6 +200,8 @@ def _run_scans(db: sqlite3.Connection, selection: Selection, before: str) -> lis
         seek = f"namespace = :namespace AND {RUN_TASK} = :task AND {_IDS}"
         ranges = [IndexRange("runs INDEXED BY runs_of_task", seek, each) for each in scopes]
         scans.append(Scan(ranges + rescheduled, is_ordered=True))
+        if selection.states is None:
+            return scans
     if selection.schedule_id is not None:
         index, scope, scopes = "runs_of_schedule", "schedule_id = :schedule_id", [values]
     elif selection.namespaces is not None:

@@ -77,7 +77,7 @@ def test_no_limit_changes_a_list(monkeypatch):
     for _ in range(120):
         monkeypatch.setattr(selection, "MAX_EXAMINED", random.choice([1, 3, 100]))
         monkeypatch.setattr(index_scan, "MAX_SORTED", random.choice([0, 5, 100]))
-        monkeypatch.setattr(index_scan, "MAX_COUNTED", random.choice([1, 100, 100]))
+        monkeypatch.setattr(index_scan, "FIRST_COUNTED", random.choice([0, 3]))
         monkeypatch.setattr(full_pages, "MAX_SEARCHES", random.choice([1, 3]))
         query, matches = random_query(random, stored)
         query["limit"] = random.choice([2, 7, 50])
@@ -115,9 +115,7 @@ def test_an_unknown_order_or_a_cursor_of_the_other_is_refused(query):
     assert get(Shop(), "/v1/jobs", query).status == 400
 
 
-def test_a_search_costs_the_same_among_ten_times_as_many_jobs(monkeypatch):
-    monkeypatch.setattr(index_scan, "MAX_COUNTED", 200)
-    monkeypatch.setattr(index_scan, "MAX_SORTED", 100)
+def test_a_search_costs_the_same_among_ten_times_as_many_jobs():
     costs = {title: [] for title in filtered_lists.SEARCHES}
     for stored in (300, 3_000):
         with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
