@@ -50,7 +50,7 @@ def findings(
         yield Finding("cancelled", "The cluster is frozen", "No new runs start.", "cluster#freeze", "Unfreeze")
     unhealthy = [each for problem in _SCHEDULE_PROBLEMS for each in status.troubled if each.by == problem]
     unknown_runs = unknown_runs or sum(each.finding.count for each in conditions if each.name == "unresolved")
-    others = [each.message for each in problems if each.name not in OWN_HEADLINE]
+    others = [each.causes[0].cause for each in problems if each.name not in OWN_HEADLINE]
     if unknown_runs or others:
         count, noun = (len(problems), "problem") if others else (unknown_runs, "run")
         note = ["A run with an unknown outcome is never retried automatically."] if unknown_runs else []

@@ -187,6 +187,8 @@ class Site:
         """Fetch a page's template data, and the cluster status for the header that all pages share."""
         ctx = self._context(request, session)
         data, status = await asyncio.gather(page.load(ctx), ctx.read(api.status()))
+        if status.error is None and not build_frame(status, self._now()).live:  # a long search is not an outage
+            status = await ctx.read(api.status())
         now = self._now()
         frame_data = {"ctx": ctx, "frame": build_frame(status, now), "here": page.path, "query": request.query}
         return {**self._common_data(request), **frame_data, **data, "times": ctx.times}

@@ -1,0 +1,128 @@
+"""Nothing hides a problem: not its symptoms, a noisy task or schedule, or a search that stopped early."""
+
+import re
+from importlib import import_module
+
+import pytest
+from msgspec.structs import replace
+
+from fencepost.conditions import TYPES
+from fencepost.conditions.definition import Condition, Finding
+from fencepost.console.problems import fold_conditions
+from fencepost.models.conditions import ConditionKey
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.worker.protocol import Interruption, Quiet
+from tests.support import incident, payouts
+from tests.support.console import console
+from tests.support.jobs import submit
+from tests.support.management import VIEWER
+
+pytestmark = pytest.mark.slow
+
+
+def section(page, name):
+    inner = re.split("</section>|</header>", page.partition(f'id="{name}">')[2])[0]
+    return " ".join(re.sub(r"<[^>]+>", "", inner).split())
+
+
+def condition(name, subject, caused_by=None):
+    return Condition(TYPES[name], Finding("", subject), caused_by)
+
+
+def fail_jobs(driver, count):
+    for n in range(count):
+        driver.now_ms += 1
+        run_id = submit(driver, f"Refund-{n}").detail["run_id"]
+        driver.finish(run_id, driver.launch(run_id), succeeded=False)
+
+
+def test_every_condition_is_in_one_row_under_its_root_cause():
+    worker = condition("worker_out_of_contact", "w1")
+    stranded = condition("stranded", "pool/default", worker.key)
+    overdue = condition("unhealthy_schedules", "settle", stranded.key)
+    failed = condition("unhealthy_schedules", "settle")
+    unlisted = condition("endpoint", "a", ConditionKey("frozen"))
+    cyclic = condition("quota", "jobs", ConditionKey("quota", "", "jobs"))
+    rows = fold_conditions([failed, overdue, stranded, worker, unlisted, cyclic])
+    expected = [([worker], [overdue, stranded]), ([failed], []), ([unlisted], []), ([cyclic], [])]
+    assert [(row.causes, row.symptoms) for row in rows] == expected
+    many = fold_conditions([*(condition("task_failing", f"t{n}") for n in range(50)), failed])
+    assert [len(row.causes) for row in many] == [*[1] * 10, 40, 1]
+
+
+async def test_frequent_failures_do_not_hide_a_rare_one(monkeypatch):
+    monkeypatch.setattr(import_module("fencepost.console.pages.now"), "ROWS", 4)
+    driver = incident.IncidentDriver()
+    driver.run_occurrence("ops/nightly-backup", "17T02:30:00", 5, succeeded=False)
+    for minute in range(40, 46):
+        driver.run_occurrence("ops/ping", f"17T02:{minute}:00", 5, succeeded=False)
+    fail_jobs(driver, 12)
+    async with console(incident.voters(driver.db)) as site:
+        await site.sign_in()
+        page = await site.get()
+    assert re.findall(r"Failed (\S+)", section(page, "causes")) == ["ops/ping", "ops/nightly-backup"]
+    assert "demo/charge 12 failed, 0 succeeded" in section(page, "failing")
+
+
+async def test_one_interrupted_job_needs_action():
+    driver = payouts.build_payouts(bad=False)
+    async with console(payouts.voters(bad=False, driver=driver)) as site:
+        assert "No action needed" in await (await site.sign_in()).text()
+        run_id = submit(driver).detail["run_id"]
+        driver.launch(run_id)
+        (attempt,) = queries.attempts(driver.db, run_id)
+        who = {"run_id": run_id, "attempt": 1, "incarnation": attempt.incarnation, "ledger": attempt.ledger}
+        driver.do(ReportOp(attempt.worker, Quiet(**who, interrupted=Interruption("failed", driver.now_ms))))
+        page = await site.get()
+    assert "No action needed" not in page
+    assert "was interrupted" in section(page, "verdict")
+    assert "demo/charge 1 interrupted" in section(page, "failing")
+
+
+async def test_a_pause_shows_its_own_author_and_reason():
+    driver = incident.IncidentDriver()
+    for who, because, more in [
+        ("anna", "an earlier pause", {"enabled": False}),
+        ("anna", None, {"enabled": True}),
+        ("ben", "bank audit", {"enabled": False}),
+        ("carl", None, {"enabled": False, "hold": True}),
+    ]:
+        driver.now_ms += 1
+        driver.do(SetEnabled(replace(driver.operation(), principal=who, because=because), "ops", "ping", **more))
+    async with console(incident.voters(driver.db)) as site:
+        await site.sign_in()
+        for path, name in (("", "paused"), ("schedules", "schedules"), ("schedules/ops/ping", "verdict")):
+            assert re.search("by ben [^:]+ ago: “bank audit”", section(await site.get(path), name)), path
+        page = await (await site.sign_in(VIEWER)).text()
+    assert ("Paused by ben" in section(page, "paused"), "bank audit" in page) == (True, False)
+
+
+async def test_an_unfinished_search_is_not_shown_as_empty(monkeypatch):
+    driver = incident.IncidentDriver()
+    fail_jobs(driver, 5)
+    monkeypatch.setattr("fencepost.runner.checkpoint.tables.selection.MAX_EXAMINED", 1)
+    monkeypatch.setattr("fencepost.runner.management.api.full_pages.MAX_SEARCHES", 1)
+    monkeypatch.setattr("fencepost.runner.management.api.resources.events.MAX_ROWS", 1)
+    searches = ["jobs?host=x", "runs?host=x", "changes?schedule=ops/none", "act/rerun-all?host=x"]
+    async with console(incident.voters(driver.db)) as site:
+        await site.sign_in()
+        for limit, is_unfinished in ((1, True), (100, False)):
+            monkeypatch.setattr("fencepost.console.context.MAX_PAGES", limit)
+            monkeypatch.setattr("fencepost.console.bulk.MAX_COUNTED_PAGES", limit)
+            for path in searches:
+                page = await site.get(path)
+                assert ("The search is unfinished" in page) == is_unfinished, path
+                assert bool(re.search("No match|No changes", page)) != is_unfinished, path
+
+
+async def test_markup_in_a_task_name_stays_text():
+    driver = incident.IncidentDriver()
+    fail_jobs(driver, 12)
+    driver.db.execute("""UPDATE runs SET needs = '"><img src=x>'""")  # the API rejects such a name
+    async with console(incident.voters(driver.db)) as site:
+        await site.sign_in()
+        for path in ("", "jobs"):
+            page = await site.get(path)
+            assert ("<img" in page, "&lt;img src=x&gt;" in page) == (False, True)
