@@ -6,7 +6,8 @@ from fencepost.cli.job_text import task_table
 from fencepost.cli.parser import Commands, text_argument
 from fencepost.cli.shell import Shell, add_read
 from fencepost.client import api
-from fencepost.errors import Exit
+from fencepost.errors import Exit, Failure
+from fencepost.models.tasks import NEEDS_UPGRADE, NO_ROUTE
 
 
 def register(commands: Commands) -> None:
@@ -16,4 +17,10 @@ def register(commands: Commands) -> None:
 
 
 def _list_tasks(arguments: Namespace, shell: Shell) -> Exit:
-    return shell.show(arguments, shell.client.read_all(api.tasks(namespace=arguments.namespace)), task_table)
+    try:
+        found = shell.client.read_all(api.tasks(namespace=arguments.namespace))
+    except Failure as error:
+        if error.code == NO_ROUTE:
+            raise Failure(NEEDS_UPGRADE) from error
+        raise
+    return shell.show(arguments, found, task_table)

@@ -11,7 +11,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from fencepost.client.aio import AsyncClient
 from fencepost.client.results import Result
-from fencepost.errors import BadRequest, Failure, Forbidden, Unauthenticated
+from fencepost.errors import Failure, Forbidden, Unauthenticated
 from fencepost.models.calls import Change, Read
 
 T = TypeVar("T")
@@ -35,7 +35,7 @@ class Fetched(Generic[T_co]):
         value: None if there has never been a response.
         at_ms: when `value` was requested.
         stale: no owner was reachable, so `value` is one voter's local state.
-        rejected: the query is invalid, or the voter is too old for it.
+        code: of the error.
     """
 
     value: T_co | None = None
@@ -44,7 +44,7 @@ class Fetched(Generic[T_co]):
     forbidden: bool = False
     next_page: str | None = None
     stale: bool = False
-    rejected: bool = False
+    code: str | None = None
 
     @property
     def rows(self: "Fetched[Sequence[T]]") -> Sequence[T]:
@@ -106,9 +106,7 @@ class Account:
         except Unauthenticated:
             raise
         except Failure as error:
-            return Fetched(
-                error=error.summary, forbidden=isinstance(error, Forbidden), rejected=isinstance(error, BadRequest)
-            )
+            return Fetched(error=error.summary, forbidden=isinstance(error, Forbidden), code=error.code)
         self._is_late = False
         return Fetched(value, requested_ms, next_page=result.next_page, stale=result.stale_index is not None)
 
@@ -117,13 +115,13 @@ class Account:
         return await self.client.change(call, self.token, key, because or None)
 
     async def _refresh(self, call: Read[T], entry: _CacheEntry) -> Fetched[T]:
-        """Fetch into the cache entry and return it; an error that a retry may clear keeps the previous value."""
+        """Fetch into the cache entry and return it; an error other than Forbidden keeps the previous value."""
         requested_s = self.client.mono_s()
         try:
             new = await self.fetch(call, VOTER_TIMEOUT_S)
         finally:
             entry.requested_s, entry.refresh = requested_s, None
         entry.fetched = (
-            replace(entry.fetched, error=new.error) if new.error and not (new.forbidden or new.rejected) else new
+            replace(entry.fetched, error=new.error, code=new.code) if new.error and not new.forbidden else new
         )
         return entry.fetched

@@ -1,10 +1,15 @@
 """The figures of one-off jobs by task (docs/reference/jobs.md)."""
 
 from collections.abc import Iterable
+from typing import Final
 
 from msgspec import Struct
 
 from fencepost.models.wording import format_duration
+
+NO_ROUTE: Final = "not_found"
+"""The error code with which a voter before 0.5.0 answers."""
+NEEDS_UPGRADE: Final = "Task statistics need release 0.5.0 or later; upgrade the voters."
 
 
 class JobCount(Struct, frozen=True):

@@ -25,10 +25,11 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
     newest, table = await asyncio.gather(
         ctx.search(call.with_query(order="newest"), "after", fresh_s=FRESH_S), _load_task_table(ctx, filters)
     )
+    is_by_id = newest.code == "bad_request"
     return {
         **table,
-        "fetched": await ctx.search(call, "after", fresh_s=FRESH_S) if newest.rejected else newest,
-        "order": "by ID" if newest.rejected else "newest first",
+        "fetched": await ctx.search(call, "after", fresh_s=FRESH_S) if is_by_id else newest,
+        "order": "by ID" if is_by_id else "newest first",
         "chosen": filters,
         "may_be_open": filters.get("state") in {None, SCHEDULED, *CANCELLABLE},
         "may_run_again": filters.get("state") in RERUNNABLE,

@@ -1,12 +1,13 @@
 """The console in a real browser. `support/browser.py` fails any test whose page violates its content security policy."""
 
+from dataclasses import replace
 from typing import get_args
 
 import pytest
 
 from fencepost.console.times import Age, format_age
 from tests.support.browser import accessibility_violations, browser, page
-from tests.support.console import console
+from tests.support.console import CONFIG, console
 from tests.support.management import OPERATOR, TOKENS
 
 pytestmark = pytest.mark.host
@@ -44,3 +45,16 @@ async def test_browser_and_server_format_ages_alike() -> None:
         await window.goto(site.url)
         ages = await window.evaluate("(cases) => cases.map(([past, kind]) => fencepost.aged(past, kind))", cases)
     assert ages == [format_age(past_s, kind) for past_s, kind in cases]
+
+
+async def test_a_page_behind_a_proxy_keeps_reconnecting(monkeypatch) -> None:
+    monkeypatch.setattr("fencepost.console.site.PROXIED_UPDATES", 1)
+    config, headers = replace(CONFIG, token_header="X-Token"), {"X-Token": TOKENS[OPERATOR].decode()}
+    async with (
+        console(config=config) as site,
+        browser() as chromium,
+        page(chromium, site.url, extra_http_headers=headers) as window,
+    ):
+        await window.goto(f"{site.url}changes")
+        for _ in range(3):
+            assert (await window.wait_for_event("response", lambda each: "live=1" in each.url)).status == 200

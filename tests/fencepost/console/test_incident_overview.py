@@ -32,6 +32,7 @@ def condition(name, subject, caused_by=None):
 
 
 def fail_jobs(driver, count):
+    driver.now_ms = incident.NOW_MS - 1_000
     for n in range(count):
         driver.now_ms += 1
         run_id = submit(driver, f"Refund-{n}").detail["run_id"]
