@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.records import AnyRun, schedule_of
+from fencepost.client.records import schedule_of
 from fencepost.conditions import needing_action
 from fencepost.console import fence
 from fencepost.console.account import Fetched
@@ -23,6 +23,7 @@ from fencepost.console.problems import fold_conditions
 from fencepost.console.run_rows import is_interrupted, run_rows
 from fencepost.console.tasks import load_tasks
 from fencepost.models.jobs import ALL_JOBS
+from fencepost.models.queries import RunOrRange
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
 from fencepost.runner.ids import is_job
 
@@ -93,9 +94,9 @@ async def _waiting_schedules(ctx: PageContext, pools: Collection[str]) -> list[s
 
 async def _search_schedules(
     ctx: PageContext, state: str, since: str, excluded: Collection[str]
-) -> Fetched[list[AnyRun]]:
+) -> Fetched[list[RunOrRange]]:
     """Fetch recent runs in a state. After a full page, look past its schedules, so that they cannot hide others."""
-    rows: list[AnyRun] = []
+    rows: list[RunOrRange] = []
     for _ in range(INFREQUENT_PASSES):
         frequent = [name for name, count in Counter(map(schedule_of, rows)).items() if count > INFREQUENT_RUNS]
         call = api.runs(state=state, since=since, exclude=",".join(sorted([*excluded, *frequent])) or None, limit=ROWS)

@@ -116,7 +116,8 @@ def _settings(spec: ScheduleSpec, name: str) -> Iterator[tuple[str, object]]:
             return _flatten({"calendar": {each.name: each.dates for each in value}})
         case "start_ms" | "end_ms":
             return _flatten({name.removesuffix("_ms"): None if value is None else format_timestamp(value)})
-    return _flatten({name: value})
+        case _:
+            return _flatten({name: value})
 
 
 def _trigger_settings(trigger: TriggerSpec) -> dict[str, object]:  # noqa: PLR0911 -- one for each kind
@@ -133,7 +134,8 @@ def _trigger_settings(trigger: TriggerSpec) -> dict[str, object]:  # noqa: PLR09
             return {"after": schedule}
         case Manual():
             return {"manual": True}
-    return {"on" if name == "kinds" else name: value for name, value in asdict(trigger).items()}
+        case _:
+            return {"on" if name == "kinds" else name: value for name, value in asdict(trigger).items()}
 
 
 def _flatten(fields: Mapping[str, object], prefix: str = "") -> Iterator[tuple[str, object]]:

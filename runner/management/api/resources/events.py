@@ -24,8 +24,8 @@ from fencepost.runner.management.api.parameters import (
 from fencepost.runner.management.api.permissions import may_access, may_read_every_target, may_read_output, visible_run
 from fencepost.runner.management.api.request_kinds import CHEAP_ROWS_PER_STEP, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.api.value_changes import describe_changes
 from fencepost.runner.management.forms.runs import event_form
-from fencepost.runner.management.forms.value_changes import describe_changes
 
 _OF_DEFINITIONS: Final = frozenset({"schedule", "endpoint", "endpoint_state"})
 """Codes of the events without a run that a namespace may see."""
