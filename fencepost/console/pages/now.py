@@ -16,6 +16,7 @@ from fencepost.console.causes import Cause, count_intentional, group_by_cause, i
 from fencepost.console.changes import group_changes
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.headline import findings
+from fencepost.console.jobs import split_job_name
 from fencepost.console.members import worker_rows
 from fencepost.console.output import fetch_failure_lines
 from fencepost.console.pages.page import PageData
@@ -25,7 +26,6 @@ from fencepost.console.tasks import load_tasks
 from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.queries import RunOrRange
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
-from fencepost.runner.ids import is_job
 
 HOURS: Final = 12
 BUCKETS_PER_HOUR: Final = 6
@@ -120,7 +120,7 @@ async def _load_failures(ctx: PageContext, since: str) -> PageData:
     skipped, failed, quiesced = searches
     causes = group_by_cause([*skipped.rows, *failed.rows, *filter(is_interrupted, quiesced.rows)])
     interrupted = sum(each.interrupted.count for each in tasks.rows) + sum(
-        is_job(run.schedule) for run in quiesced.rows
+        split_job_name(schedule_of(run)) is not None for run in quiesced.rows
     )
     return {
         **await _load_problems(ctx, interrupted),
