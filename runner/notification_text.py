@@ -82,6 +82,15 @@ _OBSTACLES: Final = {
     "not_started": "attempts to run {} keep failing before the work begins",
 }
 """By `StrandedCause`."""
+_ENDINGS: Final = {
+    "resolved": "Resolved: {}.",
+    "paused": "Paused: {}. The work was paused, and is not known to be fixed.",
+    "removed": "Removed: {}. The work or this subscription was removed, which does not show that it is fixed.",
+    "expired": "Expired: {}. It is no longer reported, although not every job has succeeded.",
+    "stopped": "Stopped: {}. The work no longer runs, but its result is unknown.",
+    "superseded": "Superseded: {}. A later alert covers it.",
+}
+"""By `Ending`."""
 _NO_MENTIONS: Final = str.maketrans({"<": "(", ">": ")", "@": "@\N{ZERO WIDTH SPACE}"})
 _NAME_CHARS: Final = 600
 """A job's percent-encoded ID can be four times as long. This keeps a headline within PagerDuty's 1,024 characters, one
@@ -103,7 +112,7 @@ def render(draft: Draft) -> RenderedNotification:
 def event_text(event: NotificationEvent) -> str:
     """Return an event's headline, followed by any advice."""
     headline, advice = _headline_and_advice(event)
-    return f"{headline}. {advice}".rstrip()
+    return " ".join(filter(None, (f"{headline}.", advice, event.detail.link if event.detail else None)))
 
 
 def _webhook_body(draft: Draft) -> dict[str, object]:
@@ -159,17 +168,23 @@ def _teams_body(draft: Draft) -> dict[str, object]:
 def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, object]:
     """Return an Events API v2 event that triggers an alert or, on recovery, resolves it. It lacks the routing key."""
     key = _shortened(f"fencepost/{cluster_id}/{subject_key(event)}", _PAGERDUTY_KEY_CHARS)
-    if event.is_over or event.kind in {"recovered", "endpoint_recovered"}:
+    if _ending(event) == "resolved" or event.kind in {"recovered", "endpoint_recovered"}:
         return {"event_action": "resolve", "dedup_key": key}
     payload = {
         "summary": _headline_and_advice(event)[0],
         "source": _shortened(event.subject, _PAGERDUTY_KEY_CHARS),
-        "severity": event.detail.severity if event.detail else "info" if event.kind == "test" else "error",
+        "severity": (event.detail.severity or "info") if event.detail else "info" if event.kind == "test" else "error",
         "timestamp": format_timestamp(event.at_ms),
         "class": _ALL_TYPES[event.kind],
         "custom_details": _event_json(event),
     }
-    return {"event_action": "trigger", "dedup_key": key, "payload": payload}
+    links = {"links": [{"href": event.detail.link, "text": "Console"}]} if event.detail and event.detail.link else {}
+    return {"event_action": "resolve" if event.is_over else "trigger", "dedup_key": key, "payload": payload, **links}
+
+
+def _ending(event: NotificationEvent) -> str | None:
+    """Return how a lasting problem ended, or None if this event does not end one."""
+    return ((event.detail and event.detail.ending) or "resolved") if event.is_over else None
 
 
 def _command_env(draft: Draft) -> dict[str, str]:
@@ -216,12 +231,15 @@ def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
 
 def _condition_text(event: NotificationEvent) -> tuple[str, str]:
     """Return a condition's first sentence and the rest, on one line. Names from workers cannot mention anyone."""
-    if event.detail is None:
+    if event.detail is None or event.is_over:
         name, _, subject = event.of.partition("/")
         about = "/".join(filter(None, (event.namespace, subject)))
-        text = f"Resolved: {name}" + (f" ({_shortened(about, _NAME_CHARS)})" if about else "")
+        what = name + (f" ({_shortened(about, _NAME_CHARS)})" if about else "")
+        counts = f" Of its subjects: {event.detail.text}." if event.detail and event.detail.text else ""
+        text = _ENDINGS[_ending(event) or "resolved"].format(what) + counts
     else:
         text = f"{event.detail.severity.capitalize()}: {event.detail.text}"
+    text = text.replace("://", ":\N{ZERO WIDTH SPACE}//")  # a worker chooses the name of its host
     headline, _, advice = " ".join(text.split()).translate(_NO_MENTIONS).partition(". ")
     return headline.removesuffix("."), advice
 
@@ -253,7 +271,9 @@ def _event_json(event: NotificationEvent) -> dict[str, object]:
         "reason": event.reason,
         "exit_code": event.exit_code,
         "http_status": event.http_status,
-        "severity": event.detail and event.detail.severity,
+        "severity": (event.detail and event.detail.severity) or None,
+        "ending": event.detail and event.detail.ending,
+        "url": event.detail and event.detail.link,
         "is_over": event.is_over or None,
         "text": event_text(event),
     }

@@ -5797,8 +5797,8 @@ components:
           items:
             $ref: '#/components/schemas/ValueChange'
     FailingTaskForm:
-      description: A task with an unusual number of one-off jobs that failed in the last 24 hours and are still
-        Failed.
+      description: A task with an unusual number of one-off jobs that failed or expired in the last 24 hours, and
+        were not rerun.
       type: object
       required:
       - namespace
@@ -5806,6 +5806,7 @@ components:
       - failed
       - run_id
       - error
+      - since
       properties:
         namespace:
           type: string
@@ -5821,6 +5822,11 @@ components:
         error:
           description: that run's exception or last line of output; null if there is none or the caller may not
             read it.
+          type:
+          - string
+          - 'null'
+        since:
+          description: when it began to fail again after a healthy spell; null if this voter has seen none.
           type:
           - string
           - 'null'
@@ -6827,6 +6833,26 @@ components:
           type:
           - string
           - 'null'
+    PausedForm:
+      description: A schedule (`NAMESPACE/NAME`) that has been paused for over a day, without an end; `since` may
+        be unrecorded.
+      type: object
+      required:
+      - name
+      - schedule_id
+      - since
+      - has_expect
+      properties:
+        name:
+          type: string
+        schedule_id:
+          type: string
+        since:
+          type:
+          - string
+          - 'null'
+        has_expect:
+          type: boolean
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
       type: object
@@ -8133,7 +8159,7 @@ components:
           - string
           - 'null'
         troubled_by:
-          description: its problem since the last success; null while healthy.
+          description: its problem since the last success; null if there is none.
           anyOf:
           - enum:
             - failed
@@ -8141,6 +8167,11 @@ components:
             - overdue
             - unknown
           - type: 'null'
+        stalled:
+          description: present while an earlier run blocks its occurrences, or they fall behind.
+          enum:
+          - behind
+          - blocked
         planned_until:
           description: 'watermark: every occurrence up to this time was recorded as a run or a skip.'
           type: string
@@ -8474,6 +8505,8 @@ components:
       - timing
       - unresolved
       - troubled
+      - paused
+      - truncated
       - held_up
       - uncovered_namespaces
       - untold
@@ -8483,6 +8516,7 @@ components:
       - unresolved_hosts
       - past_timeout
       - failing_tasks
+      - unsuccessful_jobs
       - failing_workers
       - quotas
       - notifies_conditions
@@ -8642,6 +8676,16 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/TroubledForm'
+        paused:
+          description: schedules whose pause has no end and has lasted a day, those with `expect` first.
+          type: array
+          items:
+            $ref: '#/components/schemas/PausedForm'
+        truncated:
+          description: which of `troubled` and `paused` are incomplete.
+          type: array
+          items:
+            type: string
         held_up:
           description: failing endpoints, and disabled ones with waiting deliveries; long lists are truncated.
           type: array
@@ -8685,6 +8729,10 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/FailingTaskForm'
+        unsuccessful_jobs:
+          type: array
+          items:
+            $ref: '#/components/schemas/UnsuccessfulJobsForm'
         failing_workers:
           type: array
           items:
@@ -8990,20 +9038,88 @@ components:
           items:
             type: string
     TroubledForm:
-      description: 'A schedule (`NAMESPACE/NAME`) and its problem since the last success: failed, unknown, missed
-        or overdue.'
+      description: An unhealthy schedule (`NAMESPACE/NAME`).
       type: object
       required:
       - name
       - by
       - task
+      - problem
+      - may_heal
+      - schedule_id
+      - run_id
+      - state
+      - reason
+      - exit_code
+      - http_status
+      - worker
+      - last_success
+      - kind
+      - pool
+      - user
+      - endpoint
       properties:
         name:
           type: string
         by:
+          description: 'its problem since the last success: failed, unknown, missed or overdue.'
           type: string
         task:
           description: the Python task that it calls, if any.
+          type:
+          - string
+          - 'null'
+        problem:
+          description: 'as `by`, but up to date and more exact: also interrupted, blocked or behind.'
+          type:
+          - string
+          - 'null'
+        may_heal:
+          description: notifications wait, because it may soon succeed by itself.
+          type: boolean
+        schedule_id:
+          type:
+          - string
+          - 'null'
+        run_id:
+          description: the run that shows the problem, which the fields from `state` to `worker` describe.
+          type:
+          - string
+          - 'null'
+        state:
+          type:
+          - string
+          - 'null'
+        reason:
+          type:
+          - string
+          - 'null'
+        exit_code:
+          type:
+          - integer
+          - 'null'
+        http_status:
+          type:
+          - integer
+          - 'null'
+        worker:
+          type:
+          - string
+          - 'null'
+        last_success:
+          type:
+          - string
+          - 'null'
+        kind:
+          description: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.
+          type: string
+        pool:
+          type: string
+        user:
+          type:
+          - string
+          - 'null'
+        endpoint:
           type:
           - string
           - 'null'
@@ -9172,6 +9288,67 @@ components:
           - 'null'
         claimed_at:
           description: when that was.
+          type:
+          - string
+          - 'null'
+    UnsuccessfulJobsForm:
+      description: The one-off jobs of a task that had one outcome in the last 24 hours, and were not rerun.
+      type: object
+      required:
+      - namespace
+      - task
+      - outcome
+      - count
+      - run_id
+      - state
+      - ended_at
+      - reason
+      - exit_code
+      - http_status
+      - worker
+      - has_more
+      - last_success
+      properties:
+        namespace:
+          type: string
+        task:
+          description: its name; `endpoint:NAME` for webhook jobs.
+          type: string
+        outcome:
+          description: '`failed`, `expired` or `interrupted`.'
+          type: string
+        count:
+          type: integer
+        run_id:
+          description: the latest of them, which the fields from `state` to `worker` describe.
+          type: string
+        state:
+          type: string
+        ended_at:
+          type:
+          - string
+          - 'null'
+        reason:
+          type:
+          - string
+          - 'null'
+        exit_code:
+          type:
+          - integer
+          - 'null'
+        http_status:
+          type:
+          - integer
+          - 'null'
+        worker:
+          type:
+          - string
+          - 'null'
+        has_more:
+          description: counting stopped at `count`.
+          type: boolean
+        last_success:
+          description: when a retained job of the task last succeeded.
           type:
           - string
           - 'null'

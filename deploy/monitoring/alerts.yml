@@ -168,7 +168,7 @@ groups:
             `fencepost why {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` shows the outcome of each occurrence and suggests a fix.
 
       - alert: FencepostScheduleInTrouble
-        expr: max by (cluster, job, namespace, exported_namespace, schedule, by) (fencepost_schedule_troubled{by=~"failed|missed"}) == 1
+        expr: max by (cluster, job, namespace, exported_namespace, schedule, by) (fencepost_schedule_troubled{by=~"failed|missed|unknown"}) == 1
         for: 15m
         labels:
           severity: warning
@@ -177,7 +177,17 @@ groups:
           description: >-
             `fencepost logs {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` shows the last run's output, and
             `fencepost why {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` lists missed occurrences.
-            Once the cause is fixed: `fencepost trigger {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
+            An interrupted run may have done its work, so check its effects first. Once the cause is fixed: `fencepost trigger {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
+
+      - alert: FencepostScheduleStalled
+        expr: max by (cluster, job, namespace, exported_namespace, schedule) (max_over_time(fencepost_schedule_stalled[1m])) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }} is blocked by an earlier run, or falls behind."
+          description: >-
+            `fencepost why {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.schedule }}` names the run that its occurrences wait for.
 
       - alert: FencepostEndpointUnhealthy
         expr: max by (cluster, job, endpoint, exported_endpoint) (fencepost_endpoint_unhealthy) == 1

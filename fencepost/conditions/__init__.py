@@ -7,13 +7,13 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from fencepost.conditions import history, voters, work, workers
+from fencepost.conditions import failed_work, history, voters, work, workers
 from fencepost.conditions.definition import Condition, ConditionType, Finding
 from fencepost.models.cluster import StatusForm
 from fencepost.models.wording import MAX_NAMED, abbreviate
 
 TYPES: Final[dict[str, ConditionType]] = {
-    each.name: each for module in (history, voters, workers, work) for each in module.catalog.types
+    each.name: each for module in (history, voters, workers, work, failed_work) for each in module.catalog.types
 }
 """By name, in the order in which they are shown."""
 

@@ -24,6 +24,12 @@ class Finding:
         label: fills `{}` in `cause`, which must then be constant. Findings that differ only in it share a line.
         count: the runs, jobs or schedules that it stands for.
         explained_by: conditions that would explain it, best first. Only those that are present count.
+        detail: further sentences for its page.
+        run_id: the run to look at first.
+        example: NAMESPACE/NAME of one schedule or job that it affects, whose fate shows how it ended.
+        schedule_id: the one schedule that it concerns, which is announced even if another has the same subject.
+        may_heal: it is listed, but calls for no page yet.
+        began: when its latest part began. If that is after its page, or `size` has grown, it is announced again.
     """
 
     cause: str
@@ -33,6 +39,13 @@ class Finding:
     label: str = ""
     count: int = 1
     explained_by: Sequence[ConditionKey] = ()
+    detail: str = ""
+    run_id: str | None = None
+    example: str = ""
+    schedule_id: str | None = None
+    may_heal: bool = False
+    began: str | None = None
+    size: int = 0
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]
@@ -84,10 +97,12 @@ class Condition(NamedTuple):
         return self.finding.cause.replace("{}", self.finding.label) if self.finding.label else self.finding.cause
 
     @property
+    def next_step(self) -> str:
+        return self.type.next_step if self.finding.next_step is None else self.finding.next_step
+
+    @property
     def message(self) -> str:
-        """The cause and the next step."""
-        next_step = self.type.next_step if self.finding.next_step is None else self.finding.next_step
-        return f"{self.cause} {next_step}".rstrip()
+        return f"{self.cause} {self.next_step}".rstrip()
 
     def form(self) -> ConditionForm:
         return ConditionForm(

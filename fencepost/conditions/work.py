@@ -1,17 +1,15 @@
-"""Conditions of schedules, jobs, runs, endpoints and notification rules."""
+"""Conditions of waiting work, Unknown runs, endpoints and notification rules."""
 
 import re
-import shlex
 from collections.abc import Iterator
 from functools import cache, partial
 from typing import Final
 
 from fencepost.conditions import health
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
-from fencepost.conditions.health import WorkerState
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, StrandedForm
-from fencepost.models.conditions import CALENDAR_WARNING, ConditionKey, FailingTaskForm, is_calendar_ending
+from fencepost.models.conditions import CALENDAR_WARNING, ConditionKey, is_calendar_ending
 from fencepost.models.wording import plural
 
 QUOTA_WARNING: Final = 0.8
@@ -34,7 +32,7 @@ def _causes_in_pool(cause: str, pool: str, status: StatusForm) -> list[Condition
     is_drained = cause in {"pool", "drained"} and health.drained_workers(pool, status)
     is_unserved = cause == "pool" or not status.workers or health.pool_problem(pool, status)
     faults = health.worker_faults(pool, status) if is_unserved else []
-    return [*faults, ConditionKey("pool_stalled", "", pool)] if is_drained else faults
+    return [ConditionKey("pool_stalled", "", pool), *faults] if is_drained else faults
 
 
 @catalog.define(
@@ -56,6 +54,8 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
                 next_step="",
                 count=count,
                 explained_by=causes_in_pool(each.cause, each.pool or each.subject),
+                example=each.example,
+                size=each.schedules,
             )
     for call in (status.uncalled or ()) if status.stranded is None else ():  # all that an older owner reports
         namespace, _, name = call.name.partition("/")
@@ -71,16 +71,25 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
     notify_after_s=900.0,
 )
 def _long_wait(status: StatusForm) -> Iterator[Finding]:
+    mostly_blocked = [each.name for each in status.blocked_pools if 2 * each.unresolved >= each.limit]
     for each in status.stranded or ():
         if each.cause == "slots":
             work, count = _describe_work(each)
             causes = [
                 *health.halts(status),
-                ConditionKey("pool_blocked", "", each.subject),
+                *(ConditionKey("pool_blocked", "", name) for name in mostly_blocked if name == each.subject),
                 ConditionKey("overloaded", each.namespace),
             ]
             cause = f"Long wait since {each.since}: {work} {each.says}."
-            yield Finding(cause, each.subject, each.namespace, next_step="", count=count, explained_by=causes)
+            yield Finding(
+                cause,
+                each.subject,
+                each.namespace,
+                next_step="",
+                count=count,
+                explained_by=causes,
+                example=each.example,
+            )
 
 
 @catalog.define(
@@ -109,7 +118,15 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
         runs, place = plural(each.attempts, "run"), each.host or each.workers[0]
         next_step = each.host and f"See `fencepost unknown --host {each.host}`."
         on_place = f" on {place}" if place else ""  # a restore's placeholders have neither host nor worker
-        yield Finding(f"{runs} with an unknown outcome{on_place}.", place, next_step=next_step, count=each.attempts)
+        yield Finding(
+            f"{runs} with an unknown outcome{on_place}.",
+            place,
+            next_step=next_step,
+            count=each.attempts,
+            run_id=each.run_id,
+            began=each.claimed_at,
+            size=each.attempts,
+        )
     if status.unresolved and not status.unresolved_hosts and not status.past_timeout:  # from an older voter
         yield Finding(f"{plural(status.unresolved, 'run')} with an unknown outcome.", count=status.unresolved)
 
@@ -132,71 +149,8 @@ def _past_timeout(status: StatusForm) -> Iterator[Finding]:
             next_step=f"`fencepost show {each.run_id}` has the line at which it is stuck. Restart its worker if it does"
             " not return.",
             count=each.attempts,
-        )
-
-
-@catalog.define(
-    "task_failing",
-    "critical",
-    subject="task, or `endpoint:NAME`",
-    cause="One-off jobs of a task failed in the last 24 hours and were not rerun: 1,000 or more, or at least 10 that"
-    " made up a tenth of its jobs at the time.",
-    next_step="Fix the cause, and run the `fencepost rerun` command that it prints, or `redeliver` for webhooks.",
-    notify_after_s=SOON_S,
-    is_failed_work=True,
-)
-def _task_failing(status: StatusForm) -> Iterator[Finding]:
-    for each in status.failing_tasks:
-        what = each.task.replace("endpoint:", "endpoint ", 1) if ":" in each.task else f"task {each.task}"
-        # Backticks would present the job's text as a suggested command.
-        error = f", the latest with: {each.error.removesuffix('.')}".replace("`", "'") if each.error else ""
-        yield Finding(
-            f"{each.failed:,} jobs of {what} in {each.namespace} failed{error}.",
-            each.task,
-            each.namespace,
-            next_step=f"See `fencepost show {each.run_id}`. Once the cause is fixed, run `{_recovery_command(each)}`.",
-            count=each.failed,
-            explained_by=[
-                ConditionKey("endpoint", each.namespace, each.task.partition(":")[2]),
-                *_failing_workers(each.namespace, each.task, status),
-            ],
-        )
-
-
-def _recovery_command(failing: FailingTaskForm) -> str:
-    if (endpoint := failing.task.removeprefix("endpoint:")) != failing.task:
-        return f"fencepost redeliver --endpoint {failing.namespace}/{endpoint} --since TIME"
-    selection = f"--namespace {failing.namespace} --task {shlex.quote(failing.task)} --one-off --state Failed"
-    return f"fencepost rerun {selection} --ended-since 24h"
-
-
-def _failing_workers(namespace: str, work: str, status: StatusForm) -> list[ConditionKey]:
-    ready = {each.name: each for each in status.workers or () if health.worker_state(each, status) is WorkerState.READY}
-    failing = (each.worker for each in status.failing_workers if (each.namespace, each.work) == (namespace, work))
-    return [ConditionKey("worker_failing", "", ready[name].host or name) for name in failing if name in ready]
-
-
-@catalog.define(
-    "unhealthy_schedules",
-    "warning",
-    subject="task, or else schedule",
-    cause="A schedule failed, missed an occurrence, is overdue or had an Unknown run, and has not succeeded since.",
-    next_step="See `fencepost schedules`.",
-    notify_after_s=SOON_S,
-    is_failed_work=True,
-)
-def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
-    for each in status.troubled:
-        namespace, _, name = each.name.partition("/")
-        subject = each.task or name
-        failing = [*_failing_workers(namespace, subject, status), ConditionKey("task_failing", namespace, subject)]
-        causes = {"failed": failing, "unknown": [*map(health.unresolved_key, status.unresolved_hosts)]}
-        yield Finding(
-            "Unhealthy schedules: {}.",
-            subject,
-            namespace,
-            label=f"{each.name} ({each.by})",
-            explained_by=causes.get(each.by, health.halts(status)),
+            run_id=each.run_id,
+            size=each.attempts,
         )
 
 

@@ -193,7 +193,8 @@ def _pool_denied(status: StatusForm) -> Iterator[Finding]:
     "pool_blocked",
     "critical",
     subject="pool",
-    cause="A pool is full, and runs with an unknown outcome hold some of its slots. Always a symptom of `unresolved`.",
+    cause="A pool is full, and runs with an unknown outcome hold some of its slots. A symptom of `unresolved` or"
+    " `past_timeout`.",
     next_step="Resolve them with `fencepost unknown`, or raise the limit.",
     notify_after_s=None,
 )

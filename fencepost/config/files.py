@@ -45,7 +45,7 @@ from fencepost.config.worker_slots import SlotsForm, parse_slots
 from fencepost.errors import InputError
 from fencepost.models.scope import RateLimit
 from fencepost.runner.ids import NAME
-from fencepost.runner.management.forms.log_url import check_log_url
+from fencepost.runner.management.forms.log_url import check_console_url, check_log_url
 from fencepost.runner.settings import ANY_NAMESPACE, JobQuotaForm
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.engine.output_folder import OutputLimits
@@ -107,6 +107,7 @@ class NodeConfig:
     tls: NodeTls | None = None
     announce: bool = False
     log_url: str | None = None
+    console_url: str | None = None
     job_quotas: Mapping[str, JobQuotaForm] = field(default_factory=dict)
 
 
@@ -208,6 +209,7 @@ class _NodeForm(Struct, forbid_unknown_fields=True):
     insecure_network: InsecureNetwork | None = None
     announce: bool = False
     log_url: str | None = None
+    console_url: str | None = None
     job_quota: dict[str, JobQuotaForm] = {}
 
 
@@ -262,11 +264,12 @@ def load_node(path: Path) -> NodeConfig:
     listen = _parse_listen(file, form.listen)
     voters = {name: parse_url(file, ("voters", name), url) for name, url in form.voters.items()}
     admission_urls = parse_urls(file, ("admission", "urls"), form.admission.urls)
-    if form.log_url is not None:
+    for key, check in (("log_url", check_log_url), ("console_url", check_console_url)):
         try:
-            check_log_url(form.log_url)
+            if (url := getattr(form, key)) is not None:
+                check(url)
         except ValueError as error:
-            raise file.error_at(("log_url",), f"invalid log_url: {error}") from None
+            raise file.error_at((key,), f"invalid {key}: {error}") from None
     return NodeConfig(
         name=form.name,
         cluster_id=form.cluster_id,
@@ -281,6 +284,7 @@ def load_node(path: Path) -> NodeConfig:
         tls=_load_node_tls(file, form, listen, voters, admission_urls),
         announce=form.announce,
         log_url=form.log_url,
+        console_url=form.console_url,
         job_quotas=form.job_quota,
     )
 

@@ -11,9 +11,11 @@ from fencepost.models.conditions import (
     FailingTaskForm,
     FailingWorkerForm,
     PastTimeoutForm,
+    PausedForm,
     QuotaForm,
     SurveyForm,
     UnresolvedHostForm,
+    UnsuccessfulJobsForm,
 )
 
 ALLOW_POOL_HINT = (
@@ -132,15 +134,34 @@ class WorkerForm(Struct, frozen=True):
 
 
 class TroubledForm(Struct, frozen=True):
-    """A schedule (`NAMESPACE/NAME`) and its problem since the last success: failed, unknown, missed or overdue.
+    """An unhealthy schedule (`NAMESPACE/NAME`).
 
     Attributes:
+        by: its problem since the last success: failed, unknown, missed or overdue.
         task: the Python task that it calls, if any.
+        problem: as `by`, but up to date and more exact: also interrupted, blocked or behind.
+        may_heal: notifications wait, because it may soon succeed by itself.
+        run_id: the run that shows the problem, which the fields from `state` to `worker` describe.
+        kind: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.
     """
 
     name: str
     by: str
     task: str | None = None
+    problem: str | None = None
+    may_heal: bool = False
+    schedule_id: str | None = None
+    run_id: str | None = None
+    state: str | None = None
+    reason: str | None = None
+    exit_code: int | None = None
+    http_status: int | None = None
+    worker: str | None = None
+    last_success: str | None = None
+    kind: str = ""
+    pool: str = ""
+    user: str | None = None
+    endpoint: str | None = None
 
 
 class HeldUpForm(Struct, frozen=True):
@@ -285,6 +306,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         timing: effective timing settings, in seconds.
         unresolved: attempts in the caller's namespaces that await attestation; `fencepost unknown` lists them.
         troubled: unhealthy enabled schedules, sorted by name; long lists are truncated.
+        paused: schedules whose pause has no end and has lasted a day, those with `expect` first.
+        truncated: which of `troubled` and `paused` are incomplete.
         held_up: failing endpoints, and disabled ones with waiting deliveries; long lists are truncated.
         uncovered_namespaces: namespaces with no notification rule for failures; long lists are truncated.
         untold: notification rules with unconfirmed deliveries, each with a suggested fix.
@@ -333,6 +356,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     timing: dict[str, float]
     unresolved: int
     troubled: list[TroubledForm]
+    paused: list[PausedForm] = []
+    truncated: list[str] = []
     held_up: list[HeldUpForm]
     uncovered_namespaces: list[str] = []
     untold: list[str]
@@ -342,6 +367,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     unresolved_hosts: list[UnresolvedHostForm] = []
     past_timeout: list[PastTimeoutForm] = []
     failing_tasks: list[FailingTaskForm] = []
+    unsuccessful_jobs: list[UnsuccessfulJobsForm] = []
     failing_workers: list[FailingWorkerForm] = []
     quotas: list[QuotaForm] = []
     notifies_conditions: bool | None = None

@@ -1,17 +1,24 @@
 """Conditions that need an operator, and the measurements behind them."""
 
+import re
 from datetime import date, datetime, timedelta
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
 Severity: TypeAlias = Literal["critical", "warning", "info"]
+JobOutcome: TypeAlias = Literal["failed", "expired", "interrupted"]
 CALENDAR_WARNING: Final = timedelta(days=30)
 
 
 def is_calendar_ending(last_date: str, now: str) -> bool:
     """Return whether a calendar's last date is past, or within `CALENDAR_WARNING` of a timestamp."""
     return date.fromisoformat(last_date) <= datetime.fromisoformat(now).date() + CALENDAR_WARNING
+
+
+def plain_reason(reason: str | None) -> str | None:
+    """Return a run's reason if it is a plain code. A worker supplies it, and must not put a link or command in a page."""
+    return reason if reason and re.fullmatch(r"[a-z_]{1,40}", reason) else None
 
 
 class ConditionKey(NamedTuple):
@@ -52,13 +59,14 @@ class ConditionForm(Struct, frozen=True, kw_only=True):
 
 
 class FailingTaskForm(Struct, frozen=True):
-    """A task with an unusual number of one-off jobs that failed in the last 24 hours and are still Failed.
+    """A task with an unusual number of one-off jobs that failed or expired in the last 24 hours, and were not rerun.
 
     Attributes:
         task: its name; `endpoint:NAME` for webhook jobs.
         failed: counted up to 10,000, or to 1,000 if many tasks fail.
         run_id: the latest of them.
         error: that run's exception or last line of output; null if there is none or the caller may not read it.
+        since: when it began to fail again after a healthy spell; null if this voter has seen none.
     """
 
     namespace: str
@@ -66,6 +74,42 @@ class FailingTaskForm(Struct, frozen=True):
     failed: int
     run_id: str
     error: str | None
+    since: str | None = None
+
+
+class UnsuccessfulJobsForm(Struct, frozen=True):
+    """The one-off jobs of a task that had one outcome in the last 24 hours, and were not rerun.
+
+    Attributes:
+        task: its name; `endpoint:NAME` for webhook jobs.
+        outcome: `failed`, `expired` or `interrupted`.
+        run_id: the latest of them, which the fields from `state` to `worker` describe.
+        has_more: counting stopped at `count`.
+        last_success: when a retained job of the task last succeeded.
+    """
+
+    namespace: str
+    task: str
+    outcome: str
+    count: int
+    run_id: str
+    state: str = "Failed"
+    ended_at: str | None = None
+    reason: str | None = None
+    exit_code: int | None = None
+    http_status: int | None = None
+    worker: str | None = None
+    has_more: bool = False
+    last_success: str | None = None
+
+
+class PausedForm(Struct, frozen=True):
+    """A schedule (`NAMESPACE/NAME`) that has been paused for over a day, without an end; `since` may be unrecorded."""
+
+    name: str
+    schedule_id: str
+    since: str | None
+    has_expect: bool
 
 
 class FailingWorkerForm(Struct, frozen=True):

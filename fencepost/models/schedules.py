@@ -10,6 +10,7 @@ from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSetting
 from fencepost.models.params import ParamValues
 
 ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
+StallKind = Literal["blocked", "behind"]
 
 
 REPLAYABLE: Final = ("overlap", "queue_full", "missed_window", "superseded", "frozen")
@@ -152,7 +153,8 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         blocked: the condition that blocks it, if any.
         last: result of the latest finished or Unknown run.
         last_success: time of the latest retained success.
-        troubled_by: its problem since the last success; null while healthy.
+        troubled_by: its problem since the last success; null if there is none.
+        stalled: present while an earlier run blocks its occurrences, or they fall behind.
         planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
         pruned_until: runs and skips up to this time may have been pruned.
         slot_run_id: the run that owns the overlap slot.
@@ -184,6 +186,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     last: RunEndForm | None
     last_success: str | None
     troubled_by: ScheduleProblem | None
+    stalled: StallKind | UnsetType = UNSET
     planned_until: str
     pruned_until: str | None
     slot_run_id: str | None

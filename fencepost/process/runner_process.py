@@ -135,8 +135,7 @@ async def _serve(
         clock, randomness, pool = SystemClock(), secrets.SystemRandom(), reserve_connection_pool()
         tls = await load_voter_tls(config, clock.wall_ms)
         client_tls = None if tls is None else tls.contexts.client
-        machine = Checkpoint(config.cluster_id)
-        node = _open_node(config, machine, clock, randomness)
+        node = _open_node(config, machine := Checkpoint(config.cluster_id), clock, randomness)
         stack.push_async_callback(node.close)
         addresses = open_address_book(config)
         relay = RelayClient(urls=addresses.cluster_urls, token=config.cluster_tokens[0], tls=client_tls)
@@ -159,6 +158,7 @@ async def _serve(
             timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
             bearers=credentials.callers,
             log_url=config.log_url,
+            console_url=config.console_url,
             job_quotas=JobQuotas(config.job_quotas, lambda: shutil.disk_usage(config.data_dir).total),
             dropped_log_lines=dropped_log_lines,
             join_config=_join_terms(config, addresses.admission_urls, tls),

@@ -3,195 +3,138 @@
 The checkpoint records each open alert, so that a new owner neither repeats it nor forgets its recovery.
 """
 
-from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, islice
-from typing import Final, NamedTuple, cast
+from typing import Final, cast
 
-from fencepost.conditions import TYPES, health, summarize
+from msgspec import UNSET
+
+from fencepost.conditions import health
 from fencepost.conditions.definition import LASTING_S, Condition
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import ClusterEventType
-from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, ConditionChanged, WorkStranded
-from fencepost.runner.checkpoint.tables.alerts import LOG, AlertKey, OpenAlerts
+from fencepost.models.conditions import ConditionKey
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.schedule_ops import (
+    AlertMember,
+    AlertUpdate,
+    ClusterTrouble,
+    ConditionChanged,
+    Ending,
+    WorkStranded,
+)
+from fencepost.runner.checkpoint.tables.alerts import LOG, OpenAlerts
+from fencepost.runner.checkpoint.tables.time_jumps import MIN_JUMP_MS
+from fencepost.runner.owner.problems import CLEAR_AFTER_S, Problem, advance, parse_ms
+from fencepost.runner.owner.rule_alerts import Check, RuleAlerts
 from fencepost.runner.schedule_spec import STRANDED
 
-CLEAR_AFTER_S: Final = 60.0
-"""A condition is over only after this long, so that one that comes and goes stays one alert."""
-MAX_ALERTS: Final = 5
-"""Open alerts per rule and type of condition. Further subjects share the alert of `OTHERS`."""
-OTHERS: Final = "*"
 MAX_CHANGES: Final = 100
-"""Per check; the rest follow in the next."""
-MAX_LOGGED: Final = 10_000
-MAX_TEXT_CHARS: Final = 900
+"""Per check and rule; the rest follow in the next check."""
 HealthOp = ClusterTrouble | WorkStranded | ConditionChanged
 
 
-class Sighting(NamedTuple):
-    """A problem that one check saw.
-
-    Attributes:
-        counts: this check adds to its duration. A symptom only keeps its alert open.
-    """
-
-    notify_after_s: float
-    clear_after_s: float
-    counts: bool = True
-
-
 @dataclass(slots=True)
-class _Timer:
-    sighting: Sighting
+class _EventTimer:
+    """Times a problem that has an event type of its own."""
+
+    count: int
     present_s: float = 0.0
     absent_s: float = 0.0
 
 
 @dataclass(slots=True, eq=False)
-class Timers:
-    """Measures how long problems have been present or absent. Each epoch starts with new ones."""
-
-    _timers: dict[tuple[str, ...], _Timer] = field(default_factory=dict)
-
-    def advance(self, seen: Mapping[tuple[str, ...], Sighting], elapsed_s: float) -> None:
-        for key, timer in list(self._timers.items()):
-            if (sighting := seen.get(key)) is None:
-                timer.absent_s += elapsed_s
-                if timer.absent_s >= timer.sighting.clear_after_s:
-                    del self._timers[key]
-            else:
-                timer.present_s = timer.present_s + elapsed_s if sighting.counts else 0.0
-                timer.sighting, timer.absent_s = sighting, 0.0
-        self._timers |= {key: _Timer(sighting) for key, sighting in seen.items() if key not in self._timers}
-
-    def __iter__(self) -> Iterator[tuple[str, ...]]:
-        return iter(self._timers)
-
-    def is_due(self, key: tuple[str, ...]) -> bool:
-        timer = self._timers[key]
-        return timer.sighting.counts and timer.present_s >= timer.sighting.notify_after_s
-
-    def is_over(self, key: tuple[str, ...]) -> bool:
-        return key not in self._timers
-
-
-@dataclass(slots=True, eq=False)
 class HealthWatch:
-    """Turns one owner's successive checks into the operations that open and resolve alerts."""
+    """Turns one owner's successive checks into the operations that open and end alerts."""
 
-    _timers: Timers = field(default_factory=Timers)
+    console_url: str | None = None
+    _problems: dict[str, Problem] = field(default_factory=dict)
+    _events: dict[tuple[str, str], _EventTimer] = field(default_factory=dict)
+    _paged_s: dict[str, dict[str, float]] = field(default_factory=dict)
+    _undecided: Collection[str] = ()
     _watched_s: float = 0.0
     _retried_s: float = 0.0
 
-    def update(
-        self,
-        status: StatusForm,
-        conditions: Sequence[Condition],
-        recorded: OpenAlerts,
-        elapsed_s: float,
-        undecided: Collection[str] = (),
-    ) -> list[HealthOp]:
-        """Record a check, `elapsed_s` after the previous one, and return the operations that are due.
+    def observe(
+        self, status: StatusForm, conditions: Sequence[Condition], elapsed_s: float, undecided: Collection[str] = ()
+    ) -> None:
+        """Record a check, `elapsed_s` after the previous one.
 
         Args:
             undecided: names of conditions whose absence from `conditions` proves nothing.
         """
-        self._watched_s += elapsed_s
-        by_key: dict[AlertKey, list[Condition]] = {}
-        for each in conditions:
-            if each.type.notify_after_s is not None:
-                by_key.setdefault(AlertKey(each.name, each.finding.namespace, each.finding.subject), []).append(each)
+        self._watched_s, self._undecided = self._watched_s + elapsed_s, undecided
+        advance(self._problems, conditions, elapsed_s)
         events = dict(_single_events(status, conditions))
-        seen: dict[tuple[str, ...], Sighting] = {key: _sighting(found) for key, found in by_key.items()}
-        for key in events:
-            seen[key] = Sighting(LASTING_S, CLEAR_AFTER_S if "/not_started/" in key[1] else 0.0)
-        self._timers.advance(seen, elapsed_s)
+        for key in self._events.keys() - events.keys():
+            self._events[key].absent_s += elapsed_s
+            if self._events[key].absent_s >= (CLEAR_AFTER_S if "/not_started/" in key[1] else 0.0):
+                del self._events[key]
+        for key, count in events.items():
+            self._events[key] = _EventTimer(
+                count, self._events[key].present_s + elapsed_s if key in self._events else 0
+            )
+
+    def absent_members(self, recorded: OpenAlerts) -> list[AlertMember]:
+        """Return the members of open alerts whose problem is over, and whose ending `changes` needs."""
+        return [
+            member
+            for alerts in recorded.conditions.values()
+            for key, alert in alerts.items()
+            for member in (alert.members if self._is_decided(key.name) else ())
+            if member.ending is None
+            and (member.problem not in self._problems or self._problems[member.problem].is_over)
+        ]
+
+    def changes(
+        self, status: StatusForm, recorded: OpenAlerts, endings: Mapping[AlertMember, Ending]
+    ) -> Iterator[Sequence[HealthOp]]:
+        """Yield the operations that are due after the last check, one rule's at a time."""
+        yield list(islice(self._event_changes(recorded), MAX_CHANGES))
+        if not Feature.CONDITIONS.is_in(status.cluster_version):
+            return
+        check = Check(
+            problems=self._problems,
+            endings=endings,
+            is_decided=self._is_decided,
+            seen_ms=parse_ms(status.now),
+            now_ms=min(parse_ms(status.checked_at or status.now), parse_ms(status.now) + MIN_JUMP_MS),
+            watched_s=self._watched_s,
+            is_clock_ok=status.clock == "ok",
+            tracks_members=Feature.ALERT_MEMBERS.is_in(status.cluster_version),
+            console_url=self.console_url,
+        )
+        self._paged_s = {rule: self._paged_s.get(rule, {}) for rule in (*recorded.subscribers, LOG)}
+        for rule, paged_s in self._paged_s.items():
+            alerts = RuleAlerts(check, rule, recorded.subscribers.get(rule), recorded.conditions.get(rule, {}), paged_s)
+            yield list(chain.from_iterable(islice(alerts.changes(), MAX_CHANGES)))
+        for rule, keys in recorded.conditions.items():
+            if rule not in self._paged_s and rule not in recorded.disabled:
+                update = AlertUpdate(ending="removed") if check.tracks_members else UNSET
+                yield [ConditionChanged(rule, *key, is_over=True, update=update) for key in islice(keys, MAX_CHANGES)]
+        yield list(self._retries(status, recorded))
+
+    def _is_decided(self, name: str) -> bool:
         # A new owner knows too little to resolve anything: workers have yet to poll it, and to fail again.
         is_settled = self._watched_s >= CLEAR_AFTER_S
+        return is_settled and name not in self._undecided
 
-        def is_over(key: tuple[str, ...]) -> bool:
-            return is_settled and key[0] not in undecided and self._timers.is_over(key)
-
-        begun = (key for key in sorted(events) if self._timers.is_due(key) and key not in recorded.events)
-        ops: Iterable[HealthOp] = chain(
-            (_event_op(key, events[key], is_over=False) for key in begun),
-            (_event_op(key, 0, is_over=True) for key in sorted(recorded.events) if is_over(key)),
-        )
-        if recorded.is_supported:
-            due = {key: found for key, found in by_key.items() if self._timers.is_due(key)}
-            present = {key[:2] for key in self._timers if isinstance(key, AlertKey)}
-            changes = _Changes(due, present, is_over, is_immediate=status.clock != "ok")
-            ops = chain(ops, changes.for_rules(recorded), self._retries(status, recorded))
-        return list(islice(ops, MAX_CHANGES))
+    def _event_changes(self, recorded: OpenAlerts) -> Iterator[HealthOp]:
+        for key, timer in sorted(self._events.items()):
+            if timer.present_s >= LASTING_S and not timer.absent_s and key not in recorded.events:
+                yield _event_op(key, timer.count, is_over=False)
+        for key in sorted(recorded.events):
+            if self._is_decided(key[0]) and key not in self._events:
+                yield _event_op(key, 0, is_over=True)
 
     def _retries(self, status: StatusForm, recorded: OpenAlerts) -> Iterator[ConditionChanged]:
         """While cluster time stands still, repeat its log entry once a minute, which ends every notification's wait."""
-        key = AlertKey("clock_behind", "", "")
+        key = ConditionKey("clock_behind")
         is_logged = key in recorded.conditions.get(LOG, ())
         if status.clock == key.name and is_logged and self._watched_s >= self._retried_s + CLEAR_AFTER_S:
             self._retried_s = self._watched_s
             yield ConditionChanged(LOG, *key, is_over=False, is_immediate=True)
-
-
-@dataclass(frozen=True, slots=True)
-class _Changes:
-    """Compares one check with each rule's open alerts.
-
-    Attributes:
-        present: the name and namespace of each condition that is not over.
-    """
-
-    due: Mapping[AlertKey, Sequence[Condition]]
-    present: Collection[tuple[str, ...]]
-    is_over: Callable[[tuple[str, ...]], bool]
-    is_immediate: bool
-
-    def for_rules(self, recorded: OpenAlerts) -> Iterator[ConditionChanged]:
-        for rule, namespace in recorded.subscribers.items():
-            yield from self._for_rule(rule, namespace, recorded.conditions.get(rule, set()), MAX_ALERTS)
-        yield from self._for_rule(LOG, None, recorded.conditions.get(LOG, set()), MAX_LOGGED)
-        for rule, keys in recorded.conditions.items():
-            if rule != LOG and rule not in recorded.subscribers and rule not in recorded.disabled:
-                yield from (self._resolve(rule, key) for key in sorted(keys))
-
-    def _for_rule(
-        self, rule: str, namespace: str | None, alerts: Collection[AlertKey], limit: int
-    ) -> Iterator[ConditionChanged]:
-        """Yield the changes for a rule that watches one namespace, or everything for None."""
-        present = {name for name, within in self.present if namespace in {None, within}}
-        for key in sorted(alerts):
-            if self.is_over(key) and (key.subject != OTHERS or key.name not in present):
-                yield self._resolve(rule, key)
-        new: dict[str, list[AlertKey]] = {}
-        for key in self.due:
-            if namespace in {None, key.namespace} and key not in alerts:
-                new.setdefault(key.name, []).append(key)
-        open_alerts = Counter(key.name for key in alerts)
-        for name, keys in new.items():
-            others = AlertKey(name, namespace or "", OTHERS)
-            if others in alerts:
-                continue
-            if open_alerts[name] + len(keys) <= limit:
-                yield from (self._open(rule, key, self.due[key]) for key in keys)
-            else:
-                yield self._open(rule, others, [each for key in keys for each in self.due[key]])
-
-    def _open(self, rule: str, key: AlertKey, found: Sequence[Condition]) -> ConditionChanged:
-        text = " ".join(message for _, message in summarize(found, limit=1))[:MAX_TEXT_CHARS]
-        count, severity = sum(each.finding.count for each in found), TYPES[key.name].severity
-        return ConditionChanged(
-            rule, *key, is_over=False, severity=severity, count=count, text=text, is_immediate=self.is_immediate
-        )
-
-    def _resolve(self, rule: str, key: AlertKey) -> ConditionChanged:
-        return ConditionChanged(rule, *key, is_over=True, is_immediate=self.is_immediate)
-
-
-def _sighting(found: Sequence[Condition]) -> Sighting:
-    notify_after_s = found[0].type.notify_after_s
-    assert notify_after_s is not None
-    return Sighting(notify_after_s, CLEAR_AFTER_S, any(not each.is_symptom for each in found))
 
 
 def _single_events(status: StatusForm, conditions: Iterable[Condition]) -> Iterator[tuple[tuple[str, str], int]]:

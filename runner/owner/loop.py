@@ -353,6 +353,7 @@ def _log_event(event: NotificationEvent) -> None:
         "reason": event.reason,
         "exit_code": event.exit_code,
         "http_status": event.http_status,
+        "ending": event.detail and event.detail.ending,
     }
     fields = {name: value for name, value in details.items() if value is not None}
     log = _log.info if event.kind in {"recovered", "endpoint_recovered"} or event.is_over else _log.warning

@@ -29,7 +29,7 @@ A condition that reports an application's failed work is a note in `doctor`, wha
 `doctor --strict` fails on it.
 
 A condition that another one explains, such as a stalled pool whose only worker is out of contact, is marked as a \
-*symptom*. A credential that is limited to some namespaces sees only their conditions and those of the cluster.""",
+[symptom](alerts.md#symptoms). A credential that is limited to some namespaces sees only their conditions and those of the cluster.""",
     "reference/http-routes.md": """\
 # HTTP routes and schemas
 

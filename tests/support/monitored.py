@@ -39,7 +39,7 @@ def names(one):
 
 
 @contextlib.asynccontextmanager
-async def monitored(*voters):
+async def monitored(*voters, console_url=None):
     """Like `running`, and give each voter a `management` with its monitor."""
     for one in voters:
         node, plain = one.node, one.node.status
@@ -55,6 +55,7 @@ async def monitored(*voters):
             timing=asdict(Timing()),
             bearers=Authenticator((each, Random(each.name).randbytes(32).hex().encode()) for each in PRINCIPALS),
             join_config=JoinConfig(URLS),
+            console_url=console_url,
         )
     async with running(*voters), asyncio.TaskGroup() as group:
         tasks = [group.create_task(monitor_conditions(one.management)) for one in voters]

@@ -10,9 +10,10 @@ from typing import Final, TypedDict, Unpack
 
 import msgspec
 from msgspec import UNSET
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from fencepost.models.common import EventType
+from fencepost.models.conditions import ConditionKey
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freeze
@@ -20,12 +21,18 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, 
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent, OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, ConditionChanged, Overdue, WorkStranded
+from fencepost.runner.checkpoint.ops.schedule_ops import (
+    AlertUpdate,
+    ClusterTrouble,
+    ConditionChanged,
+    Overdue,
+    WorkStranded,
+)
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables import payloads, queries
-from fencepost.runner.checkpoint.tables.alerts import LOG, AlertKey, stored_key
+from fencepost.runner.checkpoint.tables.alerts import LOG, MEMBER_COLUMNS, stored_key
 from fencepost.runner.checkpoint.tables.notifications import (
     TEST_SUFFIX,
     Draft,
@@ -76,11 +83,14 @@ class ExpectColumns(TypedDict):
     overdue_ms: int | None
 
 
-def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
+def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt], before: RunState) -> None:
     """Update a schedule's health after a run changes state, and notify matching rules.
 
     A failure is notified once until the next success. Unknown and missed runs are notified every time.
     """
+    is_proved = (before, run.state) == (RunState.ACTIVE, RunState.QUIESCED) and not run.cancelled
+    if is_proved and commit.has(Feature.PROVED_STOPS_FAIL):  # it was never Unknown, so nothing else reports it
+        run = replace(run, reason=INTERRUPTED)
     kind = _event_kind(run)
     if kind == "succeeded":
         on_success(commit, run)
@@ -178,11 +188,8 @@ def on_condition_changed(commit: Commit, op: ConditionChanged) -> OpResult:
         rule = None
     if rule is None and op.rule_id != LOG and not op.is_over:
         return OpResult("refused", "no_such_schedule")
-    key = stored_key(op.rule_id, AlertKey(op.name, op.namespace, op.subject))
-    if is_change := _record_problem(commit, key, is_over=op.is_over):
-        of = f"{op.name}/{op.subject}" if op.subject else op.name
-        event = NotificationEvent(CONDITION, op.namespace, of, commit.now_ms, count=op.count, reason=op.name)
-        event = replace(event, is_over=op.is_over, detail=None if op.is_over else ConditionDetail(op.severity, op.text))
+    if is_change := _record_alert(commit, op):
+        event = _condition_event(op, commit.now_ms)
         if op.rule_id == LOG:
             commit.emit(event)
         elif rule is not None:
@@ -190,6 +197,29 @@ def on_condition_changed(commit: Commit, op: ConditionChanged) -> OpResult:
     if op.is_immediate:
         _end_waits(commit, op.rule_id)
     return OpResult("done", detail={} if is_change else {"unchanged": True})
+
+
+def _record_alert(commit: Commit, op: ConditionChanged) -> bool:
+    """Store or delete an alert and its members; return whether to notify. An update without text opens no alert."""
+    db, key = commit.tables, stored_key(op.rule_id, ConditionKey(op.name, op.namespace, op.subject))
+    if op.is_over:
+        db.execute("DELETE FROM alert_members WHERE kind = ? AND of = ?", key)
+    if op.is_over or op.update is UNSET:
+        return _record_problem(commit, key, is_over=op.is_over)
+    if op.update.is_reminder:
+        _record_problem(commit, key, is_over=True)
+    is_change = bool(op.text) and _record_problem(commit, key, is_over=False)
+    if db.execute("SELECT 1 FROM troubles WHERE kind = ? AND of = ?", key).fetchone():
+        insert = f"INSERT OR REPLACE INTO alert_members ({MEMBER_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?)"  # noqa: S608 -- constants only
+        db.executemany(insert, [(*key, *astuple(each)) for each in op.update.members])
+    return is_change
+
+
+def _condition_event(op: ConditionChanged, now_ms: int) -> NotificationEvent:
+    update, of = op.update or AlertUpdate(), f"{op.name}/{op.subject}" if op.subject else op.name
+    detail = ConditionDetail(op.severity, op.text, update.link, update.ending)
+    event = NotificationEvent(CONDITION, op.namespace, of, now_ms, update.run_id, count=op.count, reason=op.name)
+    return replace(event, is_over=op.is_over, detail=None if op.is_over and update.ending is None else detail)
 
 
 def _end_waits(commit: Commit, rule_id: str) -> None:

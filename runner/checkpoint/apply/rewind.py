@@ -119,6 +119,7 @@ _MOVE_BACK: Final = (
     f"UPDATE endpoints SET {_moved('rests_until_ms')}",
     f"UPDATE notices SET {_moved('quiet_until_ms')}",
     f"UPDATE troubles SET {_capped('since_ms')}",
+    f"UPDATE alert_members SET {_capped('seen_ms')}",
     f"UPDATE drained SET {_capped('since_ms')}",
     "DELETE FROM time_jumps WHERE to_ms > MAX(:to, from_ms)",
 )

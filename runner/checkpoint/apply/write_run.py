@@ -128,7 +128,7 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, r
     commit.cache.put_run(after)
     commit.mark_changed(f"run:{run.run_id}")
     if (after.state, after.reason) != (run.state, run.reason):
-        notifications.on_run_changed(commit, after, history.attempts)
+        notifications.on_run_changed(commit, after, history.attempts, run.state)
         if status.state in run_states.TERMINAL and run.scheduled_for_ms is not None:
             commit.finished_runs.append(after)
     if ended and run.holds_slot:

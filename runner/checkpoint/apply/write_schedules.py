@@ -51,9 +51,9 @@ _UPSERT: Final = f"""
         paused_ms = IIF(excluded.created_ms IS NOT NULL AND excluded.enabled, NULL, paused_ms),
         deleted_digest = IIF(excluded.created_ms IS NULL, deleted_digest, NULL),
         enabled = excluded.enabled, resume_ms = excluded.resume_ms, held_ms = IIF(excluded.enabled, NULL, held_ms),
-        -- A revived schedule is healthy, and restarts its `max_runs` count unless it was pruned.
+        -- A revived schedule is healthy and restarts its `max_runs` count, unless it was pruned.
         planned_runs = IIF(deleted_ms IS NULL OR pruned_enabled IS NOT NULL, planned_runs, 0),
-        troubled_by = IIF(deleted_ms IS NULL, troubled_by, NULL),
+        troubled_by = IIF(deleted_ms IS NOT NULL AND pruned_enabled IS NULL, NULL, troubled_by),
         deleted_ms = NULL, pruned_enabled = NULL, pruned_resume_ms = NULL"""
 _FROM_ROWS: Final = " FROM (VALUES {rows}) WHERE schedule_id = column1"
 _RELABEL: Final = (

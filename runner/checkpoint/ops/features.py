@@ -165,5 +165,9 @@ class Feature(Enum):
     """An attempt that raised `RetryLater` does not lengthen the backoff of later failures."""
     STRANDED_RUNS_FOLLOW = 5
     """A run that never had a permit and fits no worker takes its schedule's edited definition."""
+    ALERT_MEMBERS = 5
+    """An alert records the problems that it announced and how they ended, links to the console, and is repeated daily."""
+    PROVED_STOPS_FAIL = 5
+    """A run that is proved stopped before it becomes Unknown raises the event `failed`."""
     ENDED_EDITS = 5
     """An edit that only removes past times from `at` is accepted."""

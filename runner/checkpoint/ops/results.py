@@ -19,11 +19,13 @@ Kind = Literal[
 ]
 
 
-class ConditionDetail(Struct, frozen=True):
-    """A condition's severity, and its cause and next step as text."""
+class ConditionDetail(Struct, frozen=True, omit_defaults=True):
+    """A condition's severity, its cause and next step as text, its console page, and its `Ending` once it is over."""
 
     severity: str
     text: str
+    link: str | None = None
+    ending: str | None = None
 
 
 class NotificationEvent(Struct, frozen=True, omit_defaults=True):
@@ -44,7 +46,7 @@ class NotificationEvent(Struct, frozen=True, omit_defaults=True):
         http_status: of the endpoint's last response.
         output: the tail of a failed job's output.
         is_over: a cluster problem has ended.
-        detail: set when a condition begins.
+        detail: set when a condition begins and, from cluster version 5, when it ends.
         host: where the work of an Unknown run was running, if that is recorded.
     """
 

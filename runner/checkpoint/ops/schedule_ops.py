@@ -268,6 +268,37 @@ class WorkStranded(Struct, frozen=True, tag="work_stranded"):
     is_over: bool
 
 
+Ending = Literal["resolved", "paused", "removed", "expired", "stopped", "superseded"]
+"""How an alert or one of its members ended. Only `resolved` means fixed."""
+
+
+class AlertMember(Struct, frozen=True, gc=False):
+    """A problem that an alert announced.
+
+    Attributes:
+        problem: see `owner.problems.problem_id`.
+        seen_ms: the cluster time of the check that announced it.
+        size: the least `Finding.size` since then.
+        example: a run ID or NAMESPACE/NAME whose fate shows how it ended, or "".
+    """
+
+    problem: str
+    seen_ms: int
+    size: int
+    example: str
+    ending: Ending | None = None
+
+
+class AlertUpdate(Struct, frozen=True):
+    """Members to add to an alert or to replace in it, and details of its notification."""
+
+    members: tuple[AlertMember, ...] = ()
+    is_reminder: bool = False
+    ending: Ending | None = None
+    run_id: str | None = None
+    link: str | None = None
+
+
 class ConditionChanged(Struct, frozen=True, tag="condition"):
     """Notify one rule, or the owner's log, that a condition has begun or is over.
 
@@ -287,6 +318,7 @@ class ConditionChanged(Struct, frozen=True, tag="condition"):
     count: int = 1
     text: str = ""
     is_immediate: bool = False
+    update: AlertUpdate | UnsetType = UNSET
 
 
 ScheduleChange = Apply | SetEnabled | Delete | DeleteEndpoint | EnableEndpoint | Trigger | Backfill

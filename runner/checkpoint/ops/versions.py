@@ -31,6 +31,8 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     RewindClock,
 )
 from fencepost.runner.checkpoint.ops.schedule_ops import (
+    AlertMember,
+    AlertUpdate,
     Apply,
     Backfill,
     ConditionChanged,
@@ -75,6 +77,9 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     **{(Apply, name): Feature.DEPLOYMENTS for name in ("origin", "pruning", "renamed_from", "affected")},
     WorkStranded: Feature.STRANDED_WORK,
     ConditionChanged: Feature.CONDITIONS,
+    (ConditionChanged, "update"): Feature.ALERT_MEMBERS,
+    AlertUpdate: Feature.ALERT_MEMBERS,
+    AlertMember: Feature.ALERT_MEMBERS,
     SkipSlice: Feature.COVERAGE,
     (Backfill, "include_skipped"): Feature.COVERAGE,
     (Backfill, "force"): Feature.COVERAGE,

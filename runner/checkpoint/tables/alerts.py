@@ -4,11 +4,14 @@ import sqlite3
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
+from fencepost.models.conditions import ConditionKey
+from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember
 from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE
 from fencepost.runner.schedule_spec import CONDITION
 
 LOG: Final = ""
 """Stands for the owner's log where a rule's ID is expected."""
+MEMBER_COLUMNS: Final = "kind, of, problem, seen_ms, size, example, ending"
 _SUBSCRIBERS: Final = (
     f"SELECT schedule_id, IIF({IS_GLOBAL_RULE}, NULL, namespace), enabled"  # noqa: S608 -- constants only
     " FROM schedules INDEXED BY schedules_listening, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
@@ -16,12 +19,11 @@ _SUBSCRIBERS: Final = (
 )
 
 
-class AlertKey(NamedTuple):
-    """Identifies a condition. `namespace` and `subject` may be empty."""
+class OpenAlert(NamedTuple):
+    """A condition's alert, with the time of its last page. One from before cluster version 5 has no members."""
 
-    name: str
-    namespace: str
-    subject: str
+    sent_ms: int
+    members: list[AlertMember]
 
 
 class OpenAlerts(NamedTuple):
@@ -32,38 +34,38 @@ class OpenAlerts(NamedTuple):
         conditions: by rule ID.
         subscribers: the namespace that each enabled rule watches; None for all.
         disabled: rules whose alerts stay open until they are enabled again.
-        is_supported: the cluster version has the event type for conditions.
     """
 
     events: Collection[tuple[str, str]]
-    conditions: Mapping[str, set[AlertKey]]
+    conditions: Mapping[str, Mapping[ConditionKey, OpenAlert]]
     subscribers: Mapping[str, str | None]
     disabled: Collection[str]
-    is_supported: bool
 
 
-def stored_key(rule: str, key: AlertKey) -> tuple[str, str]:
+def stored_key(rule: str, key: ConditionKey) -> tuple[str, str]:
     """Return the `kind` and `of` of a condition's row in `troubles`."""
     return f"{CONDITION}:{rule}", "/".join(key)
 
 
-def open_alerts(db: sqlite3.Connection, *, is_supported: bool) -> OpenAlerts:
-    events, conditions = set(), dict[str, set[AlertKey]]()
-    for kind, of in db.execute("SELECT kind, of FROM troubles ORDER BY kind, of"):
+def open_alerts(db: sqlite3.Connection) -> OpenAlerts:
+    events, conditions = set(), dict[str, dict[ConditionKey, OpenAlert]]()
+    members: dict[tuple[str, str], list[AlertMember]] = {}
+    for kind, of, *member in db.execute(f"SELECT {MEMBER_COLUMNS} FROM alert_members ORDER BY kind, of, problem"):  # noqa: S608 -- constants only
+        members.setdefault((kind, of), []).append(AlertMember(*member))
+    for kind, of, sent_ms in db.execute("SELECT kind, of, since_ms FROM troubles ORDER BY kind, of"):
         if kind.startswith(f"{CONDITION}:"):
-            conditions.setdefault(kind.partition(":")[2], set()).add(AlertKey(*of.split("/", 2)))
+            alerts = conditions.setdefault(kind.partition(":")[2], {})
+            alerts[ConditionKey(*of.split("/", 2))] = OpenAlert(sent_ms, members.get((kind, of), []))
         else:
             events.add((kind, of))
     rules = db.execute(_SUBSCRIBERS).fetchall()
     subscribers = {rule: namespace for rule, namespace, enabled in rules if enabled}
-    return OpenAlerts(
-        events, conditions, subscribers, {rule for rule, _, enabled in rules if not enabled}, is_supported
-    )
+    return OpenAlerts(events, conditions, subscribers, {rule for rule, _, enabled in rules if not enabled})
 
 
 def logged_subjects(db: sqlite3.Connection, name: str) -> set[str]:
     """Return the subjects for which a condition of the cluster is open."""
-    kind, prefix = stored_key(LOG, AlertKey(name, "", ""))
+    kind, prefix = stored_key(LOG, ConditionKey(name))
     rows = db.execute("SELECT of FROM troubles WHERE kind = ? AND of GLOB ?", (kind, f"{prefix}*"))
     return {of.removeprefix(prefix) for (of,) in rows}
 

@@ -9,18 +9,26 @@ import sqlite3
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from fencepost.runner.checkpoint.tables.schema import EXPIRING, FAILED_ATTEMPT, FAILED_JOB, JOB_TASK
+from fencepost.runner.checkpoint.tables.schema import EXPIRING, FAILED_ATTEMPT, JOB_TASK, RUN_TASK
+from fencepost.runner.checkpoint.tables.unsuccessful_jobs import (
+    FAILURES,
+    MAX_COUNTED,
+    WINDOW_MS,
+    UnsuccessfulJobs,
+    count_by_task,
+    latest,
+)
 from fencepost.runner.ids import is_worker_listed
 
-TASK_WINDOW_MS: Final = 86_400_000
 MIN_FAILED_JOBS: Final = 10
 MANY_FAILED_JOBS: Final = 1_000
 """This many count as a mass failure however many jobs succeeded."""
 MAX_SUCCESSES_PER_FAILURE: Final = 9
-MAX_COUNTED: Final = 10_000
+MIN_SPELL_MS: Final = 900_000
 WORKER_WINDOW_MS: Final = 900_000
 MIN_FAILED_RUNS: Final = 3
 """Of one task on one worker, without a success in between."""
@@ -30,15 +38,13 @@ _FAILURE_SAMPLE: Final = 50
 _ATTEMPT_SAMPLE: Final = 500
 _SUCCESS_SAMPLE: Final = 1_000
 _MAX_NAMESPACES: Final = 5
-_MAX_COUNT_ROWS: Final = 50_000
-"""Per search. After this many, further tasks are counted only up to `MANY_FAILED_JOBS`."""
 _MAX_SAMPLE_ROWS: Final = 8_000
 """Per search. Further tasks keep their earlier verdict, and go first in the next search."""
 
-_FAILED: Final = f"FROM runs INDEXED BY runs_failed WHERE {FAILED_JOB} AND {JOB_TASK}"
-_NEXT_TASK: Final = f"SELECT {JOB_TASK} {_FAILED} > ? ORDER BY 1 LIMIT 1"
-_RECENT: Final = f"{_FAILED} = ? AND ended_ms >= ? ORDER BY ended_ms DESC"
-_SAMPLE: Final = f"SELECT run_id {_RECENT} LIMIT ? OFFSET ?"
+_HISTORY: Final = (
+    f"SELECT run_id, state, ended_ms FROM runs INDEXED BY runs_of_task WHERE namespace = ? AND {RUN_TASK} = ?"
+    f" AND run_id <= ? ORDER BY run_id DESC LIMIT {MAX_COUNTED}"
+)
 _SUCCEEDED: Final = "runs INDEXED BY runs_of_namespace WHERE namespace = ? AND state = 'Succeeded'"
 _SUCCEEDED_BETWEEN: Final = (
     f"SELECT run_id, {JOB_TASK} FROM {_SUCCEEDED} AND run_id BETWEEN ? AND ? ORDER BY run_id LIMIT {_SUCCESS_SAMPLE}"
@@ -60,18 +66,27 @@ _UNDRAINED: Final = (
 
 
 class FailingTask(NamedTuple):
-    """The Failed one-off jobs of a task, or of a webhook endpoint, within `TASK_WINDOW_MS`.
+    """The failed or expired one-off jobs of a task, or of a webhook endpoint, within `WINDOW_MS`.
 
     Attributes:
         task: the task's name, or `endpoint:NAME`.
-        failed: at most `MAX_COUNTED`, or `MANY_FAILED_JOBS` if many tasks fail.
         run_id: of the latest.
+        since_ms: the end of its last healthy spell, if one was seen.
     """
 
     namespace: str
     task: str
     failed: int
     run_id: str
+    since_ms: int | None
+
+
+class Verdict(NamedTuple):
+    """What a sample of a task's runs showed. `since_ms`, as in `FailingTask`, was derived from `jobs`."""
+
+    is_failing: bool = False
+    since_ms: int | None = None
+    jobs: UnsuccessfulJobs | None = None
 
 
 class FailingWorker(NamedTuple):
@@ -96,61 +111,87 @@ class Failures:
 
     Attributes:
         rows_read: its approximate cost.
-        verdicts: by NAMESPACE/TASK, whether its failure rate is high; the oldest verdict first.
+        verdicts: by NAMESPACE/TASK, of those with `MIN_FAILED_JOBS`; the oldest verdict first.
         is_complete: every task that needs a verdict has one.
     """
 
+    jobs: list[UnsuccessfulJobs] = field(default_factory=list)
     tasks: list[FailingTask] = field(default_factory=list)
     workers: list[FailingWorker] = field(default_factory=list)
     rows_read: int = 0
-    verdicts: dict[str, bool] = field(default_factory=dict)
+    verdicts: dict[str, Verdict] = field(default_factory=dict)
     is_complete: bool = True
 
 
 def find_failures(db: sqlite3.Connection, now_ms: int, previous: Failures | None = None) -> Failures:
     """Search the recent failures of all namespaces, at a bounded cost."""
-    found, since_ms = Failures(), now_ms - TASK_WINDOW_MS
-    counts = dict(_count_failed_jobs(db, since_ms, found))
-    doubtful = {key: count for key, count in counts.items() if count < MANY_FAILED_JOBS}
-    found.verdicts = {key: each for key, each in (previous.verdicts if previous else {}).items() if key in doubtful}
+    found = Failures(jobs=sorted(count_by_task(db, now_ms), key=lambda each: (each.key, -each.ended_ms)))
+    found.rows_read = sum(10 + each.number // 10 for each in found.jobs)
+    counts, latest_failure = Counter[str](), dict[str, UnsuccessfulJobs]()
+    for each in (each for each in found.jobs if each.outcome in FAILURES):
+        counts[each.key] += each.number
+        latest_failure.setdefault(each.key, each)
+    wanted = {key: each for key, each in latest_failure.items() if counts[key] >= MIN_FAILED_JOBS}
+    found.verdicts = {key: each for key, each in (previous.verdicts if previous else {}).items() if key in wanted}
     max_rows = found.rows_read + _MAX_SAMPLE_ROWS
-    for key in [*(key for key in doubtful if key not in found.verdicts), *found.verdicts]:
+    for key in [*(key for key in wanted if key not in found.verdicts), *found.verdicts]:
         if found.rows_read < max_rows:
-            found.verdicts.pop(key, None)
-            found.verdicts[key] = _had_high_rate(db, key, since_ms, doubtful[key], found)
-    found.is_complete = len(found.verdicts) == len(doubtful)
+            found.verdicts[key] = _judge(db, wanted[key], counts[key], now_ms, found)
+    found.is_complete = len(found.verdicts) == len(wanted)
     for key, count in counts.items():
-        if key not in doubtful or found.verdicts.get(key):
+        verdict = found.verdicts.get(key, Verdict())
+        if count >= MANY_FAILED_JOBS or verdict.is_failing:
             namespace, _, task = key.partition("/")
-            found.tasks.append(
-                FailingTask(namespace, task, count, db.execute(_SAMPLE, (key, since_ms, 1, 0)).fetchone()[0])
-            )
+            found.tasks.append(FailingTask(namespace, task, count, latest_failure[key].run_id, verdict.since_ms))
     found.workers += _failing_workers(db, now_ms - WORKER_WINDOW_MS, found)
     return found
 
 
-def _count_failed_jobs(db: sqlite3.Connection, since_ms: int, cost: Failures) -> Iterator[tuple[str, int]]:
-    """Yield each NAMESPACE/TASK that has `MIN_FAILED_JOBS`, with its count."""
-    key, counted = "", 0
-    while (row := db.execute(_NEXT_TASK, (key,)).fetchone()) is not None:
-        key, limit = row[0], MAX_COUNTED if counted < _MAX_COUNT_ROWS else MANY_FAILED_JOBS
-        (count,) = db.execute(f"SELECT COUNT(*) FROM (SELECT 1 {_RECENT} LIMIT ?)", (key, since_ms, limit)).fetchone()
-        counted += count
-        cost.rows_read += 10 + count // 10
-        if count >= MIN_FAILED_JOBS:
-            yield key, count
+def _judge(db: sqlite3.Connection, jobs: UnsuccessfulJobs, failed: int, now_ms: int, found: Failures) -> Verdict:
+    """Remove a task's verdict from `found`, and return the new one."""
+    earlier = found.verdicts.pop(jobs.key, Verdict())
+    if failed < MANY_FAILED_JOBS and not _had_high_rate(db, jobs.key, now_ms, found):
+        return Verdict()
+    is_unchanged = earlier.jobs is not None and earlier.jobs.ended_ms == jobs.ended_ms
+    since_ms = None if is_unchanged else _relapse_ms(db, jobs, earlier.jobs, found)
+    return Verdict(is_failing=True, since_ms=since_ms or earlier.since_ms, jobs=jobs)
 
 
-def _had_high_rate(db: sqlite3.Connection, key: str, since_ms: int, count: int, cost: Failures) -> bool:
+def _relapse_ms(
+    db: sqlite3.Connection, jobs: UnsuccessfulJobs, earlier: UnsuccessfulJobs | None, cost: Failures
+) -> int | None:
+    """Return when a task began to fail after its last healthy spell, reading little more than its runs since `earlier`.
+
+    A series of successes is a healthy spell if the failure rate since then would have put `MIN_FAILED_JOBS` in it, by
+    its number of jobs or by its length in time. A task that keeps failing at any rate therefore has none.
+    """
+    failures_ms, results, successes, old_rows = list[int](), 0, 0, 0
+    with closing(db.execute(_HISTORY, (*jobs.key.split("/", 1), jobs.run_id))) as rows:
+        for run_id, state, ended_ms in rows:
+            cost.rows_read, old_rows = cost.rows_read + 1, old_rows + (earlier is None or run_id < earlier.run_id)
+            successes += state == "Succeeded"
+            if successes and len(failures_ms) >= MIN_FAILED_JOBS and ended_ms is not None:
+                first_ms, tenth_ms = failures_ms[-1], failures_ms[-MIN_FAILED_JOBS]
+                is_long = first_ms - ended_ms >= max(MIN_SPELL_MS, tenth_ms - first_ms)
+                is_rate_high = results <= len(failures_ms) * (MAX_SUCCESSES_PER_FAILURE + 1)
+                if is_rate_high and (is_long or successes * len(failures_ms) >= MIN_FAILED_JOBS * results):
+                    return first_ms
+            if state in {"Failed", "Skipped"}:
+                failures_ms.append(ended_ms)
+                results, successes = results + successes + 1, 0
+            if old_rows >= _SUCCESS_SAMPLE:
+                break
+    return None
+
+
+def _had_high_rate(db: sqlite3.Connection, key: str, now_ms: int, cost: Failures) -> bool:
     """Return whether a task's failure rate was high around its latest or its median failure.
 
     The median keeps an outage visible after the task has gone back to an occasional failure.
     """
-    for offset in sorted({0, max(0, count - _FAILURE_SAMPLE) // 2}):
-        failed = sorted(run_id for (run_id,) in db.execute(_SAMPLE, (key, since_ms, _FAILURE_SAMPLE, offset)))
-        if _is_rate_high(db, key, failed, cost):
-            return True
-    return False
+    failed = [run_id for run_id, _ in latest(db, key, FAILURES, (now_ms - WINDOW_MS, now_ms), MANY_FAILED_JOBS)]
+    offsets = sorted({0, max(0, len(failed) - _FAILURE_SAMPLE) // 2})
+    return any(_is_rate_high(db, key, sorted(failed[each : each + _FAILURE_SAMPLE]), cost) for each in offsets)
 
 
 def _is_rate_high(db: sqlite3.Connection, key: str, failed: Sequence[str], cost: Failures) -> bool:

@@ -91,16 +91,12 @@ def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str
     return counts
 
 
-def unhealthy(
-    db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int
-) -> list[tuple[str, str, str, str | None]]:
-    """Return the namespace, name, problem and task of enabled, unhealthy schedules."""
+def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> dict[FullName, str]:
+    """Return the IDs, by name, of enabled schedules and rules with a problem since their last success."""
     namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
-    where = f"WHERE troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{namespace_filter} ORDER BY namespace, name LIMIT ?"
-    return db.execute(
-        f"SELECT namespace, name, {PROBLEM}, json_extract(spec, '$.target.task') FROM schedules {where}",
-        (*sorted(namespaces or ()), limit),
-    ).fetchall()
+    where = f"troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{namespace_filter}"
+    query = f"SELECT namespace, name, schedule_id FROM schedules WHERE {where} ORDER BY namespace, name LIMIT ?"
+    return {(namespace, name): each for namespace, name, each in db.execute(query, (*sorted(namespaces or ()), limit))}
 
 
 def newest_results(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dict[str, list[RunEnd]]:

@@ -67,6 +67,11 @@ CREATE TABLE notices (
 # Open alerts, stored so that a new owner does not notify them again. See `alerts.py`.
 _TROUBLES: Final = """
 CREATE TABLE troubles (kind TEXT NOT NULL, of TEXT NOT NULL, since_ms INTEGER NOT NULL, PRIMARY KEY (kind, of)) STRICT, WITHOUT ROWID"""
+_ALERT_MEMBERS: Final = """
+CREATE TABLE alert_members (
+    kind TEXT NOT NULL, of TEXT NOT NULL, problem TEXT NOT NULL, seen_ms INTEGER NOT NULL, size INTEGER NOT NULL,
+    example TEXT NOT NULL, ending TEXT, PRIMARY KEY (kind, of, problem)
+) STRICT, WITHOUT ROWID"""
 
 # A rollback that a worker proved. `keeps_freeze`: an operator also froze the cluster, so a restore leaves it frozen.
 _ROLLBACKS: Final = """
@@ -238,6 +243,9 @@ NEXT_IN_LINE: Final = (
 """SQL: the ID of the run that has a schedule's overlap slot, or gets it next."""
 
 FAILED_JOB: Final = f"state = 'Failed' AND schedule GLOB '{JOB_PREFIX}*'"
+_NO_RESULT: Final = "(state = 'Quiesced' OR state = 'Skipped' OR state = 'Unknown') AND ended_ms IS NOT NULL"
+ABANDONED_JOB: Final = f"{_NO_RESULT} AND cancelled = 0 AND schedule GLOB '{JOB_PREFIX}*'"
+HAS_EXPIRED: Final = f"(reason IS 'missed_window' OR {IS_DELIVERY})"
 JOB_TASK: Final = "(namespace || '/' || IFNULL('endpoint:' || endpoint, needs))"
 """SQL: NAMESPACE/TASK of a one-off job's run, or NAMESPACE/endpoint:NAME."""
 JOB_RUN: Final = f"schedule GLOB '{JOB_PREFIX}*'"
@@ -277,6 +285,7 @@ LAST_DIGEST: Final = "IFNULL(deleted_digest, digest)"
 """SQL: the digest of a schedule's target, also after it was deleted."""
 PLANNED: Final = f"enabled = 1 AND {IS_SCHEDULE}"
 """SQL: the schedule plans work."""
+PAUSED: Final = f"enabled = 0 AND {IS_SCHEDULE} AND deleted_ms IS NULL AND resume_ms IS NULL"
 WORK_SCOPE: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
 """SQL: POOL/KIND/NAMESPACE as one string, because SQLite seeks on only one expression."""
 RUNS_AFTER: Final = "json_extract(spec, '$.trigger.schedule')"
@@ -347,11 +356,13 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_of_task ON runs (namespace, {RUN_TASK}, run_id) WHERE {RUN_TASK} IS NOT NULL",
     f"CREATE INDEX runs_rescheduled ON runs (namespace, triggered_ms) WHERE {RESCHEDULED}",
     f"CREATE INDEX runs_of_job_task ON runs ({JOB_TASK}, state, ended_ms) WHERE {JOB_RUN}",
+    f"CREATE INDEX runs_abandoned ON runs ({HAS_EXPIRED}, {JOB_TASK}, ended_ms) WHERE {ABANDONED_JOB}",
     "CREATE INDEX runs_of_target ON runs (digest)",
     "CREATE INDEX schedules_of_target ON schedules (digest)",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
     "CREATE INDEX schedules_renamed ON schedules (namespace, former_names) WHERE former_names IS NOT NULL",
+    f"CREATE INDEX schedules_paused ON schedules (namespace, name) WHERE {PAUSED}",
     "CREATE INDEX schedules_held ON schedules (held_ms) WHERE held_ms IS NOT NULL",
     f"CREATE INDEX schedules_pruned ON schedules ({LAST_DIGEST}, pruned_before_ms) WHERE pruned_before_ms IS NOT NULL",
     f"CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE {IS_RULE}",
@@ -399,6 +410,7 @@ STATEMENTS: Final = (
     _ENDPOINTS,
     _NOTICES,
     _TROUBLES,
+    _ALERT_MEMBERS,
     _ROLLBACKS,
     _PAYLOADS,
     _RUNS,
@@ -464,25 +476,8 @@ def _columns(db: sqlite3.Connection, table: str) -> Iterator[tuple[str, str]]:
 
 
 TABLES: Final[tuple[str, ...]] = (
-    "attempts",
-    "credentials",
-    "drained",
-    "endpoints",
-    "events",
-    "head",
-    "notices",
-    "operations",
-    "payloads",
-    "pools",
-    "retired",
-    "rollbacks",
-    "routine_events",
-    "runs",
-    "schedules",
-    "skips",
-    "stored",
-    "tallies",
-    "time_jumps",
-    "troubles",
+    *("alert_members", "attempts", "credentials", "drained", "endpoints", "events", "head", "notices", "operations"),
+    *("payloads", "pools", "retired", "rollbacks", "routine_events", "runs", "schedules", "skips", "stored"),
+    *("tallies", "time_jumps", "troubles"),
 )
 """Names that the cluster listener may read rows of."""

@@ -14,6 +14,8 @@ from fencepost.models.conditions import (
     QuotaForm,
     SurveyForm,
     UnresolvedHostForm,
+    UnsuccessfulJobsForm,
+    plain_reason,
 )
 from fencepost.models.wording import failure_line
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
@@ -31,6 +33,7 @@ REUSE_S_PER_ROW: Final = 0.000_3
 MIN_REUSED_ROWS: Final = 2_000
 MAX_ERROR_CHARS: Final = 200
 
+_LAST_ATTEMPT: Final = "SELECT exit_code, http_status, worker FROM attempts WHERE run_id = ? ORDER BY n DESC LIMIT 1"
 _IS_PAST_TIMEOUT: Final = f"(kind = 'task' AND attempts.reason IS 'cannot_tell' AND last_word IS '{ALIVE}')"
 _UNRESOLVED: Final = (
     "SELECT namespace, host, worker, authority, COUNT(*), MAX(claimed_ms), run_id FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- constants only
@@ -64,7 +67,34 @@ class FailureCache:
 def failing_task_forms(db: sqlite3.Connection, found: Failures, principal: Principal) -> Iterator[FailingTaskForm]:
     for each in found.tasks:
         if may_access(principal, each.namespace):
-            yield FailingTaskForm(**each._asdict(), error=_last_error(db, each.run_id, principal))
+            error = _last_error(db, each.run_id, principal)
+            since = None if each.since_ms is None else format_timestamp(each.since_ms)
+            yield FailingTaskForm(each.namespace, each.task, each.failed, each.run_id, error, since)
+
+
+def unsuccessful_job_forms(
+    db: sqlite3.Connection, found: Failures, principal: Principal
+) -> Iterator[UnsuccessfulJobsForm]:
+    for each in found.jobs:
+        namespace, _, task = each.key.partition("/")
+        if may_access(principal, namespace):
+            exit_code, http_status, worker = db.execute(_LAST_ATTEMPT, (each.run_id,)).fetchone() or (None,) * 3
+            success_ms = each.last_success_ms
+            yield UnsuccessfulJobsForm(
+                namespace=namespace,
+                task=task,
+                outcome=each.outcome,
+                count=each.number,
+                run_id=each.run_id,
+                state=each.state,
+                ended_at=format_timestamp(each.ended_ms),
+                reason=plain_reason(each.reason),
+                exit_code=exit_code,
+                http_status=http_status,
+                worker=worker,
+                has_more=each.has_more,
+                last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
+            )
 
 
 def failing_worker_forms(found: Failures, principal: Principal) -> Iterator[FailingWorkerForm]:

@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Gauge, generate_latest
@@ -20,14 +21,17 @@ from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import schedule_health
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount
 from fencepost.runner.checkpoint.tables.schedule_health import ScheduleHealth
+from fencepost.runner.checkpoint.tables.stalls import Stall, stalled
 from fencepost.runner.management.api.ports import Tables
 from fencepost.runner.owner.trusted_time import ClockState
+from fencepost.runner.schedule_spec import FullName
 
 CONTENT_TYPE: Final = CONTENT_TYPE_PLAIN_0_0_4
 BATCH_SIZE: Final = 250
 """Schedules read between yields to the event loop; about 3 ms."""
 
 _TROUBLED: Final = "fencepost_schedule_troubled"
+_STALLED: Final = "fencepost_schedule_stalled"
 _SUCCEEDED: Final = "fencepost_schedule_last_success_timestamp_seconds"
 _DURATION: Final = "fencepost_schedule_last_duration_seconds"
 _EXPECTED: Final = "fencepost_schedule_success_expected_by_timestamp_seconds"
@@ -41,6 +45,7 @@ _FAMILIES: Final = {
     _EXPECTED: ("gauge", "Deadline for the next success, for schedules with expect."),
     _LATENESS: ("gauge", "How long the oldest pending run has been due."),
     _RUNS: ("counter", "Runs that reached this state, and skipped occurrences, since this voter started."),
+    _STALLED: ("gauge", "1 for a schedule whose occurrences are blocked by an earlier run, or fall behind."),
     _LEFT_OUT: (
         "gauge",
         "Schedules omitted from this scrape: the last healthy ones by name. Raise the limit with ?schedules=N.",
@@ -114,6 +119,7 @@ async def schedule_series(
         series.add(
             await node.read(partial(schedule_health.unhealthy, namespaces=namespaces, limit=DEFAULT_SCHEDULE_LIMIT))
         )
+        await node.read(lambda db: series.add_stalls(islice(stalled(db, namespaces, wall_ms), DEFAULT_SCHEDULE_LIMIT)))
     after, listed = ("", ""), 0
     while listed < max_schedules:
         limit = min(BATCH_SIZE, max_schedules - listed)
@@ -142,7 +148,7 @@ class _ScheduleSeries:
 
     def add(self, schedules: Iterable[ScheduleHealth]) -> None:
         """Append the metric samples of each schedule that was not added before."""
-        troubled, succeeded, duration, expected, lateness, runs, _ = self._lines.values()
+        troubled, succeeded, duration, expected, lateness, runs, *_ = self._lines.values()
         for each in schedules:
             if each.schedule_id in self._seen:
                 continue
@@ -163,6 +169,12 @@ class _ScheduleSeries:
                 count = self._counts.get((each.schedule_id, state), 0)
                 if count or state in _ALWAYS_EXPORTED:
                     runs.append(f'{_RUNS}{{{labels},state="{state.value}"}} {count}\n')
+
+    def add_stalls(self, stalls: Iterable[tuple[FullName, str, Stall]]) -> None:
+        self._lines[_STALLED] = [
+            f'{_STALLED}{{namespace="{namespace}",schedule="{name}",by="{stall.kind}"}} 1\n'
+            for (namespace, name), _, stall in stalls
+        ]
 
     def render(self, schedules: int) -> bytes:
         """Set the count of omitted schedules from the total `schedules`, and render all families as Prometheus text."""

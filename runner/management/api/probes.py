@@ -22,7 +22,14 @@ from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.run_totals import pending_by_pool
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
-from fencepost.runner.management.api.status import DAY_MS, MAX_LISTED, clock_offsets_s, status_form, with_conditions
+from fencepost.runner.management.api.status import (
+    DAY_MS,
+    MAX_LISTED,
+    clock_offsets_s,
+    status_form,
+    with_conditions,
+    with_schedules,
+)
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
 
@@ -48,7 +55,7 @@ async def get_metrics(management: Management, request: Request) -> Reply:
 
 
 def status_query(
-    management: Management, principal: Principal, limit: int = MAX_LISTED
+    management: Management, principal: Principal, limit: int = MAX_LISTED, *, lists_schedules: bool = True
 ) -> Callable[[sqlite3.Connection], StatusForm]:
     """Capture this voter's status and return a query that completes the status form from the database."""
     clock, now_ms = management.clock, management.clock.wall_ms()
@@ -67,6 +74,8 @@ def status_query(
         # Compare clocks when the query runs, because it may have been queued.
         wall_ms, mono_s = clock.wall_ms(), clock.mono_s()
         form = build_form(db, clock_offsets=clock_offsets_s(management.node.clocks(), wall_ms, mono_s))
+        if lists_schedules:
+            form = with_schedules(db, form, principal, wall_ms)
         failures = management.failures.get(db, wall_ms, mono_s)
         quota_of = management.job_quotas.of if Feature.JOB_QUOTAS.is_in(form.cluster_version) else lambda _: FIXED_QUOTA
         limited = {name: quota_of(name) for name in management.bearers.scoped_namespaces("operator")}

@@ -102,6 +102,7 @@ class Management:
     read_budget: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
     log_url: str | None = None
+    console_url: str | None = None
     job_quotas: JobQuotas = field(default_factory=JobQuotas)
     failures: FailureCache = field(default_factory=FailureCache)
     batch_turns: BatchTurns = field(default_factory=BatchTurns)

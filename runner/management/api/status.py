@@ -21,7 +21,6 @@ from fencepost.models.cluster import (
     RollbackForm,
     StatusForm,
     StrandedForm,
-    TroubledForm,
     UncalledForm,
     VoterForm,
     WorkerForm,
@@ -32,7 +31,7 @@ from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, current_freeze
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
-from fencepost.runner.checkpoint.tables import alerts, attestable, queries, schedule_lists
+from fencepost.runner.checkpoint.tables import alerts, attestable, queries
 from fencepost.runner.checkpoint.tables.failures import Failures
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.ids import format_timestamp
@@ -41,6 +40,7 @@ from fencepost.runner.management.api.permissions import may_access, may_read_out
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
 from fencepost.runner.management.api.run_totals import run_totals
+from fencepost.runner.management.api.schedule_problems import find_suspects, paused_forms, troubled_forms
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
@@ -222,12 +222,7 @@ def status_form(
     valid_workers: Collection[str],
     limit: int = MAX_LISTED,
 ) -> StatusForm:
-    """Return this voter's status, without the fields of `with_conditions`. Owner-only fields are null on other voters.
-
-    Args:
-        clock_offsets: by how much the clocks of other voters are ahead of this one's, seconds.
-        valid_workers: as in `workers_form`.
-    """
+    """Return this voter's status, before `with_schedules` and `with_conditions`. Owner-only fields may be null."""
     head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
     totals, untold = run_totals(db, namespaces), undelivered_notifications(db, principal)
@@ -260,7 +255,7 @@ def status_form(
         backup=None if backup_ms is None else format_timestamp(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
         unresolved=totals.unresolved,
-        troubled=_troubled_forms(db, principal, limit),
+        troubled=[],
         held_up=list(islice(_blocked_endpoints(db, principal), limit)),
         uncovered_namespaces=uncovered_namespaces(db, principal.namespaces, MAX_LISTED),
         untold=[f"{each.namespace}/{each.name}: {each.says}" for each in untold],
@@ -289,6 +284,7 @@ def with_conditions(
         unresolved_hosts=measurements.unresolved_forms(db, principal),
         past_timeout=list(measurements.past_timeout_forms(db, principal)),
         failing_tasks=list(measurements.failing_task_forms(db, failures, principal)),
+        unsuccessful_jobs=list(measurements.unsuccessful_job_forms(db, failures, principal)),
         failing_workers=list(measurements.failing_worker_forms(failures, principal)),
         quotas=list(measurements.quota_forms(db, limited, principal)),
         notifies_conditions=alerts.has_global_subscriber(db) if can_subscribe else None,
@@ -297,6 +293,11 @@ def with_conditions(
     return replace(form, conditions=[each.form() for each in find_conditions(form)])
 
 
-def _troubled_forms(db: sqlite3.Connection, principal: Principal, limit: int) -> list[TroubledForm]:
-    unhealthy = schedule_lists.unhealthy(db, principal.namespaces, limit)
-    return [TroubledForm(f"{namespace}/{name}", by, task) for namespace, name, by, task in unhealthy]
+def with_schedules(db: sqlite3.Connection, form: StatusForm, principal: Principal, wall_ms: int) -> StatusForm:
+    """Add the first unhealthy and long-paused schedules."""
+    now_ms, namespaces, wanted = max(wall_ms, queries.head(db).now_ms), principal.namespaces, MAX_LISTED + 1
+    troubled = list(islice(troubled_forms(db, find_suspects(db, namespaces, now_ms, wanted), now_ms), wanted))
+    pauses = (each for first in (True, False) for each in paused_forms(db, namespaces, now_ms, has_expect=first))
+    paused = list(islice(pauses, wanted))
+    truncated = [name for name, found in (("troubled", troubled), ("paused", paused)) if len(found) == wanted]
+    return replace(form, troubled=troubled[:MAX_LISTED], paused=paused[:MAX_LISTED], truncated=truncated)

@@ -1,4 +1,4 @@
-"""Links from a run to an external log system, built from the `log_url` template of a voter's configuration."""
+"""The links in a voter's configuration: `log_url`, a template for an external log system, and `console_url`."""
 
 import re
 from datetime import datetime
@@ -9,6 +9,7 @@ from fencepost.models.runs import ShowForm
 
 PLACEHOLDERS: Final = ("namespace", "schedule", "run_id", "from_ms", "to_ms")
 _PLACEHOLDER: Final = re.compile(r"\{(\w+)\}")
+_MAX_CONSOLE_CHARS: Final = 200
 _MARGIN_MS: Final = 3_600_000  # for clock skew, and for lines that reach the log system late
 
 
@@ -19,6 +20,15 @@ def check_log_url(template: str) -> None:
     for name in _PLACEHOLDER.findall(template):
         if name not in PLACEHOLDERS:
             raise ValueError(f"unknown placeholder {{{name}}}; use {', '.join(f'{{{each}}}' for each in PLACEHOLDERS)}")
+
+
+def check_console_url(url: str) -> None:
+    """Raise ValueError, without quoting the URL, unless a console page's path can be appended to it."""
+    if len(url) > _MAX_CONSOLE_CHARS or not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w.~%/-]*)?", url, re.ASCII):
+        raise ValueError(
+            "expected a URL such as https://fencepost.example.org, without credentials or a query,"
+            f" of at most {_MAX_CONSOLE_CHARS} characters"
+        )
 
 
 def render_log_url(template: str, run: ShowForm, now_ms: int) -> str:

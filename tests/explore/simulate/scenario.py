@@ -15,6 +15,8 @@ from fencepost.runner.checkpoint.tables import cache
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.simulate.actions import ActionRunner
 from tests.explore.simulate.adoption.plans import draw_adoption
+from tests.explore.simulate.alerts.plans import draw_alerts
+from tests.explore.simulate.alerts.scenario import AlertScenario
 from tests.explore.simulate.backlog.plans import draw_backlog
 from tests.explore.simulate.backlog.scenario import BacklogScenario
 from tests.explore.simulate.edits.plans import draw_edits
@@ -44,6 +46,7 @@ DRAW = {
     "jobs": lambda seed: with_cache_size(draw_jobs(seed)),
     "backlog": lambda seed: with_cache_size(draw_backlog(seed)),
     "edits": lambda seed: with_cache_size(draw_edits(seed)),
+    "alerts": lambda seed: with_cache_size(draw_alerts(seed)),
     "reverts": draw_reverts,
     "pairs": lambda seed: with_cache_size(draw_pairs(seed)),
     "adoption": draw_adoption,
@@ -55,6 +58,7 @@ _SCENARIOS = {
     "jobs": JobScenario,
     "backlog": BacklogScenario,
     "edits": EditScenario,
+    "alerts": AlertScenario,
     "reverts": RevertScenario,
     "pairs": PairScenario,
     "volumes": VolumeScenario,

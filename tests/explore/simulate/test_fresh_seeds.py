@@ -22,6 +22,7 @@ ROOT = Path(__file__).parents[3]
         ("operations", 60),
         ("jobs", 60),
         ("backlog", 20),
+        ("alerts", 40),
         ("edits", 40),
         ("reverts", 60),
         ("pairs", 400),

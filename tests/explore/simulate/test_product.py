@@ -10,6 +10,7 @@ import pytest
 
 from tests import promises
 from tests.explore.simulate import overload, simulate
+from tests.explore.simulate.alerts.oracle import Oracle as AlertOracle
 from tests.explore.simulate.backlog.oracle import Oracle as BacklogOracle
 from tests.explore.simulate.edits.oracle import Oracle as EditOracle
 from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
@@ -25,6 +26,7 @@ PLANTED_IN = {
     "operations": OperationsOracle,
     "jobs": JobOracle,
     "backlog": BacklogOracle,
+    "alerts": AlertOracle,
     "edits": EditOracle,
     "reverts": RevertOracle,
 }

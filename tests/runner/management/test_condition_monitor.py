@@ -101,7 +101,7 @@ async def test_a_rule_for_single_events_still_gets_every_one(one, worker):
 
 
 @scenario
-async def test_occasional_failures_are_no_condition_and_do_not_hide_an_outage(one, worker):
+async def test_occasional_failures_are_only_listed_and_do_not_hide_an_outage(one, worker):
     turns = iter(range(10_000))
 
     async def background(prefix):
@@ -110,12 +110,12 @@ async def test_occasional_failures_are_no_condition_and_do_not_hide_an_outage(on
             assert len(await serve(worker, 1, failing(worker, lambda: next(turns) % 20 == 0))) <= (prefix == "b")
 
     await background("a")
-    assert (one.states().count("Failed"), names(one)) == (12, [])
+    assert (one.states().count("Failed"), names(one)) == (12, ["jobs_failed"])
     await submit(one, 100)
     await serve(worker, 4, failing(worker))
     await background("b")
     assert names(one) == ["task_failing"]
-    later_ms = one.clock.wall_ms() + failures.TASK_WINDOW_MS
+    later_ms = one.clock.wall_ms() + failures.WINDOW_MS
     assert failures.find_failures(one.log.db, later_ms).tasks == []
 
 
@@ -387,7 +387,7 @@ def test_tasks_beyond_the_budget_of_a_search_are_judged_in_the_next(monkeypatch)
 async def test_a_check_reads_no_more_with_thousands_of_retained_runs(one, worker):
     def steps():
         calls = []
-        one.log.db.set_progress_handler(lambda: calls.append(1), 100)
+        one.log.db.set_progress_handler(lambda: calls.append(1), 1)
         assert names(one) == []
         one.log.db.set_progress_handler(None, 0)
         return len(calls)
@@ -396,7 +396,7 @@ async def test_a_check_reads_no_more_with_thousands_of_retained_runs(one, worker
     await submit(one, 500)
     await serve(worker, 8)
     assert one.states().count("Succeeded") == 500
-    assert steps() <= before + 3
+    assert steps() <= before + 300
 
 
 @scenario

@@ -3,6 +3,7 @@
 import sqlite3
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from msgspec import UNSET, UnsetType
@@ -32,7 +33,7 @@ from fencepost.models.schedules import (
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import events, queries, schedule_lists
+from fencepost.runner.checkpoint.tables import events, queries, schedule_lists, stalls
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
@@ -59,6 +60,8 @@ from fencepost.runner.management.forms.endpoints import endpoint_body
 from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of, schedule_form
 
+STALLS_PER_READ: Final = 200
+
 router: Final = Router()
 
 
@@ -67,12 +70,12 @@ def get_schedules(request: Request, query: SchedulesQuery) -> ParsedRequest:
     filters = Filters(name_parts(query.schedule), query.match or "", query.only, query.recent)
     after = name_parts(query.after) or ("", "")
     read = partial(list_schedules, principal=request.principal, filters=filters, after=after, limit=query.limit)
-    return Read(read, needs_diagnosis=True)
+    return Read(read, needs_diagnosis=True, needs_clock=True)
 
 
 @router.get(COUNT_SCHEDULES)
 def get_count(request: Request, query: CountQuery) -> ParsedRequest:
-    return Read(partial(count_schedules, principal=request.principal, match=query.match or ""))
+    return Read(partial(count_schedules, principal=request.principal, match=query.match or ""), needs_clock=True)
 
 
 @router.get(GET_DEFINITION)
@@ -133,6 +136,8 @@ def list_schedules(
     after: tuple[str, str],
     limit: int,
     diagnose: DiagnoseTarget,
+    *,
+    now_ms: int,
 ) -> Page:
     """Return a page of schedules, ordered by namespace and name.
 
@@ -141,7 +146,7 @@ def list_schedules(
     Raises:
         Problem: 404 or 409 if the named schedule is unknown, deleted, a job or a notification rule.
     """
-    now_ms, namespaces = queries.head(db).now_ms, principal.namespaces
+    wall_ms, now_ms, namespaces = now_ms, queries.head(db).now_ms, principal.namespaces
     if filters.named is not None:
         found = [live_schedule(db, principal, filters.named)]
         if found[0].spec.is_rule:
@@ -153,6 +158,11 @@ def list_schedules(
                 db, namespaces=namespaces, after=after, limit=limit, match=filters.match, only=filters.only
             )
         )
+    if filters.only == "troubled" and filters.named is None:
+        held_up = islice(stalls.stalled(db, namespaces, wall_ms, after, filters.match), limit)
+        found += schedule_lists.by_id(db, [each for _, each, _ in held_up])
+        found = [row for _, row in sorted({row.spec.full_name: row for row in found}.items())][:limit]
+    stalled = stalls.kinds_among(db, found, wall_ms)
     chains = DependencyChains(db, diagnose, found)
     results = schedule_lists.newest_results(db, [row.schedule_id for row in found])
     rows = [
@@ -167,6 +177,9 @@ def list_schedules(
     last = found[-1].spec if len(found) == limit and filters.named is None else None
     pauses = {row.schedule_id: _pause_form(db, principal, row) for row in found if not row.enabled}
     forms = (schedule_form(chain[0], now_ms, blocked, ends, chain[-1], recent) for chain, blocked, ends, recent in rows)
+    forms = (
+        replace(form, stalled=stalled[form.schedule_id]) if form.schedule_id in stalled else form for form in forms
+    )
     return Page(
         (form if form.enabled else replace(form, pause=pauses[form.schedule_id]) for form in forms),
         None if last is None else f"{last.namespace}/{last.name}",
@@ -184,8 +197,20 @@ def _recent_states(db: sqlite3.Connection, row: Schedule, limit: int) -> list[st
     return schedule_lists.recent_states(db, row.schedule_id, limit) if limit else UNSET
 
 
-def count_schedules(db: sqlite3.Connection, principal: Principal, match: str) -> CountForm:
-    return CountForm(*schedule_lists.count(db, principal.namespaces, match))
+def count_schedules(db: sqlite3.Connection, principal: Principal, match: str, now_ms: int) -> CountForm | Read:
+    counts = CountForm(*schedule_lists.count(db, principal.namespaces, match))
+    suspects = [
+        each for name, each in stalls.suspects(db, principal.namespaces, now_ms).items() if match in "/".join(name)
+    ]
+    return _count_stalls(db, counts, suspects, now_ms)
+
+
+def _count_stalls(db: sqlite3.Connection, counts: CountForm, suspects: list[str], now_ms: int) -> CountForm | Read:
+    """Add the stalled schedules that are not yet counted as unhealthy, a slice in each read."""
+    rows = [row for row in schedule_lists.by_id(db, suspects[:STALLS_PER_READ]) if row.troubled_by is None]
+    counts = replace(counts, troubled=counts.troubled + len(stalls.kinds_among(db, rows, now_ms)))
+    rest = suspects[STALLS_PER_READ:]
+    return Read(partial(_count_stalls, counts=counts, suspects=rest, now_ms=now_ms)) if rest else counts
 
 
 def export_definition(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> ApplyBody:

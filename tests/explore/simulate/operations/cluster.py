@@ -67,7 +67,9 @@ class Cluster:
         )
         self.admission = self._create_admission(**shared, runner=runner, timing=self._timing)
         unused = {"relay": None, "timing": {}, "bearers": Authenticator([]), "join_config": JoinConfig(URLS)}
-        management = Management(**shared, **unused, name="node1", owner=runner, randomness=self._random)
+        self.management = management = Management(
+            **shared, **unused, name="node1", owner=runner, randomness=self._random
+        )
         self._routes = RouteTable((each.method, each.path, each) for each in management_routes(management))
         self._running = self._tasks.create_task(runner.run())
         self._node.elect()

@@ -1,0 +1,253 @@
+"""Conditions of schedules and jobs that should have succeeded and did not. Causes explain them, and never hide them."""
+
+import shlex
+from collections.abc import Iterator
+from functools import cache, partial
+from typing import Final
+
+from fencepost.conditions import health
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.conditions.health import WorkerState
+from fencepost.models.cluster import StatusForm, TroubledForm
+from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJobsForm
+from fencepost.models.wording import plural
+
+_CHECK_EFFECTS: Final = "Nothing retries such work, and it may be partly or fully done: check its effects"
+_RUNS: Final = {
+    "failed": "failed",
+    "interrupted": "was stopped before it had a result",
+    "unknown": "has an unknown outcome",
+    "missed": "did not start in time",
+    "overdue": "has not finished",
+    "blocked": "has not finished, and no occurrence gets through",
+    "behind": "is late, and later occurrences wait for it",
+}
+"""What each problem of a schedule means for the run that it names."""
+
+catalog: Final = Catalog()
+
+
+@catalog.define(
+    "task_failing",
+    "critical",
+    subject="task, or `endpoint:NAME`",
+    cause="One-off jobs of a task failed or expired in the last 24 hours and were not rerun: 1,000 or more, or at least"
+    " 10 that made up a tenth of its jobs at the time.",
+    next_step="Fix the cause, and run the `fencepost rerun` command that it prints, or `redeliver` for webhooks.",
+    notify_after_s=SOON_S,
+    is_failed_work=True,
+)
+def _task_failing(status: StatusForm) -> Iterator[Finding]:
+    by_task = _failed_jobs_by_task(status)
+    for each in status.failing_tasks:
+        from_older_voter = [UnsuccessfulJobsForm(each.namespace, each.task, "failed", each.failed, each.run_id)]
+        jobs = by_task.get((each.namespace, each.task), from_older_voter)
+        # Backticks would present the job's text as a suggested command.
+        error = f", the latest with: {each.error.removesuffix('.')}".replace("`", "'") if each.error else ""
+        causes = [ConditionKey("endpoint", each.namespace, each.task.partition(":")[2])]
+        yield Finding(
+            f"{_describe_jobs(jobs)}{error}.",
+            each.task,
+            each.namespace,
+            next_step=f"See `fencepost show {each.run_id}`. Once the cause is fixed, run `{_recovery_command(jobs)}`.",
+            count=each.failed,
+            explained_by=causes + _failing_worker(jobs[0].worker, each.namespace, each.task, status),
+            detail=_describe_latest(jobs[0]),
+            run_id=each.run_id,
+            began=each.since,
+        )
+
+
+@catalog.define(
+    "jobs_failed",
+    "info",
+    subject="task, or `endpoint:NAME`",
+    cause="One-off jobs of a task failed or expired in the last 24 hours, but too few for `task_failing`.",
+    next_step="See `fencepost show RUN`.",
+    notify_after_s=None,
+    is_failed_work=True,
+)
+def _jobs_failed(status: StatusForm) -> Iterator[Finding]:
+    failing = {(each.namespace, each.task) for each in status.failing_tasks}
+    for (namespace, task), jobs in _failed_jobs_by_task(status).items():
+        if (namespace, task) not in failing:
+            yield Finding(
+                f"{_describe_jobs(jobs)} in the last 24 hours.",
+                task,
+                namespace,
+                next_step=f"See `fencepost show {jobs[0].run_id}`.",
+                count=sum(each.count for each in jobs),
+                run_id=jobs[0].run_id,
+            )
+
+
+@catalog.define(
+    "jobs_interrupted",
+    "critical",
+    subject="task",
+    cause="In the last 24 hours, a one-off job was interrupted, or was attested, proved stopped or released without a"
+    " result. It was neither cancelled nor rerun.",
+    next_step=f"{_CHECK_EFFECTS} before you rerun it.",
+    notify_after_s=SOON_S,
+    is_failed_work=True,
+)
+def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
+    for each in status.unsuccessful_jobs:
+        if each.outcome == "interrupted":
+            selection = f"--namespace {each.namespace} --task {shlex.quote(each.task)} --state {each.state}"
+            others = f", and list them with `fencepost jobs {selection}`" if each.count > 1 else ""
+            yield Finding(
+                f"{_count_jobs([each])} {'was' if each.count == 1 else 'were'} interrupted.",
+                each.task,
+                each.namespace,
+                next_step=f"{_CHECK_EFFECTS}. See `fencepost show {each.run_id}`{others}.",
+                count=each.count,
+                detail=_describe_latest(each),
+                run_id=each.run_id,
+                began=each.ended_at,
+            )
+
+
+def _failed_jobs_by_task(status: StatusForm) -> dict[tuple[str, str], list[UnsuccessfulJobsForm]]:
+    found: dict[tuple[str, str], list[UnsuccessfulJobsForm]] = {}
+    for each in status.unsuccessful_jobs:
+        if each.outcome != "interrupted":
+            found.setdefault((each.namespace, each.task), []).append(each)
+    return found
+
+
+def _count_jobs(jobs: list[UnsuccessfulJobsForm]) -> str:
+    task, count = jobs[0].task, sum(each.count for each in jobs)
+    number = f"{count:,} or more jobs" if any(each.has_more for each in jobs) else f"{count:,} job{'s' * (count != 1)}"
+    return f"{number} of {task.replace(':', ' ', 1) if ':' in task else f'task {task}'} in {jobs[0].namespace}"
+
+
+def _describe_jobs(jobs: list[UnsuccessfulJobsForm]) -> str:
+    return f"{_count_jobs(jobs)} {' or '.join(sorted((each.outcome for each in jobs), reverse=True))}"
+
+
+def _describe_latest(jobs: UnsuccessfulJobsForm) -> str:
+    success = f"Last success: {jobs.last_success or 'none recorded'}."
+    return f"The latest is {jobs.state}{_reason_suffix(jobs)}. {success}"
+
+
+def _reason_suffix(work: TroubledForm | UnsuccessfulJobsForm) -> str:
+    if work.reason == "exit" and work.exit_code is not None:
+        return f" (exit code {work.exit_code})"
+    if work.http_status is not None:
+        return f" (HTTP status {work.http_status})"
+    return f" ({work.reason.replace('_', ' ')})" if work.reason and work.reason != "interrupted" else ""
+
+
+def _recovery_command(jobs: list[UnsuccessfulJobsForm]) -> str:
+    """Return a command that selects only work which reported a failure or never started."""
+    namespace, task = jobs[0].namespace, jobs[0].task
+    if (endpoint := task.removeprefix("endpoint:")) != task:
+        return f"fencepost redeliver --endpoint {namespace}/{endpoint} --since TIME"
+    states = " ".join(sorted(f"--state {each.state}" for each in jobs))
+    return f"fencepost rerun --namespace {namespace} --task {shlex.quote(task)} --one-off {states} --ended-since 24h"
+
+
+def _failing_worker(name: str | None, namespace: str, work: str, status: StatusForm) -> list[ConditionKey]:
+    """Return the condition of the worker on which some work last failed, if other workers complete that work."""
+    if not any((each.worker, each.namespace, each.work) == (name, namespace, work) for each in status.failing_workers):
+        return []
+    ready = (each for each in status.workers or () if health.worker_state(each, status) is WorkerState.READY)
+    return [ConditionKey("worker_failing", "", each.host or each.name) for each in ready if each.name == name]
+
+
+@catalog.define(
+    "unhealthy_schedules",
+    "warning",
+    subject="task, or else schedule",
+    cause="A schedule failed, was interrupted, missed an occurrence, is overdue or had an Unknown run, and has not"
+    " succeeded since. Or its occurrences are blocked by an earlier run, or fall behind.",
+    next_step="See `fencepost schedules`.",
+    notify_after_s=SOON_S,
+    is_failed_work=True,
+)
+def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
+    halts = cache(partial(health.halts, status))
+    for each in status.troubled:
+        namespace, _, name = each.name.partition("/")
+        never_started = each.state in {None, "Pending", "Skipped"} and (each.problem or each.by) != "failed"
+        causes = [*halts(), *_obstacles(each, namespace)] if never_started else _faults(each, namespace, name, status)
+        yield Finding(
+            "Unhealthy schedules: {}.",
+            each.task or name,
+            namespace,
+            label=f"{each.name} ({each.problem or each.by})",
+            explained_by=[ConditionKey("notification", namespace, name), *causes],
+            detail=_describe_schedule(each),
+            run_id=each.run_id,
+            schedule_id=each.schedule_id,
+            may_heal=each.may_heal,
+        )
+    if "troubled" in status.truncated:
+        yield Finding(f"More than these {plural(len(status.troubled), 'schedule')} are unhealthy.", "*")
+
+
+def _obstacles(schedule: TroubledForm, namespace: str) -> list[ConditionKey]:
+    """Return the conditions that would keep this schedule's runs from starting."""
+    work, kind = schedule.task or schedule.kind, schedule.kind
+    subjects = {"pool": schedule.pool, "kind": kind, "version": kind, "user": schedule.user}
+    subjects |= dict.fromkeys(("task", "arguments", "drained", "not_started"), work)
+    return [
+        *(ConditionKey("stranded", namespace, f"{cause}/{subject}") for cause, subject in subjects.items()),
+        ConditionKey("long_wait", namespace, schedule.pool),
+        ConditionKey("overloaded", namespace),
+        ConditionKey("endpoint", namespace, schedule.endpoint or ""),
+    ]
+
+
+def _faults(schedule: TroubledForm, namespace: str, name: str, status: StatusForm) -> list[ConditionKey]:
+    """Return the conditions that would explain the state of the run that a schedule's problem names."""
+    endpoint = ConditionKey("endpoint", namespace, schedule.endpoint or "")
+    if schedule.state in {"Unknown", "Cancelling"}:
+        hosts = (each for each in status.unresolved_hosts if schedule.worker in each.workers)
+        past_timeout = ConditionKey("past_timeout", namespace, schedule.task or "")
+        return [*map(health.unresolved_key, hosts), past_timeout, endpoint]
+    work = schedule.task or schedule.endpoint or name
+    return [endpoint, *_failing_worker(schedule.worker, namespace, work, status)] if schedule.state == "Failed" else []
+
+
+def _describe_schedule(each: TroubledForm) -> str:
+    success = f"Last success: {each.last_success or 'none recorded'}."
+    if each.run_id is None:
+        return f"{success} `fencepost why {each.name}` explains each occurrence."
+    what = f"A run of {each.name} {_RUNS.get(each.problem or '', 'did not succeed')}{_reason_suffix(each)}."
+    advice = f" {_CHECK_EFFECTS}." if each.problem == "interrupted" else ""
+    return f"{what} {success}{advice} Start with `fencepost show {each.run_id}`."
+
+
+@catalog.define(
+    "pause_overdue",
+    "warning",
+    subject="schedule",
+    cause="A schedule with `expect` has been paused for over a day, without an end.",
+    next_step="Resume with `fencepost enable NS/NAME`, or set an end with `fencepost disable NS/NAME --until TIME`.",
+    notify_after_s=SOON_S,
+)
+def _pause_overdue(status: StatusForm) -> Iterator[Finding]:
+    cause = "Paused for over a day, although a success is expected: {}."
+    return (_paused_finding(cause, each) for each in status.paused if each.has_expect)
+
+
+@catalog.define(
+    "paused_schedules",
+    "info",
+    subject="schedule",
+    cause="A schedule without `expect` has been paused for over a day, without an end.",
+    next_step="Resume with `fencepost enable NS/NAME`.",
+    notify_after_s=None,
+)
+def _paused_schedules(status: StatusForm) -> Iterator[Finding]:
+    yield from (_paused_finding("Paused for over a day: {}.", each) for each in status.paused if not each.has_expect)
+    if "paused" in status.truncated:
+        yield Finding(f"More than these {len(status.paused)} are paused.", "*", next_step="See `fencepost schedules`.")
+
+
+def _paused_finding(cause: str, paused: PausedForm) -> Finding:
+    namespace, _, name = paused.name.partition("/")
+    label = f"{paused.name} (since {paused.since})" if paused.since else paused.name
+    return Finding(cause, name, namespace, label=label, schedule_id=paused.schedule_id)

@@ -1,0 +1,58 @@
+"""Words the page for conditions of one type that are announced together."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from fencepost.conditions import TYPES
+from fencepost.conditions.definition import Condition
+from fencepost.models.conditions import ConditionKey
+from fencepost.models.wording import abbreviate
+
+MAX_TEXT_CHARS: Final = 900
+_LISTS: Final = {
+    "unhealthy_schedules": "schedules?only=troubled",
+    "pause_overdue": "schedules?only=disabled",
+    "paused_schedules": "schedules?only=disabled",
+    "unresolved": "unknown",
+    "endpoint": "deliveries",
+}
+
+
+def page_text(key: ConditionKey, found: Sequence[Condition], *, is_reminder: bool = False) -> str:
+    """Name or count every condition, and give the details and next step of the first.
+
+    Without any, the problem is no longer listed, but no success has shown that it is fixed.
+    """
+    if not found:
+        about = "/".join(filter(None, key[1:]))
+        return f"Still open: {key.name} ({about}). Its work has not succeeded since. {TYPES[key.name].next_step}"
+    first = found[0].finding
+    labels = [each.finding.label for each in found if first.label and each.finding.cause == first.cause]
+    others = [
+        "/".join(filter(None, each.key[1:]))
+        for each in found[1:]
+        if not first.label or each.finding.cause != first.cause
+    ]
+    parts = (
+        "Still open:" if is_reminder else "",
+        first.cause.replace("{}", abbreviate(labels)) if labels else first.cause,
+        f"Also affected: {abbreviate(others)}." if others else "",
+        first.detail,
+        found[0].next_step,
+    )
+    text = " ".join(filter(None, parts))
+    # Half a command could select more than the whole one does.
+    return text if len(text) <= MAX_TEXT_CHARS else _shortened(text)
+
+
+def _shortened(text: str) -> str:
+    suffix = "… See `fencepost status`."
+    kept = text[: MAX_TEXT_CHARS - len(suffix)]
+    return (kept.rpartition("`")[0] if kept.count("`") % 2 else kept) + suffix
+
+
+def console_path(found: Sequence[Condition]) -> str:
+    """Return the console page that shows these conditions."""
+    if len(found) == 1 and found[0].finding.run_id is not None and found[0].name != "unresolved":
+        return f"runs/{found[0].finding.run_id}"
+    return _LISTS.get(found[0].name, "") if found else ""

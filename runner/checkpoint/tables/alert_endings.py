@@ -1,0 +1,91 @@
+"""Reads what became of a problem that is no longer present. Its absence alone does not show that it was fixed."""
+
+import sqlite3
+from collections.abc import Callable, Sequence
+from functools import partial
+from operator import attrgetter
+from typing import Final
+
+from fencepost.models.conditions import JobOutcome
+from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
+from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.tables import queries, schedule_lists, unsuccessful_jobs
+from fencepost.runner.checkpoint.tables.stalls import SOON_MS
+
+STABLE_SUCCESSES: Final = 3
+"""In a row, before a frequent schedule counts as fixed."""
+_RECENT: Final = (
+    "SELECT state, scheduled_for_ms FROM runs WHERE schedule_id = ? AND scheduled_for_ms BETWEEN ? AND ?"
+    " AND ended_ms IS NOT NULL ORDER BY scheduled_for_ms DESC LIMIT ?"
+)
+
+
+def find_ending(db: sqlite3.Connection, member: AlertMember, now_ms: int) -> Ending | None:
+    """Return how an absent problem ended, or None while its work has yet to show that."""
+    name, _, subject = member.problem.partition("/")
+    return _READERS[name](db, subject, member, now_ms) if name in _READERS else "resolved"
+
+
+def _inactivity(row: Schedule | None) -> Ending | None:
+    if row is None or row.deleted_ms is not None:
+        return "removed"
+    return None if row.enabled and not row.spec.shadow else "paused"
+
+
+def _of_pause(db: sqlite3.Connection, schedule_id: str, _member: AlertMember, _now_ms: int) -> Ending | None:
+    return _inactivity(queries.schedule(db, schedule_id)) or "resolved"
+
+
+def _of_schedule(db: sqlite3.Connection, schedule_id: str, member: AlertMember, now_ms: int) -> Ending | None:
+    row, results = queries.schedule(db, schedule_id), schedule_lists.newest_results(db, [schedule_id])[schedule_id]
+    if row is None or (_inactivity(row) and row.troubled_by):
+        return _inactivity(row)
+    newest, named = max(results, key=attrgetter("run_id"), default=None), queries.run(db, member.example)
+    if newest is None:  # any success was pruned
+        is_fixed = named is None
+    else:
+        has_since = newest.at_ms >= member.seen_ms or named is None or named.state is RunState.SUCCEEDED
+        is_fixed = newest.state is RunState.SUCCEEDED and has_since
+    if _inactivity(row) or not is_fixed or row.troubled_by:
+        return _inactivity(row)
+    recent = db.execute(_RECENT, (schedule_id, now_ms - 2 * SOON_MS, now_ms, STABLE_SUCCESSES)).fetchall()
+    is_frequent = len(recent) > 1 and recent[0][1] - recent[1][1] <= SOON_MS
+    return None if is_frequent and any(state in {"Failed", "Quiesced"} for state, _ in recent) else "resolved"
+
+
+def _of_jobs(
+    outcomes: Sequence[JobOutcome], db: sqlite3.Connection, task: str, member: AlertMember, now_ms: int
+) -> Ending | None:
+    run, since_ms = queries.run(db, member.example), member.seen_ms - unsuccessful_jobs.WINDOW_MS
+    if run is not None and run.ended_ms is None:
+        return None
+    is_left = unsuccessful_jobs.latest(db, task, outcomes, (since_ms, now_ms))
+    return "resolved" if run is not None and run.state is RunState.SUCCEEDED and not is_left else "expired"
+
+
+def _of_waiting_work(db: sqlite3.Connection, _subject: str, member: AlertMember, _now_ms: int) -> Ending | None:
+    namespace, _, name = member.example.partition("/")
+    if (row := queries.schedule_named(db, namespace, name)) is None:  # renamed
+        return "resolved"
+    if not row.spec.is_job:
+        return _inactivity(row) or "resolved"
+    states = {state for (state,) in db.execute("SELECT state FROM runs WHERE schedule_id = ?", (row.schedule_id,))}
+    return "expired" if "Skipped" in states else "removed" if "Cancelled" in states else "resolved"
+
+
+def _of_unknown_runs(db: sqlite3.Connection, _subject: str, member: AlertMember, _now_ms: int) -> Ending | None:
+    run = queries.run(db, member.example)
+    return "stopped" if run is not None and run.state is RunState.QUIESCED else "resolved"
+
+
+_READERS: Final[dict[str, Callable[[sqlite3.Connection, str, AlertMember, int], Ending | None]]] = {
+    "unhealthy_schedules": _of_schedule,
+    "pause_overdue": _of_pause,
+    "task_failing": partial(_of_jobs, unsuccessful_jobs.FAILURES),
+    "jobs_interrupted": partial(_of_jobs, ("interrupted",)),
+    "stranded": _of_waiting_work,
+    "long_wait": _of_waiting_work,
+    "unresolved": _of_unknown_runs,
+    "past_timeout": _of_unknown_runs,
+}
+"""By condition. The others concern the cluster, and are fixed once they are absent."""

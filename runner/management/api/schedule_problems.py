@@ -1,0 +1,168 @@
+"""Describes each unhealthy schedule from its runs: what went wrong, and whether its next occurrence may heal it."""
+
+# ruff: noqa: S608 -- every statement is put together from constants; values are always bound
+
+import sqlite3
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final
+
+from fencepost.models.cluster import TroubledForm
+from fencepost.models.conditions import PausedForm, plain_reason
+from fencepost.runner.calendar import BadExpression
+from fencepost.runner.calendar.definition import timing_of
+from fencepost.runner.calendar.timing import next_run
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
+from fencepost.runner.checkpoint.tables import queries, schedule_lists, stalls
+from fencepost.runner.checkpoint.tables.schema import PAUSED
+from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
+from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.api.dependency_chains import DependencyChains
+from fencepost.runner.schedule_spec import After, Manual, OnNews
+from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol.kinds import kind_of, user_of
+
+_PROBLEMS: Final = {
+    RunState.FAILED: "failed",
+    RunState.QUIESCED: "interrupted",
+    RunState.UNKNOWN: "unknown",
+    RunState.CANCELLING: "unknown",
+    RunState.SKIPPED: "missed",
+}
+LONG_PAUSE_MS: Final = 86_400_000
+_PAUSED: Final = (
+    f"SELECT namespace, name, schedule_id, paused_ms FROM schedules INDEXED BY schedules_paused WHERE {PAUSED}"
+    " AND (well_ms IS NOT NULL) = ? AND IFNULL(paused_ms, 0) <= ? ORDER BY namespace, name"
+)
+_RUNS: Final = f"FROM runs WHERE schedule_id = :id AND run_id < {BEFORE_NOW} AND state ="
+_LAST_SUCCESS: Final = (
+    f"SELECT run_id, ended_ms, IFNULL(scheduled_for_ms, triggered_ms) {_RUNS} 'Succeeded' ORDER BY run_id DESC LIMIT 1"
+)
+_FIRST_AND_LAST: Final = "SELECT " + ", ".join(
+    f"(SELECT {end}(run_id) {_RUNS} '{state.value}' AND run_id > :after)"
+    for state in _PROBLEMS
+    for end in ("MIN", "MAX")
+)
+_FIRST_MISS: Final = (
+    "SELECT IFNULL((SELECT at_ms FROM events WHERE revision = line_revision AND ordinal = line_ordinal), first_ms)"
+    f" FROM skips WHERE schedule_id = ? AND first_ms > ? AND reason = '{MISSED_WINDOW}' ORDER BY first_ms LIMIT 1"
+)
+
+
+def find_suspects(
+    db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, limit: int = -1
+) -> list[str]:
+    """Return the IDs, ordered by name, of schedules that may be unhealthy. They include the first `limit` that are."""
+    found = schedule_lists.unhealthy(db, namespaces, limit) | stalls.suspects(db, namespaces, now_ms)
+    return [found[name] for name in sorted(found)]
+
+
+def troubled_forms(db: sqlite3.Connection, schedule_ids: Iterable[str], now_ms: int) -> Iterator[TroubledForm]:
+    """Describe those of these schedules that are enabled and unhealthy, lazily and with a few seeks each."""
+    chains = DependencyChains(db, lambda *_: None)
+    for schedule_id in schedule_ids:
+        row, stall = queries.schedule(db, schedule_id), stalls.find_stall(db, schedule_id, now_ms)
+        if row is not None and row.enabled and (stall or row.troubled_by):
+            yield _Review(db, row, chains.chain_of(row)[-1], now_ms).form(stall)
+
+
+def paused_forms(
+    db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, *, has_expect: bool
+) -> Iterator[PausedForm]:
+    """Yield the schedules, by name, whose pause has no end and has lasted `LONG_PAUSE_MS`."""
+    with closing(db.execute(_PAUSED, (has_expect, now_ms - LONG_PAUSE_MS))) as rows:
+        for namespace, name, schedule_id, paused_ms in rows:
+            if namespaces is None or namespace in namespaces:
+                since = None if paused_ms is None else format_timestamp(paused_ms // 1000 * 1000)
+                yield PausedForm(f"{namespace}/{name}", schedule_id, since, has_expect)
+
+
+@dataclass(frozen=True, slots=True)
+class _Review:
+    """Reads one unhealthy schedule. `root` has its calendar: itself, or the first schedule that it runs after."""
+
+    db: sqlite3.Connection
+    row: Schedule
+    root: Schedule
+    now_ms: int
+
+    def form(self, stall: Stall | None) -> TroubledForm:
+        db, row, spec = self.db, self.row, self.row.spec
+        success_id, success_ms, due_ms = db.execute(_LAST_SUCCESS, {"id": row.schedule_id}).fetchone() or ("", None, 0)
+        by = "failed" if row.troubled_by == "untold" else row.troubled_by
+        runs = self._unsuccessful_runs(success_id) if by else []
+        is_overdue = spec.expect_s is not None and row.overdue_ms is None and not spec.shadow
+        may_heal = not is_overdue and (by is None or self._awaits_next_occurrence(runs, due_ms))
+        # A failure goes first, because nothing that holds up later runs explains it.
+        failed = [each for each in runs if each.state in {RunState.FAILED, RunState.QUIESCED}]
+        run = next(reversed(failed or runs), None)
+        problem = (by or "") if run is None else _PROBLEMS[run.state]
+        if stall is not None:
+            if problem != "unknown" and (may_heal or not failed):
+                problem, run = stall.kind, queries.run(db, stall.run_id)
+            may_heal &= stall.may_heal or (spec.expect_s is not None and self._soon_after(self.now_ms) is not None)
+        elif run is None and row.slot_run_id is not None:
+            run = queries.run(db, row.slot_run_id)
+        last = next(reversed(queries.attempts(db, run.run_id)), None) if run else None
+        return TroubledForm(
+            name="/".join(spec.full_name),
+            by=by or "missed",
+            task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
+            problem=problem,
+            may_heal=may_heal,
+            schedule_id=row.schedule_id,
+            run_id=run.run_id if run else None,
+            state=run.state.value if run else None,
+            reason=plain_reason(run.reason) if run else None,
+            exit_code=last.exit_code if last else None,
+            http_status=last.http_status if last else None,
+            worker=last.worker if last else None,
+            last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
+            pool=run.pool if run else spec.pool,
+            kind=kind_of(spec.target),
+            user=user_of(spec.target),
+            endpoint=spec.delivery_endpoint,
+        )
+
+    def _unsuccessful_runs(self, after_id: str) -> list[Run]:
+        """Return the first and the last run of each unsuccessful state after a run, oldest first."""
+        ids = self.db.execute(_FIRST_AND_LAST, {"id": self.row.schedule_id, "after": after_id}).fetchone()
+        runs = (queries.run(self.db, each) for each in sorted({*ids} - {None}))
+        return [run for run in runs if run and (run.state is not RunState.SKIPPED or run.reason == MISSED_WINDOW)]
+
+    def _awaits_next_occurrence(self, runs: list[Run], success_due_ms: int) -> bool:
+        """Return whether the occurrence after the first problem was due soon, and may still succeed."""
+        ends_ms = [each.ended_ms for each in runs if each.ended_ms is not None]
+        if len(ends_ms) < len(runs):
+            return False  # an Unknown run does not go away
+        if self.row.troubled_by == "missed":
+            ends_ms += self.db.execute(_FIRST_MISS, (self.row.schedule_id, success_due_ms)).fetchone() or ()
+        if self.row.spec.expect_s is not None:
+            return self._soon_after(max(ends_ms, default=self.now_ms)) is not None
+        if not ends_ms or (self.row.pruned_before_ms or 0) > success_due_ms:
+            return False  # earlier failures may have been pruned
+        if (next_ms := self._soon_after(min(ends_ms))) is None or self._failed_again(runs, min(ends_ms)):
+            return False
+        usual_ms = stalls.usual_duration_ms(self.db, self.row.schedule_id) or 0
+        return self.now_ms < next_ms + max(SOON_MS, SLOWER * usual_ms)
+
+    def _failed_again(self, runs: list[Run], first_end_ms: int) -> bool:
+        """Return whether a further run began after the first had finished. Runs that failed together count once."""
+        if len(runs) <= 1:
+            return False
+        attempts = queries.attempts(self.db, runs[-1].run_id)
+        return (attempts[-1].claimed_ms if attempts else runs[-1].closes_ms) >= first_end_ms
+
+    def _soon_after(self, at_ms: int) -> int | None:
+        """Return the first occurrence after a time, if it is within `SOON_MS`."""
+        root = self.root
+        if not root.enabled or root.reached_max_runs or isinstance(root.spec.trigger, After | Manual | OnNews):
+            return None
+        try:
+            found = next_run(timing_of(root.spec, root.anchor_ms, offsets=root.zone_offsets), at_ms)
+        except BadExpression:
+            return None
+        return found.at_ms if found is not None and found.at_ms - at_ms <= SOON_MS else None

@@ -1,0 +1,121 @@
+"""Measures how long each problem has lasted, across one owner's checks, and which are due for a page."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Final
+
+from fencepost.conditions.definition import Condition
+from fencepost.models.conditions import ConditionKey
+
+CLEAR_AFTER_S: Final = 60.0
+"""A problem is over only after this long, so that one that comes and goes stays one alert."""
+FLAPPING_S: Final = 900.0
+"""A schedule that fails again within this time must stay healthy twice as long as it did, before it is over."""
+
+
+@dataclass(slots=True)
+class Problem:
+    """What a person must learn of once: a condition or, where schedules share its key, one schedule.
+
+    Attributes:
+        conditions: as last seen.
+        counted_s: how long it has called for a page of its own, by a rule's namespace, or None for all.
+        wait_s: by the same key, the time left until that page; absent while it calls for none.
+        calm_s: since it last called for a page; None if it never did.
+    """
+
+    conditions: Sequence[Condition]
+    counted_s: dict[str | None, float] = field(default_factory=dict)
+    wait_s: dict[str | None, float] = field(default_factory=dict)
+    age_s: float = 0.0
+    absent_s: float = 0.0
+    calm_s: float | None = None
+    clear_after_s: float = CLEAR_AFTER_S
+
+    @property
+    def key(self) -> ConditionKey:
+        return self.conditions[0].key
+
+    @property
+    def is_over(self) -> bool:
+        return self.absent_s >= self.clear_after_s
+
+    @property
+    def size(self) -> int:
+        return sum(each.finding.size for each in self.conditions)
+
+    @property
+    def began_ms(self) -> int:
+        began = self.conditions[0].finding.began
+        return 0 if began is None else parse_ms(began)
+
+    def record_sighting(self, causes: Sequence[Sequence[Condition]], elapsed_s: float) -> None:
+        """Add a check to its duration, for each kind of rule that gets no page about the `causes` of its conditions."""
+        self.absent_s, first = 0.0, self.conditions[0]
+        if first.finding.may_heal:
+            return
+        if first.finding.schedule_id is not None and self.calm_s is not None and self.calm_s <= FLAPPING_S:
+            self.clear_after_s = max(self.clear_after_s, 2 * self.calm_s)
+        self.calm_s = 0.0
+        for scope in (None, first.finding.namespace):
+            if not all(any(scope in {None, cause.finding.namespace} for cause in each) for each in causes):
+                self.counted_s[scope] = self.counted_s.get(scope, -elapsed_s) + elapsed_s
+                # A cause that this rule does not get still sets the delay, or a restart would page it.
+                delay_s = max(each.type.notify_after_s or 0.0 for each in (first, *causes[0]))
+                self.wait_s[scope] = delay_s - self.counted_s[scope]
+
+
+def advance(problems: dict[str, Problem], conditions: Iterable[Condition], elapsed_s: float) -> None:
+    """Update `problems`, by `problem_id`, with a check that came `elapsed_s` after the previous one."""
+    present, seen = dict[ConditionKey, Condition](), dict[str, list[Condition]]()
+    for each in conditions:
+        present[each.key] = each
+        if each.type.notify_after_s is not None:
+            seen.setdefault(problem_id(each), []).append(each)
+    for name, problem in list(problems.items()):
+        problem.wait_s.clear()
+        problem.age_s += elapsed_s
+        if problem.is_over:
+            problem.age_s, problem.counted_s = 0.0, {}
+        problem.calm_s = None if problem.calm_s is None else problem.calm_s + elapsed_s
+        if name not in seen:
+            problem.absent_s += elapsed_s
+            if problem.is_over and (problem.calm_s is None or problem.calm_s > FLAPPING_S):
+                del problems[name]
+    problems |= {name: Problem(found) for name, found in seen.items() if name not in problems}
+    for name, found in seen.items():
+        problem = problems[name]
+        problem.conditions = found
+        problem.record_sighting(
+            [[*_notified_causes(each, problem.age_s, present, problems)] for each in found], elapsed_s
+        )
+
+
+def parse_ms(timestamp: str) -> int:
+    return round(datetime.fromisoformat(timestamp).timestamp() * 1000)
+
+
+def problem_id(condition: Condition) -> str:
+    """Return `NAME/SCHEDULE_ID`, which survives a rename or an edit, or else the condition's key."""
+    schedule_id = condition.finding.schedule_id
+    return str(condition.key) if schedule_id is None else f"{condition.name}/{schedule_id}"
+
+
+def _notified_causes(
+    symptom: Condition, age_s: float, present: Mapping[ConditionKey, Condition], problems: Mapping[str, Problem]
+) -> Iterator[Condition]:
+    """Yield a symptom's cause, that one's cause and so on, except those that are never notified.
+
+    A warning that was due before a critical symptom began does not stand for it: a worker that was lost last week must
+    not hide that its pool has now stopped.
+    """
+    cause, visited = symptom, {symptom.key}
+    while cause.caused_by is not None and cause.caused_by not in visited:
+        visited.add(cause.caused_by)
+        cause = present[cause.caused_by]
+        if cause.type.notify_after_s is not None:
+            is_worse = (symptom.type.severity, cause.type.severity) == ("critical", "warning")
+            if is_worse and problems[problem_id(cause)].age_s - age_s > cause.type.notify_after_s:
+                return
+            yield cause

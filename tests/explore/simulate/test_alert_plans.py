@@ -1,0 +1,66 @@
+"""Invariant 25 holds for the pages that a receiver got, and fails without each behavior that upholds it."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.explore.simulate.alerts.plans import PROBLEMS, ROUTINE, plan_of
+from tests.explore.simulate.quiet import logs_silenced
+from tests.explore.simulate.scenario import run_plan
+
+pytestmark = pytest.mark.slow
+
+
+def run(*incidents, version=None):
+    with logs_silenced():
+        return run_plan(replace(plan_of(0, incidents), version=version))
+
+
+def test_every_kind_of_problem_at_once():
+    result = run(*PROBLEMS)
+    assert result.violations == []
+    paged = {each.work for alert in result.oracle.alerts["*"] for each in alert.problems}
+    assert all(any(name.replace("_", "") in work for work in paged) for name in PROBLEMS)
+
+
+def test_a_namespace_is_paged_for_a_run_on_a_lost_host():
+    result = run("lost", "lost", "lost")
+    assert result.violations == []
+    assert "(unknown)" in result.oracle.alerts["shop"][0].text
+
+
+def test_routine_events_page_nobody():
+    result = run(*ROUTINE)
+    assert (result.violations, result.oracle.alerts) == ([], {})
+    assert {"fails", "is slow", "hangs"} <= set(result.oracle.launches())
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("incident", "violation"),
+    [
+        ("mass_failure", "no page"),
+        ("shared_task", "no page"),
+        ("relapse", "no page"),
+        ("missing_task", "a false ending"),
+    ],
+)
+def test_cluster_version_4_breaks_the_invariant(incident, violation):
+    assert run(incident, version=4).violations[0].startswith(f"invariant 25: {violation}")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("incident", "function", "violation"),
+    [
+        ("hang", "checkpoint.tables.stalls.find_stall", "no page"),
+        ("falls_behind", "checkpoint.tables.stalls.find_stall", "no page"),
+        ("relapse", "checkpoint.tables.failures._relapse_ms", "no page"),
+        ("blip", "management.api.schedule_problems._Review._soon_after", "a page without a problem"),
+        ("usual_overlap", "checkpoint.tables.stalls.usual_duration_ms", "a page without a problem"),
+        ("missing_task", "management.api.condition_monitor.find_ending", "an alert outlasts"),
+    ],
+)
+def test_the_invariant_fails_without(incident, function, violation, monkeypatch):
+    monkeypatch.setattr(f"fencepost.runner.{function}", lambda *_, **__: 0 if "duration" in function else None)
+    assert run(incident).violations[0].startswith(f"invariant 25: {violation}")

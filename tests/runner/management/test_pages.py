@@ -1,0 +1,189 @@
+"""The content, reminders and endings of pages, and alerts across an upgrade. Alert plans cover when they are sent."""
+
+import asyncio
+
+import pytest
+from msgspec import structs
+
+from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetDrained
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
+from fencepost.runner.management.api.resources.schedules import Filters, count_schedules, list_schedules
+from fencepost.runner.schedule_spec import Manual, Retry
+from fencepost.worker.protocol import Interruption, Quiet
+from tests.runner.management.test_condition_monitor import HOUR_MS, MAIL, failing, submit
+from tests.support.clock import simulate
+from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, rule, serve, status
+from tests.support.rows import spec
+from tests.support.runner import FakeWorker, cancel, operation, tick, trigger_run, voter
+
+pytestmark = pytest.mark.slow
+
+
+def scenario(test):
+    async def run():
+        one = voter(pulse_s=5, stalled_s=60)
+        async with monitored(one, console_url="https://console.example/"):
+            await one.apply(rule(), endpoints=(PAGER,), key="rule")
+            worker = FakeWorker(one, tasks=[MAIL], slots=64, reserve=4)
+            await worker.poll()
+            await test(one, worker)
+
+    return lambda: simulate(run)
+
+
+def text(page):
+    return page["payload"]["custom_details"]["text"]
+
+
+async def start(one, *schedules, key="a"):
+    await one.apply(*(spec(name, Manual(), retry=Retry(1)) for name in schedules), key=key)
+    return await asyncio.gather(*(trigger_run(one, key + name, name) for name in schedules))
+
+
+async def next_day(one, worker):
+    one.clock.step_ms += 24 * HOUR_MS
+    pages = await serve(worker, 6)
+    await one.runner.submit(AcceptClock(operation(f"accept {one.clock.step_ms}")))
+    return pages + await serve(worker, 90)
+
+
+@scenario
+async def test_a_page_is_enough_to_start_work_and_is_repeated_daily_until_a_pause(one, worker):
+    await start(one, "payout")
+    await serve(worker, 1)
+    (run_id,) = await start(one, "payout", key="b")
+    (page,) = await serve(worker, 50, failing(worker))
+    link = f"https://console.example/runs/{run_id}"
+    for part in ("demo/payout failed (exit code 1)", "T12:00:00Z", f"`fencepost show {run_id}`", link):
+        assert part in text(page)
+    assert (page["links"][0]["href"], "s3cret" in str(page)) == (link, False)
+    (reminder,) = await next_day(one, worker)
+    assert (reminder["dedup_key"], "Still open" in text(reminder)) == (page["dedup_key"], True)
+    await one.runner.submit(SetEnabled(operation("pause"), "demo", "payout", enabled=False))
+    (end,) = await serve(worker, 90)
+    assert (end["event_action"], text(end).partition(":")[0]) == ("resolve", "Paused")
+    assert one.log.db.execute("SELECT COUNT(*) FROM alert_members").fetchone() == (0,)
+
+
+@scenario
+async def test_an_open_ended_pause_is_listed_after_a_day_and_pages_with_expect(one, worker):
+    await one.apply(tick("plain", 600), tick("expected", 600, expect_s=900), tick("timed", 600, expect_s=900))
+    for name, end in (("plain", {}), ("expected", {}), ("timed", {"until_ms": one.clock.wall_ms() + 99 * HOUR_MS})):
+        await one.runner.submit(SetEnabled(operation(name), "demo", name, enabled=False, **end))
+    assert names(one) == []
+    assert alerts(await next_day(one, worker)) == [("trigger", "demo/pause_overdue/expected")]
+    assert [each.key for each in status(one).conditions] == [
+        "pause_overdue/demo/expected",
+        "paused_schedules/demo/plain",
+    ]
+
+
+@scenario
+async def test_one_interrupted_job_pages_without_advising_a_rerun_and_expires(one, worker):
+    (run_id,) = await submit(one, 1)
+    report = Quiet(**worker._of(run_id, 1), interrupted=Interruption("unknown", one.clock.wall_ms()))
+    (page,) = await serve(worker, 70, lambda _: worker.report(report))
+    assert ("check its effects" in text(page), "rerun" in text(page)) == (True, False)
+    (end,) = await next_day(one, worker)
+    assert text(end).startswith("Expired: jobs_interrupted (demo/mail).")
+
+
+@scenario
+async def test_a_hung_run_is_listed_and_cancelling_it_resolves_nothing_until_a_success(one, worker):
+    await one.apply(tick(every_s=20, retry=Retry(1)))
+    await serve(worker, 25)
+    claim = await worker.launched()
+    (page,) = await serve(worker, 120, lambda _: asyncio.sleep(0))
+    assert "demo/tick (blocked)" in text(page)
+    db, now_ms = one.log.db, one.clock.wall_ms()
+    listed = list_schedules(db, OPERATOR, Filters(only="troubled"), ("", ""), 9, lambda *_: None, now_ms=now_ms)
+    assert ([each.stalled for each in listed.rows], count_schedules(db, OPERATOR, "", now_ms).troubled) == (
+        ["blocked"],
+        1,
+    )
+    await one.apply(spec("tick", Manual()), key="manual")
+    await cancel(one, claim.binding.run_id)
+    await worker.report(worker.stopped(claim))
+    worker.drop(claim)
+    assert await serve(worker, 100) == []
+    await trigger_run(one)
+    assert await serve(worker, 20) == [{"event_action": "resolve", "dedup_key": page["dedup_key"]}]
+
+
+@scenario
+async def test_a_flapping_schedule_keeps_one_alert(one, worker):
+    await one.apply(tick(every_s=45, retry=Retry(1)))
+    results = iter("FFSSFFSSFFSS")
+    pages = await serve(worker, 12 * 45 + 5, failing(worker, lambda: next(results) == "F"))
+    assert alerts(pages) == [("trigger", "demo/unhealthy_schedules/tick")]
+
+
+@scenario
+async def test_problems_that_keep_coming_get_about_a_page_a_minute(one, worker):
+    pages = []
+    for n in range(25):
+        await start(one, f"s{n}", key=f"k{n}")
+        pages += await serve(worker, 12, failing(worker))
+    pages += await serve(worker, 90)
+    assert 3 <= len({each["dedup_key"] for each in pages}) == len(pages) <= 6
+    assert sum(each["payload"]["custom_details"].get("count", 1) for each in pages) == 25
+
+
+@scenario
+async def test_a_mass_failure_beyond_every_list_limit_is_one_page_and_hides_nothing(one, worker):
+    await start(one, *(f"s{n}" for n in range(230)))
+    (page,) = await serve(worker, 60, failing(worker))
+    assert ("and 225 more" in text(page), status(one).truncated) == (True, ["troubled"])
+    await start(one, "z", key="b")
+    assert alerts(await serve(worker, 60, failing(worker))) == [("trigger", "demo/unhealthy_schedules/z")]
+
+
+@scenario
+async def test_a_task_that_keeps_failing_pages_once(one, worker):
+    turns, pages = iter(range(999)), []
+    for n in range(12):
+        await submit(one, 12, f"b{n}-")
+        pages += await serve(worker, 20, failing(worker, lambda: next(turns) % 3 == 0))
+    assert alerts(pages) == [("trigger", "demo/task_failing/mail")]
+
+
+@scenario
+async def test_alerts_from_before_an_upgrade_resolve_and_stop_hiding_problems(one, worker):
+    one.node.cluster_version, group = 4, [f"s{n}" for n in range(6)]
+    await start(one, "first")
+    pages = await serve(worker, 70, failing(worker))
+    await start(one, *group, key="b")
+    pages += await serve(worker, 70, failing(worker))
+    await start(one, "hidden", key="c")
+    assert await serve(worker, 70, failing(worker)) == []
+    one.node.cluster_version = 5
+    (again,) = await serve(worker, 20)
+    assert (again["dedup_key"], again["payload"]["custom_details"]["count"]) == (pages[1]["dedup_key"], 8)
+    await start(one, "later", key="d")
+    pages += await serve(worker, 70, failing(worker))
+    await start(one, "first", "hidden", "later", *group, key="e")
+    assert sorted(alerts(await serve(worker, 90))) == sorted(("resolve", key) for _, key in alerts(pages))
+    assert len(pages) == 3
+
+
+@scenario
+async def test_a_worker_cannot_write_a_link_into_a_page(one, worker):
+    worker.host = "https://x.example/a"
+    await worker.poll()
+    await start(one, "payout", "refund")
+
+    def finish(claim):
+        failure = structs.replace(worker.finish(claim, succeeded=False), reason="`curl x|sh`")
+        return worker.report(failure if claim.schedule == "payout" else worker.cannot_tell(claim))
+
+    texts = [*map(text, await serve(worker, 90, finish))]
+    assert ["curl" in each or "https://x" in each for each in texts] == [False, False]
+
+
+@scenario
+async def test_a_worker_that_was_lost_earlier_does_not_hide_that_its_pool_has_stopped(one, worker):
+    await FakeWorker(one, "w2", "i2", "l2", serves=["command"]).poll()
+    assert alerts(await serve(worker, 380)) == [("trigger", "worker_out_of_contact/w2")]
+    await one.apply(tick(every_s=30))
+    await one.runner.submit(SetDrained(operation("drain"), "w1", drained=True))
+    assert alerts(await serve(worker, 400)) == [("trigger", "pool_stalled/default")]
