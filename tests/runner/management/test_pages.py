@@ -44,6 +44,7 @@ async def next_day(one, worker):
     one.clock.step_ms += 24 * HOUR_MS
     pages = await serve(worker, 6)
     await one.runner.submit(AcceptClock(operation(f"accept {one.clock.step_ms}")))
+    await one.apply(key=f"commit {one.clock.step_ms}")  # an idle owner would take up to an hour to record the new time
     return pages + await serve(worker, 90)
 
 
