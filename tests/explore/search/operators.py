@@ -274,7 +274,7 @@ def _restores(world: World, s: State) -> Iterator[Step]:
     if s.image == NONE:
         yield Step(("a backup is taken",), FAULT, s._replace(image=s.checkpoint))
         return
-    change = world.checkpoint.restore(s.image)
+    change = world.memoized(("restore", s.image), lambda: world.checkpoint.restore(s.image))
     view = world.checkpoint.view(change.checkpoint)
     lives = tuple(each._replace(attested=(each.worker, each.incarnation) in view.retired) for each in s.lives)
     after = left._replace(checkpoint=change.checkpoint, lives=lives, frozen=view.head.frozen, image=NONE)

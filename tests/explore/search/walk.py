@@ -1,8 +1,10 @@
 """Breadth-first search for shortest counterexamples, then a backward liveness check from the goal states."""
 
+import gc
 import time
 from array import array
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from tests.explore.search import adoption, clock, operators, owner, polls, rollback, workers
@@ -36,6 +38,19 @@ def successors(world: World, s: State) -> Iterator[Step]:
                 yield step
 
 
+@contextmanager
+def _without_garbage_collection() -> Iterator[None]:
+    """Every visited state stays reachable, so collections would only traverse millions of them."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+@_without_garbage_collection()
 def walk(bounds: Bounds, *, first: bool = False, limit: int = 3_000_000) -> SearchResult:
     """Visit every state within the bounds; with `first`, stop at the first violation."""
     began = time.process_time()
