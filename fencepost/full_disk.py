@@ -1,10 +1,16 @@
-"""Recognizes a full disk after a failed write. SQLite reports some such failures only as "disk I/O error"."""
+"""Measures free space, and recognizes a full disk after a failed write, which SQLite may report as "disk I/O error"."""
 
 import os
 from pathlib import Path
 from typing import Final
 
 _FULL_BYTES: Final = 1 << 20  # a failed write may leave a few blocks free
+
+
+def available_bytes(folder: Path | str) -> int:
+    """Return the space that unprivileged users can still use on a directory's file system. Raises OSError."""
+    found = os.statvfs(folder)
+    return found.f_bavail * found.f_frsize
 
 
 def full_disk_advice(folder: Path) -> str | None:

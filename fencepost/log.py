@@ -1,11 +1,13 @@
 """Loggers for code that may run inside another application, and therefore must not configure structlog."""
 
 import logging
+from collections.abc import Hashable
 from typing import Final, cast
 
 import structlog
 
 ROOT: Final = "fencepost"
+MAX_THROTTLED_KEYS: Final = 1_000
 
 
 def get_logger(name: str) -> structlog.typing.FilteringBoundLogger:
@@ -35,3 +37,21 @@ def _render(_: object, __: str, event: structlog.typing.EventDict) -> str:
     message, traceback = event.pop("event"), event.pop("exception", None)
     fields = " ".join(f"{name}={value!r}" for name, value in event.items())
     return "\n".join(filter(None, (f"{message}: {fields}" if fields else message, traceback)))
+
+
+class LogThrottle:
+    """Limits a repeated log line to one per interval and key. It remembers the `MAX_THROTTLED_KEYS` latest keys."""
+
+    def __init__(self, interval_s: float) -> None:
+        self._interval_s = interval_s
+        self._next_s: dict[Hashable, float] = {}
+
+    def allows(self, mono_s: float, key: Hashable = None) -> bool:
+        """Return whether to log now. If so, the key's next interval begins."""
+        if mono_s < self._next_s.get(key, mono_s):
+            return False
+        self._next_s.pop(key, None)
+        if len(self._next_s) >= MAX_THROTTLED_KEYS:
+            del self._next_s[next(iter(self._next_s))]
+        self._next_s[key] = mono_s + self._interval_s
+        return True

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from fencepost.log import get_logger
+from fencepost.log import LogThrottle, get_logger
 from fencepost.worker.engine.output_folder import OutputFolder, OutputLimits, Usage
 from fencepost.worker.engine.task_exit import RESULT, RETURNED
 from fencepost.worker.engine.task_process import REQUEST, UNCALLED
@@ -69,7 +69,7 @@ class OutputRetention:
         self._changed = ledger.subscribe()
         self._finished = OrderedDict[Key, Usage]()
         self._size = self._files = 0
-        self._log_at_s: dict[str, float] = {}
+        self._log_throttle = LogThrottle(_LOG_INTERVAL_S)
 
     async def run(self) -> None:
         """Measure the stored output, and then keep it within its limits until cancelled."""
@@ -125,8 +125,7 @@ class OutputRetention:
         count = 0
         while count < _BATCH and (cause := await self._evict_unused() or self._evict_own(evicted)):
             count += 1
-            if self._clock.mono_s() >= self._log_at_s.get(cause, float("-inf")):
-                self._log_at_s[cause] = self._clock.mono_s() + _LOG_INTERVAL_S
+            if self._log_throttle.allows(self._clock.mono_s(), cause):
                 _log.info("evicting the oldest job output", why=cause, stored_mib=self._size >> 20, files=self._files)
         if evicted:  # only now, because a full disk would fail the write
             await self._ledger.steps([(key, RecordEviction()) for key in evicted])

@@ -27,6 +27,7 @@ from fencepost.cluster.http.connection_pool import ConnectionPool
 from fencepost.cluster.http.load_limits import overloaded_problem
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, headers_too_large, malformed_request, unauthorized
 from fencepost.cluster.http.protocol_errors import ProtocolErrorLog
+from fencepost.log import LogThrottle
 
 LINGER_S: Final = 2.0
 LINGER_MAX_BYTES: Final = 16 << 20
@@ -105,7 +106,7 @@ class GuardedServer(web.Server):
         self._held: set[GuardedConnection] = set()
         self._handshakes: dict[GuardedConnection, None] = {}  # oldest first
         self._waiting: dict[GuardedConnection, None] = {}  # longest-waiting first
-        self._logged_at, self._evicted_at = -LOG_INTERVAL_S, -RECONNECT_S
+        self._log_throttle, self._evicted_at = LogThrottle(LOG_INTERVAL_S), -RECONNECT_S
         self.has_valid_token = has_valid_token
         self.protocol_errors = ProtocolErrorLog(self._loop.time)
 
@@ -210,9 +211,7 @@ class GuardedServer(web.Server):
 
     def _log_full(self, *, rejected: bool) -> None:
         """Warn, at most once a minute, that new connections are `rejected`, or else that waiting ones are evicted."""
-        now = self._loop.time()
-        if now - self._logged_at >= LOG_INTERVAL_S:
-            self._logged_at = now
+        if self._log_throttle.allows(self._loop.time()):
             event = "connections rejected" if rejected else "waiting connections dropped for new ones"
             _log.warning(event, open=self.open_count, answering=len(self._held))
 

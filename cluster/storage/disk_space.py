@@ -7,9 +7,11 @@ voter neither appends nor acknowledges anything.
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from fencepost.full_disk import available_bytes
 from fencepost.log import get_logger
 
 FreeBytes = Callable[[], int]  # space available to this process in the data directory
@@ -27,14 +29,7 @@ _log = get_logger("cluster.storage")
 
 def free_space_probe(folder: Path) -> FreeBytes:
     """Return a function that reports the free space of a directory's file system."""
-    path = os.fspath(folder)  # converted once, because this runs in every tick
-
-    def free() -> int:
-        """Return the bytes available to unprivileged users on the file system of `path`."""
-        found = os.statvfs(path)
-        return found.f_bavail * found.f_frsize
-
-    return free
+    return partial(available_bytes, os.fspath(folder))  # converted once, because this runs in every tick
 
 
 def unlimited_space() -> int:

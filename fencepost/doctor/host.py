@@ -16,6 +16,7 @@ from fencepost.cluster.storage.disk_identity import lock_holder
 from fencepost.config.address import Address
 from fencepost.config.files import WorkerConfig
 from fencepost.doctor.facts import Disk, Port
+from fencepost.full_disk import available_bytes
 from fencepost.process import host_limits
 from fencepost.worker.ledger.copies import instance_folders
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS
@@ -73,14 +74,14 @@ def measure_disk(folder: Path, mono_s: Callable[[], float]) -> Disk:
     An OSError is returned in `error`, except that a full disk or quota is reported as no free space.
     """
     try:
-        stats = os.statvfs(folder)
+        free_bytes = available_bytes(folder)
         with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
             syncs_s = tuple(_time_fdatasync(file.fileno(), mono_s) for _ in range(SYNCS))
     except OSError as error:
         if error.errno in {errno.ENOSPC, errno.EDQUOT}:
             return Disk(folder=folder)
         return Disk(folder=folder, error=error.strerror or type(error).__name__)
-    return Disk(folder=folder, free_bytes=stats.f_bavail * stats.f_frsize, syncs_s=syncs_s)
+    return Disk(folder=folder, free_bytes=free_bytes, syncs_s=syncs_s)
 
 
 def _time_fdatasync(descriptor: int, mono_s: Callable[[], float]) -> float:
@@ -107,7 +108,7 @@ def find_unwritable_output(data_dir: Path) -> str | None:
             )
             if is_denied or not os.access(folder, _FULL_ACCESS):
                 return f"the worker's user cannot write to {folder}"
-        return None if os.statvfs(root).f_bavail else f"{root} has no free space"
+        return None if available_bytes(root) else f"{root} has no free space"
     except FileNotFoundError:  # the worker creates and prunes these directories
         return None
     except OSError as error:

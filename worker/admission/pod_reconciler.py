@@ -11,7 +11,7 @@ from http import HTTPStatus
 from itertools import islice
 from typing import Final
 
-from fencepost.log import get_logger
+from fencepost.log import LogThrottle, get_logger
 from fencepost.worker.admission.adopter import Adopter
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.reports import last_report, status_report
@@ -76,7 +76,7 @@ class PodReconciler:
         self._reported: dict[Key, set[str]] = {}
         self._reported_nodes: dict[Key, tuple[str, bool]] = {}
         self._lost_answers: dict[Key, Answer] = {}
-        self._failure_logged_s = float("-inf")
+        self._log_throttle = LogThrottle(timing.prune_every_s)
 
     async def run(self) -> None:
         """Report statuses, ask about lost attempts and delete pods, until cancelled."""
@@ -148,9 +148,7 @@ class PodReconciler:
         try:
             await self._engine.api.purge(pod)
         except ApiError as error:
-            now_s = self._clock.mono_s()
-            if error.status != HTTPStatus.NOT_FOUND and now_s - self._failure_logged_s >= self._timing.prune_every_s:
-                self._failure_logged_s = now_s
+            if error.status != HTTPStatus.NOT_FOUND and self._log_throttle.allows(self._clock.mono_s()):
                 _log.warning("pod_cleanup_failed", pod=pod.qualified_name, why=str(error))
 
     async def _report_statuses(self) -> None:

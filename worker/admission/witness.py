@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from fencepost.log import get_logger
+from fencepost.log import LogThrottle, get_logger
 from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.ledger.compact import consumed_binding
 from fencepost.worker.ledger.incarnation import Incarnation
@@ -29,7 +29,7 @@ class Witness:
     def __init__(self, ledger: Ledger, admission: Admission, incarnation: Incarnation, clock: Clock) -> None:
         self._ledger, self._admission, self._incarnation, self._clock = ledger, admission, incarnation, clock
         self._behind_since_s: float | None = None
-        self._log_at_s = float("-inf")
+        self._log_throttle = LogThrottle(REPEAT_S)
 
     @property
     def is_stopped(self) -> bool:
@@ -41,7 +41,7 @@ class Witness:
         mono_s = self._clock.mono_s()
         if self._behind_since_s is None:
             self._behind_since_s = mono_s
-        if mono_s - self._behind_since_s >= DEPOSED_S and self._may_log():
+        if mono_s - self._behind_since_s >= DEPOSED_S and self._log_throttle.allows(mono_s):
             _log.error(
                 "the owner is behind this worker, which ignores its replies",
                 owner=reply.owner,
@@ -89,20 +89,13 @@ class Witness:
 
     def log_if_stopped(self) -> None:
         """Log a known rollback, at most every `REPEAT_S`."""
-        if (proof := self._ledger.witnessed.proof) is not None and self._may_log():
+        if (proof := self._ledger.witnessed.proof) is not None and self._log_throttle.allows(self._clock.mono_s()):
             _log.error(
                 "rollback detected: the voters have lost history, and this worker starts no work",
                 evidence=proof.kind,
                 run_id=proof.run_id or None,
                 fix=ROLLBACK_RECOVERY,
             )
-
-    def _may_log(self) -> bool:
-        mono_s = self._clock.mono_s()
-        if mono_s < self._log_at_s:
-            return False
-        self._log_at_s = mono_s + REPEAT_S
-        return True
 
 
 def _may_be_done(row: LedgerRow) -> bool:

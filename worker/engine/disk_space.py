@@ -1,9 +1,9 @@
 """Checks that the worker's disk has space for more job output and ledger rows."""
 
-import os
 from pathlib import Path
 from typing import Final
 
+from fencepost.full_disk import available_bytes
 from fencepost.log import get_logger
 
 _RESERVE_BYTES: Final = 64 << 20  # reserved for running work
@@ -21,8 +21,7 @@ class DiskSpace:
 
     def is_sufficient(self) -> bool:
         """Return whether `_RESERVE_BYTES` are free, plus `_RECOVERY_BYTES` after a shortage; log each change."""
-        found = os.statvfs(self._folder)
-        free = found.f_bavail * found.f_frsize
+        free = available_bytes(self._folder)
         full = free < _RESERVE_BYTES + (_RECOVERY_BYTES if self._is_full else 0)
         if full != self._is_full:
             self._is_full = full
