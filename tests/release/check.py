@@ -61,6 +61,7 @@ def summarize(parts, commit):
     A skipped test counts only if another part passed it, as the newest Python does for its own features.
     """
     passed = {test for part in parts for test in part.tests("passed")}
+    passed |= {test.partition("::")[0] for test in passed}  # a module that was skipped whole, and has since run
     lines, problems = [f"commit {commit}"], []
     for part in parts:
         counts = Counter(outcome for outcome, _ in part.outcomes.values())

@@ -80,6 +80,12 @@ def test_a_skip_is_covered_by_another_part_and_an_earlier_commit_is_named():
     assert (lines[2], has_passed) == ("python   1 passed, 0 failed, 0 skipped, at the earlier commit a", True)
 
 
+def test_a_skipped_module_fails_the_check_until_its_tests_have_run():
+    skipped = {"a.py::t": PASSED, "b.py": SKIPPED}
+    assert not summarize([Part("host", "a", 0, skipped)], "a")[1]
+    assert summarize([Part("host", "a", 0, skipped | {"b.py::t": PASSED})], "a")[1]
+
+
 def test_a_line_that_was_cut_short_is_ignored(tmp_path):
     (tmp_path / "journal").write_text('\n["t", "passed", ""]\n["u", "pas\n["v", "failed", ""]')
     assert read_outcomes(tmp_path / "journal") == {"t": PASSED, "v": FAILED}
