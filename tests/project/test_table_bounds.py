@@ -1,10 +1,10 @@
-"""Every table that the product creates has a stated bound in the runner's design."""
+"""Every table that the product creates has a stated bound in the manual."""
 
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-DESIGN = ROOT / "runner/DESIGN.md"
+PAGE = ROOT / "docs/reference/data-files.md"
 
 
 def created_tables(source):
@@ -14,7 +14,7 @@ def created_tables(source):
 def test_every_table_has_a_stated_bound():
     sources = [path for folder in ("cluster", "runner", "worker") for path in (ROOT / folder).rglob("*.py")]
     created = set().union(*(created_tables(path.read_text()) for path in sources))
-    rows = re.findall(r"(?m)^\| `\w+\.db` \| (.+?) \| \w.* \|$", DESIGN.read_text())
+    rows = re.findall(r"(?m)^\| `\w+\.db` \| (.+?) \| \w.* \|$", PAGE.read_text())
     stated = {name for row in rows for name in re.findall(r"`(\w+)`", row)}
     assert {"runs", "log", "attempt"} <= created, "the search misses a database"
-    assert created == stated, "state what bounds each table in runner/DESIGN.md"
+    assert created == stated, "state what bounds each table in docs/reference/data-files.md"
