@@ -6,6 +6,7 @@ A run that is created and claimed in one command is never stored as Pending, fou
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import starmap
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Pool, Schedule
@@ -13,6 +14,7 @@ from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.planned import WorkScope, group_namespaces
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.workers.assignment import WorkerCapacity
+from fencepost.worker.protocol.kinds import kind_of, required_capability
 
 MIN_CLAIMS_PER_S: Final = 250
 """Below this rate the workers are the limit, and waiting runs are worth showing as Pending."""
@@ -70,6 +72,14 @@ class FreeSlots:
             waiting = sum((run.lane, run.pool, run.namespace) == (lane, name, namespace) for run in self.claimable)
             free += max(min(at_workers, self.pools[name].limit - self.pools[name].held) - waiting, 0)
         return free
+
+    def idle_tasks(self, namespace: str, jobs: Iterable[Schedule]) -> set[str]:
+        """Return the tasks of the free workers that support none of a namespace's jobs and waiting runs."""
+        targets = (row.spec.target for row in jobs if row.spec.namespace == namespace)
+        wanted = {(kind_of(each), required_capability(each)) for each in targets}
+        wanted.update((run.kind, run.needs) for run in self.claimable if run.namespace == namespace)
+        idle = (each.contact for each in self.capacities if not any(starmap(each.contact.supports, wanted)))
+        return {task for contact in idle for task in contact.tasks}
 
     def jobs_to_start(self, jobs: Iterable[Schedule], paced: Iterable[str]) -> Iterator[Schedule]:
         """Yield the due one-off jobs, except those of a paced namespace beyond its free slots."""

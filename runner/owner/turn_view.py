@@ -383,11 +383,24 @@ def _find_jobs(
     found = find_due_jobs(db, query.now_ms, query.ended_ms)
     if found.start is None or head.frozen:
         return found
-    rows = list(slots.jobs_to_start(_load_schedules(db, found.start.schedule_ids, memory), query.paced))
+    oldest = _load_schedules(db, found.start.schedule_ids, memory)
+    passing = _jobs_for_idle_workers(db, oldest, slots, query.now_ms) if len(oldest) == MAX_STARTED else ()
+    rows = [*_load_schedules(db, passing, memory), *slots.jobs_to_start(oldest, query.paced)]
     first = rows[: slots.total]
     claimable = predict_job_runs(first, cache(partial(queries.verified_target, db)), head.cluster_id)
     start = StartJobs(tuple(row.schedule_id for row in rows)) if rows else None
     return DueJobs(start, found.prune, found.next_ms, claimable)
+
+
+def _jobs_for_idle_workers(
+    db: sqlite3.Connection, oldest: Sequence[Schedule], slots: FreeSlots, now_ms: int
+) -> list[str]:
+    """Return the IDs of later due jobs for workers that can run none of the oldest, so that they pass a burst."""
+    found, limit = list[str](), min(slots.total, MAX_STARTED)
+    for namespace, reached_ms in {row.spec.namespace: row.watermark_ms for row in oldest}.items():
+        if tasks := slots.idle_tasks(namespace, oldest):
+            found += jobs.due_of_tasks(db, namespace, tasks, (reached_ms, now_ms), limit - len(found))
+    return found
 
 
 def find_due_jobs(db: sqlite3.Connection, now_ms: int, expired_ms: int) -> DueJobs:

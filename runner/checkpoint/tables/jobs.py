@@ -3,6 +3,7 @@
 They are stored disabled and found through indexes, so neither the owner's memory nor a takeover grows with their number.
 """
 
+import json
 import sqlite3
 from collections.abc import Iterable
 from itertools import islice, zip_longest
@@ -15,7 +16,7 @@ from fencepost.models.common import JobStateName
 from fencepost.models.jobs import SCHEDULED
 from fencepost.runner import ids
 from fencepost.runner.checkpoint.records import Run, RunState
-from fencepost.runner.checkpoint.tables.schema import IS_JOB
+from fencepost.runner.checkpoint.tables.schema import IS_JOB, SPEC_TASK
 from fencepost.runner.schedule_spec import At, ScheduleSpec
 
 MAX_NAMESPACES: Final = 200
@@ -28,6 +29,11 @@ _DUE: Final = "SELECT schedule_id FROM schedules WHERE job_due_ms <= ? ORDER BY 
 _WAITING: Final = "FROM schedules INDEXED BY jobs_due_in_namespace WHERE job_due_ms IS NOT NULL"
 _NEXT_NAMESPACE: Final = f"SELECT namespace {_WAITING} AND namespace > ? ORDER BY namespace LIMIT 1"
 _DUE_IN: Final = f"SELECT schedule_id {_WAITING} AND namespace = ? AND job_due_ms <= ? ORDER BY job_due_ms LIMIT ?"
+_DUE_OF_TASKS: Final = (
+    f"SELECT schedule_id FROM schedules INDEXED BY jobs_of_task WHERE {IS_JOB} AND namespace = ?"  # noqa: S608 -- constants
+    f" AND {SPEC_TASK} IN (SELECT value FROM json_each(?)) AND watermark_ms BETWEEN ? AND ? AND job_due_ms IS NOT NULL"
+    " ORDER BY watermark_ms LIMIT ?"
+)
 _NEXT_TIMES: Final = (
     "SELECT (SELECT MIN(job_due_ms) FROM schedules WHERE job_due_ms IS NOT NULL),"
     " (SELECT MIN(job_check_ms) FROM schedules WHERE job_check_ms IS NOT NULL)"
@@ -116,6 +122,13 @@ def due_fairly(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
         queues.append([row[0] for row in db.execute(_DUE_IN, (*namespace, now_ms, limit))])
     interleaved = (each for row in zip_longest(*queues) for each in row if each is not None)
     return list(islice(dict.fromkeys(interleaved), limit))
+
+
+def due_of_tasks(
+    db: sqlite3.Connection, namespace: str, tasks: Iterable[str], span_ms: tuple[int, int], limit: int
+) -> list[str]:
+    """Return the schedule IDs of these tasks' oldest Scheduled jobs that are due within an inclusive span."""
+    return [row[0] for row in db.execute(_DUE_OF_TASKS, (namespace, json.dumps(sorted(tasks)), *span_ms, limit))]
 
 
 def maybe_expired(db: sqlite3.Connection, before_ms: int, limit: int) -> list[Job]:

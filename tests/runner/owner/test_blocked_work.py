@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.management.definitions.job import job_spec
+from fencepost.runner.owner import turn_view
 from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.schedule_spec import PoolSpec
 from fencepost.runner.settings import Timing
@@ -316,3 +317,19 @@ def test_a_backlog_for_a_reserved_slot_hides_nothing_from_an_idle_worker():
         assert len((await site.idle.poll(0.1)).claims) == 1
 
     on_site(scenario)
+
+
+def test_a_job_does_not_wait_until_a_blocked_burst_has_its_runs(monkeypatch):
+    monkeypatch.setattr(turn_view, "MAX_STARTED", 2)
+
+    async def scenario(site):
+        for n, task in enumerate(["video"] * 40 + ["mail"]):
+            spec = job_spec(JobBody("demo", f"j{n}", call=TaskTarget(task)), site.one.clock.wall_ms() - 100 + n)
+            submissions.append(SubmitJob(site.operation(), replace(spec, schedule_id=f"j{n}"), None, bounded=False))
+        await site.one.runner.submit_all(submissions)
+        assert (await site.idle.launched()).schedule == "job:j40"
+        await site.settle(1)
+        return site.one.log.db.execute("SELECT needs FROM runs ORDER BY created_revision, needs").fetchall()
+
+    submissions = []
+    assert on_site(scenario) == [("mail",)] + [("video",)] * 40
