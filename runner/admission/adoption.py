@@ -16,8 +16,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
-from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.schema import ATTESTABLE
+from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.ports import CheckpointCache, Node
 from fencepost.runner.runner import Runner
@@ -31,8 +30,8 @@ from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 SCANS_PER_CONTACT_TIMEOUT: Final = 15
 _MAX_UNKNOWN: Final = 5_000
-_KINDS: Final = ", ".join(f"'{kind}'" for kind, row in TARGET_KINDS.items() if row.runs_elsewhere)
-_UNKNOWN: Final = f"{ATTESTABLE} AND state = 'Unknown' AND kind IN ({_KINDS}) AND generation = ? LIMIT {_MAX_UNKNOWN}"
+"""Unknown attempts per scan. The next scan continues after them."""
+_KINDS: Final = [kind for kind, row in TARGET_KINDS.items() if row.runs_elsewhere]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +52,7 @@ class Adoptions:
     def __init__(self, owned: OwnedEpoch, runner: Runner, node: Node, memory: CheckpointCache, timing: Timing) -> None:
         self.owned = owned
         self._runner, self._node, self._memory, self._timing = runner, node, memory, timing
-        self._next_scan_s = 0.0
+        self._next_scan_s, self._scanned_until = 0.0, attestable.FIRST_CURSOR
         self._candidates: dict[AttemptKey, Attempt] = {}
         self._offered_to: set[str] = set()
 
@@ -81,8 +80,12 @@ class Adoptions:
         """Return this generation's orphans, and the adopted attempts that their workers do not list."""
         generation = queries.head(db).generation
         opened = (each for of_worker in self._memory.open_attempts(db).values() for each in of_worker.values())
+        filters: dict[str, Sequence[str | int]] = {"state": ["Unknown"], "kind": _KINDS, "generation": [generation]}
+        unknown = list(attestable.iter_attestable(db, self._scanned_until, _MAX_UNKNOWN, **filters))
+        has_more = len(unknown) == _MAX_UNKNOWN
+        self._scanned_until = attestable.cursor_of(unknown[-1]) if has_more else attestable.FIRST_CURSOR
         found = {}
-        for attempt in (*filter(orphans.is_adoptable, opened), *queries.attempts_where(db, _UNKNOWN, (generation,))):
+        for attempt in (*filter(orphans.is_adoptable, opened), *unknown):
             holder = self.owned.workers.get(attempt.worker)
             is_unlisted = holder is not None and orphans.lacks_adopted_row(holder, attempt)
             if attempt.generation == generation and (is_unlisted or self._is_orphan(attempt)):

@@ -1,7 +1,8 @@
 """Queries the attempts that can be attested."""
 
+import json
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt
@@ -16,9 +17,7 @@ _BY_INCARNATION: Final = (
     f"{ATTESTABLE} AND worker = ? AND incarnation = ? AND {_KIND_WANTED} ORDER BY run_id, n LIMIT ?"
 )
 _ON_HOST: Final = f"SELECT COUNT(*) FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND host = ?"  # noqa: S608 -- constants of this package
-_AFTER: Final = (
-    f"{ATTESTABLE} AND (worker, incarnation, run_id, n) > (?, ?, ?, ?) ORDER BY worker, incarnation, run_id, n"
-)
+_AFTER: Final = f"{ATTESTABLE} AND (worker, incarnation, run_id, n) > (?, ?, ?, ?)"
 _AWAITED: Final = (
     f"SELECT COUNT(*) FROM attempts WHERE {OPEN} AND worker = ? AND incarnation = ?"  # noqa: S608 -- constants of this package
     f" AND state != 'Claimed' AND unresolved = 0 AND {_KIND_WANTED}"
@@ -55,9 +54,23 @@ def incarnations_on_host(attempts: Iterable[Attempt]) -> list[tuple[str, str]]:
     return sorted({(each.worker, each.incarnation) for each in attempts if not TARGET_KINDS[each.kind].runs_elsewhere})
 
 
-def iter_attestable(db: sqlite3.Connection, after: Cursor = FIRST_CURSOR) -> Iterator[Attempt]:
-    """Yield Unknown attempts and unresolved stops after a cursor, ordered by worker, incarnation, run and number."""
-    return queries.attempts_where(db, _AFTER, after)
+def iter_attestable(
+    db: sqlite3.Connection, after: Cursor = FIRST_CURSOR, limit: int = -1, **among: Collection[str | int] | None
+) -> Iterator[Attempt]:
+    """Yield Unknown attempts and unresolved stops after a cursor, ordered by worker, incarnation, run and number.
+
+    Args:
+        among: the accepted values of each column; None accepts all.
+    """
+    filters = {column: json.dumps(list(values)) for column, values in among.items() if values is not None}
+    # The plus sign keeps SQLite seeking by the cursor.
+    accepted = "".join(f" AND +{column} IN (SELECT value FROM json_each(?))" for column in filters)  # noqa: S608 -- keywords
+    condition = f"{_AFTER}{accepted} ORDER BY worker, incarnation, run_id, n LIMIT ?"
+    return queries.attempts_where(db, condition, (*after, *filters.values(), limit))
+
+
+def cursor_of(attempt: Attempt) -> Cursor:
+    return attempt.worker, attempt.incarnation, attempt.run_id, attempt.n
 
 
 def count_unresolved(db: sqlite3.Connection) -> int:

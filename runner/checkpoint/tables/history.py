@@ -9,6 +9,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
 
 MAX_COUNT: Final = 200
 """Cap on the count per state and bucket."""
@@ -63,14 +64,20 @@ def _add_skips(
 ) -> None:
     """Add skipped occurrences to the buckets of `buckets`, spreading each range evenly over its duration.
 
-    Only the newest `MAX_ROWS_READ` ranges count, each at most `MAX_COUNT` times. Deliberate skips are omitted.
+    A range counts at most `MAX_COUNT` times. Beyond the newest `MAX_ROWS_READ` ranges, the earlier buckets share as
+    many again, so that none of them looks empty. Deliberate skips are omitted.
     """
     reasons = ", ".join(f"'{reason}'" for reason in DELIBERATE_SKIPS)
-    ranges = (
-        f"SELECT first_ms, last_ms, count FROM skips WHERE last_ms >= ? AND reason NOT IN ({reasons}){namespace_filter}"  # noqa: S608 -- constants
-        f" ORDER BY last_ms DESC LIMIT {MAX_ROWS_READ}"
+    query = (
+        "SELECT first_ms, last_ms, count FROM skips WHERE last_ms >= ? AND last_ms < ?"  # noqa: S608 -- constants
+        f" AND reason NOT IN ({reasons}){namespace_filter} ORDER BY last_ms DESC LIMIT ?"
     )
-    for first_ms, last_ms, count in db.execute(ranges, (since_ms, *values)).fetchall():
+    ranges = db.execute(query, (since_ms, MAX_TIMESTAMP_MS + 1, *values, MAX_ROWS_READ)).fetchall()
+    if len(ranges) == MAX_ROWS_READ:
+        reached_ms, share = ranges[-1][1], max(MAX_ROWS_READ // len(buckets), 1)
+        for start_ms in range(since_ms, reached_ms, span_ms)[: len(buckets)]:
+            ranges += db.execute(query, (start_ms, min(start_ms + span_ms, reached_ms), *values, share))
+    for first_ms, last_ms, count in ranges:
         shown = min(count, MAX_COUNT)
         for n in range(shown):
             at_ms = last_ms - n * (last_ms - first_ms) // max(1, shown - 1)

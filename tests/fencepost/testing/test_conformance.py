@@ -145,6 +145,9 @@ def test_jobs_are_listed_across_pages(client, shop, space, monkeypatch):
     assert [each.id for each in client.jobs(namespace=space)] == ids
     assert [each.id for each in client.jobs(namespace=space, prefix="Order ", state="Scheduled")] == ids[:2]
     assert list(client.jobs(namespace=f"{space}-other")) == []
+    for hours, each in enumerate(["b", "c", "a"], 2):
+        client.submit(fencepost.call(shop.charge, 1), namespace=space, id=each, delay=3600 * hours)
+    assert [each.id for each in client.jobs(namespace=space, order="newest")][:3] == ["a", "c", "b"]
 
 
 def test_a_failed_job_is_rerun_and_a_successful_one_only_on_request(client, shop, space):

@@ -3,7 +3,8 @@
 import pytest
 
 from fencepost.runner.checkpoint.tables import history
-from tests.support.management import TENANT, decoded
+from tests.support.checkpoint import owned_checkpoint
+from tests.support.management import TENANT, decoded, insert_row
 from tests.support.payouts import voters
 
 
@@ -33,3 +34,14 @@ async def test_counts_are_the_same_when_runs_are_read_in_batches(monkeypatch: py
 
 async def test_a_scoped_credential_sees_only_its_namespaces() -> None:
     assert not any(await asked(principal=TENANT))
+
+
+def test_many_recent_skips_do_not_hide_earlier_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(history, "MAX_ROWS_READ", 3)
+    db = owned_checkpoint().db
+    names = {"schedule_id": "s", "namespace": "demo", "schedule": "s", "reason": "overlap"}
+    for at_ms in (1, 21, 22, 23):
+        insert_row(
+            db, "skips", **names, first_ms=at_ms, last_ms=at_ms, count=1, revision=1, line_revision=1, line_ordinal=0
+        )
+    assert history.count_buckets(db, 0, 10, 3, None) == [{"Skipped": 1}, {}, {"Skipped": 3}]

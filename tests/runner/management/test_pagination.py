@@ -104,16 +104,15 @@ async def test_events_continue_after_the_cursor_and_skip_rows_hidden_from_a_tena
     assert [row["revision"] for part in named for row in part] == [1]
 
 
-async def test_each_page_of_the_unknown_list_scans_a_bounded_number_of_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fencepost.runner.management.api.resources.recovery.MAX_ROWS", 4)
+async def test_other_attempts_do_not_shorten_a_page_of_the_unknown_list() -> None:
     voter, _ = cluster()
     filled(voter)
     for n in range(12):
-        for tail, worker in ((1, "w1"), (2, f"w{1 + n % 2}")):
-            insert_attempt(voter.db, run_id(NOW_MS + n * 1_000, tail), 1, "Unknown", worker=worker)
+        for tail, worker, namespace in ((1, "w1", "demo"), (2, f"w{1 + n % 2}", "other")):
+            insert_attempt(voter.db, run_id(NOW_MS + n * 1_000, tail), 1, "Unknown", worker=worker, namespace=namespace)
     listed = await pages(voter, "/v1/unknown", parameter="after", principal=TENANT, limit="4")
     assert [row["run_id"] for part in listed for row in part] == [run_id(NOW_MS + n * 1_000, 1) for n in range(12)]
-    assert any(len(part) < 4 for part in listed[:-1]), "what is of others counts among what is looked at"
+    assert [len(part) for part in listed] == [4, 4, 4, 0]
     (first, *_) = await pages(voter, "/v1/unknown", parameter="after", limit="4", worker="w2", incarnation="a4")
     assert [row["run_id"] for row in first] == [run_id(NOW_MS + n * 1_000, 2) for n in (1, 3, 5, 7)], "straight to them"
 

@@ -8,6 +8,7 @@ import pytest
 
 from fencepost.runner.checkpoint.ops.attempt_ops import AdoptOp
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, SetDrained
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.worker.protocol import Accept, CannotTell, Held, PodTarget, Sighting, Stop
 from tests.support.clock import simulate
 from tests.support.runner import FakeWorker, cancel, elapsed_s, operation, running, tick, trigger_run, voter
@@ -247,5 +248,22 @@ def test_the_host_of_a_pod_is_the_first_node_that_its_worker_reports():
             for worker, node in ((impostor, "node-a"), (s.first, "node-b"), (s.first, "node-c")):
                 await worker.report(s.accept(worker, host=node, evidence=node))
             assert s.attempt.host == "node-b"
+
+    simulate(scenario)
+
+
+def test_unknown_attempts_that_nobody_adopts_do_not_hide_the_rest(monkeypatch):
+    monkeypatch.setattr("fencepost.runner.admission.adoption._MAX_UNKNOWN", 1)
+
+    async def scenario():
+        async with launched() as s:
+            await s.voter.apply(tick("other", 3_600, schedule_id="other", target=PodTarget(image="x")), key="other")
+            await s.voter.runner.submit(Trigger(operation("second"), "demo", "other"))
+            await s.worker("w3").launched()
+            await asyncio.sleep(40)
+            assert s.voter.states() == ["Unknown", "Unknown"]
+            worker = s.worker()
+            offered = {each.binding.run_id for _ in range(6) for each in (await s.offers(worker)).orphans}
+            assert len(offered) == 2
 
     simulate(scenario)

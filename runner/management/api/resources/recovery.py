@@ -2,13 +2,12 @@
 
 import sqlite3
 from functools import partial
-from itertools import islice
 from types import MappingProxyType
 from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models.queries import LIST_UNKNOWN, MAX_ROWS, UnknownQuery
+from fencepost.models.queries import LIST_UNKNOWN, UnknownQuery
 from fencepost.models.recovery import (
     ATTEST,
     ATTEST_HOST,
@@ -96,34 +95,26 @@ def list_attestable(
     limit: int,
     host: str | None = None,
 ) -> Page:
-    """Return a page of attestable attempts, optionally of one worker, incarnation or host.
-
-    A page examines at most 1,000 attempts, including hidden ones.
-    """
+    """Return a page of attestable attempts, optionally of one worker, incarnation or host."""
     if worker is not None:
         after = max(after, (worker, incarnation or "", "", 0))
-    scanned = list(islice(attestable.iter_attestable(db, after), MAX_ROWS))
-    schedule_by_run = queries.schedule_names_by_run(db, {attempt.run_id for attempt in scanned})
-    visible = {run_id for run_id, (namespace, _) in schedule_by_run.items() if may_access(principal, namespace)}
+    named = {"worker": worker, "incarnation": incarnation, "host": host}
+    filters = {column: [value] for column, value in named.items() if value is not None}
+    attempts = list(attestable.iter_attestable(db, after, limit, namespace=principal.namespaces, **filters))
     found: list[UnknownForm] = []
     generation = queries.head(db).generation
-    for attempt in scanned:
-        if worker is not None and attempt.worker != worker:
-            return Page(found, None)
-        run = queries.run(db, attempt.run_id) if attempt.run_id in visible else None
-        if run is None or incarnation not in {None, attempt.incarnation} or host not in {None, attempt.host}:
+    for attempt in attempts:
+        if (run := queries.run(db, attempt.run_id)) is None or not may_access(principal, run.namespace):
             continue
         (redacted,) = redact_output(principal, run, [attempt])
         zones = timezones(db, {run.schedule_id})
         since_ms = attestable.last_transition_ms(db, attempt)
         found.append(unknown_form(run, redacted, since_ms, zones[run.schedule_id], generation))
-        if len(found) == limit:
-            return Page(found, _format_cursor(attempt))
-    return Page(found, _format_cursor(scanned[-1]) if len(scanned) == MAX_ROWS else None)
+    return Page(found, _format_cursor(attempts[-1]) if len(attempts) == limit else None)
 
 
 def _format_cursor(attempt: Attempt) -> str:
-    return "/".join(map(str, (attempt.worker, attempt.incarnation, attempt.run_id, attempt.n)))
+    return "/".join(map(str, attestable.cursor_of(attempt)))
 
 
 def parse_cursor(text: str | None) -> Cursor:
