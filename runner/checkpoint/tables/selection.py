@@ -21,6 +21,8 @@ from fencepost.runner.checkpoint.tables.index_scan import IndexRange, Key, Scan,
 from fencepost.runner.checkpoint.tables.schema import (
     IS_JOB,
     IS_RULE,
+    JOB_RUN,
+    JOB_TASK,
     NOT_JOB,
     RESCHEDULED,
     RUN_TASK,
@@ -57,6 +59,7 @@ _FILTERS: Final[Mapping[str, str]] = {
 }
 _ITS_SCHEDULE: Final = "CROSS JOIN schedules ON schedules.schedule_id = runs.schedule_id"
 _ITS_RUN: Final = "JOIN runs ON runs.schedule_id = schedules.schedule_id"
+_RUNS_JOB_TASK: Final = JOB_TASK.replace("namespace", "runs.namespace")
 _LISTED_RUNS: Final = f"runs ON runs.run_id = listed.value {_ITS_SCHEDULE}"
 _LISTED_JOBS: Final = f"schedules ON schedules.schedule_id = listed.value LEFT {_ITS_RUN}"
 
@@ -241,8 +244,14 @@ def _job_scans(selection: Selection, scopes: Sequence[Mapping[str, object]], *, 
         return [Scan(of_jobs("schedules", "schedule_id = :schedule_id"), is_ordered=True)]
     scans = []
     if states is not None:
-        source = "runs INDEXED BY runs_of_namespace"
-        seek = "runs.namespace = :namespace AND state IN (SELECT value FROM json_each(:states))"
+        if selection.task is None:
+            source, scope = "runs INDEXED BY runs_of_namespace", "runs.namespace = :namespace"
+        else:
+            source, scope = (
+                "runs INDEXED BY runs_of_job_task",
+                f"{JOB_RUN} AND {_RUNS_JOB_TASK} = :namespace || '/' || :task",
+            )
+        seek = f"{scope} AND state IN (SELECT value FROM json_each(:states))"
         ranges = [IndexRange(source, seek, each, _ITS_SCHEDULE, past_cursor) for each in scopes]
         if SCHEDULED in states:
             ranges += of_jobs("schedules INDEXED BY jobs_due_in_namespace", "job_due_ms IS NOT NULL")
