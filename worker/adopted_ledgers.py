@@ -86,17 +86,21 @@ class AdoptedLedgers:
 
     async def run(self, worker: Worker) -> None:
         """Adopt ledgers for this instance's worker until it drains, and return once all of them are unlocked again."""
-        folders: list[Path] = []
         async with asyncio.TaskGroup() as group:
-            while not worker.is_draining:
-                with suppress(OSError):
-                    folders = copies.instance_folders(self._folder.parent)
-                    for folder, need in await self._find_due(folders):
-                        self._adoptions[folder] = group.create_task(self._adopt(folder, need, worker))
-                interval_s = max(SCAN_INTERVAL_S, len(folders) * _SCAN_S_PER_FOLDER)
-                with suppress(TimeoutError):  # the jitter keeps instances from meeting at the directory's lock
-                    async with asyncio.timeout(interval_s * (1 - self._randomness.random() / 2)):
-                        await worker.wait_draining()
+            scanning = group.create_task(self._scan(group, worker))
+            await worker.wait_draining()
+            scanning.cancel()  # it may be queued behind an application's own work for threads
+
+    async def _scan(self, group: asyncio.TaskGroup, worker: Worker) -> None:
+        folders: list[Path] = []
+        while True:
+            with suppress(OSError):
+                folders = copies.instance_folders(self._folder.parent)
+                for folder, need in await self._find_due(folders):
+                    self._adoptions[folder] = group.create_task(self._adopt(folder, need, worker))
+            interval_s = max(SCAN_INTERVAL_S, len(folders) * _SCAN_S_PER_FOLDER)
+            # The jitter keeps instances from meeting at the directory's lock.
+            await asyncio.sleep(interval_s * (1 - self._randomness.random() / 2))
 
     async def _find_due(self, folders: list[Path]) -> list[tuple[Path, Need]]:
         """Return the ledgers of this cluster that have been unused for as long as their need requires."""
@@ -104,7 +108,9 @@ class AdoptedLedgers:
         self._retry_at_s = {folder: at_s for folder, at_s in self._retry_at_s.items() if at_s > now_s}
         skipped = {self._folder, *self._adoptions, *self._retry_at_s}
         others = [each for each in folders if each not in skipped]
-        found = await asyncio.to_thread(copies.read_unused, others, self._credential) if others else {}
+        found = None
+        with suppress(RuntimeError):  # an exiting interpreter closes the executor before an embedded worker drains
+            found = await asyncio.to_thread(copies.read_unused, others, self._credential) if others else {}
         if found is None:
             return []
         known, self._unused, due = self._unused, {}, []

@@ -125,6 +125,15 @@ def test_an_unusable_ledger_is_logged_and_left_unchanged(loop, volume, damage, f
     assert (volume.adoptions, [fix in each for each in warnings()], path.read_bytes()) == (0, [True], before)
 
 
+@pytest.mark.parametrize("executor", ["busy", "closed"])
+def test_an_unavailable_executor_neither_stops_the_worker_nor_delays_its_shutdown(loop, volume, executor):
+    loop.run_until_complete(volume.leave_ledger())
+    loop.run_in_executor = Mock(side_effect=RuntimeError if executor == "closed" else [loop.create_future()])
+    began_s = loop.time()
+    loop.run_until_complete(volume.run_for(5))
+    assert (loop.run_in_executor.called, round(loop.time() - began_s)) == (True, 5)
+
+
 def test_an_adopted_ledger_offers_no_slot_and_fences_a_claim_that_comes_anyway(loop, world):
     world.addressable, world.work_s, world.owner.ready = True, 100.0, [KEY]
     loop.run_until_complete(world.run_incarnation(lambda: world.alive, hands_over=True))
