@@ -30,7 +30,9 @@ class StopRequest:
     Nothing waits for it, and a `threading.Event` is far more expensive to create.
 
     Attributes:
-        was_seen: the task read `Run.cancelled` as true, or the request reached it in another way.
+        was_seen: the task read `Run.cancelled` as true, or got `CancelledError`.
+        reached_subprocesses: its SIGTERM may have killed a subprocess. That casts doubt on a return, but does not mean
+            that the task gave up if it raises.
         has_returned: the function has finished; only its hooks and tracked work can still be running.
         fails_for: `timeout` or `shutdown`, if the request is known to be one of those and so fails the attempt.
         on_first_read: called when the task first reads `Run.cancelled` as true, unless it was cancelled before that.
@@ -38,9 +40,15 @@ class StopRequest:
 
     is_set = False
     was_seen = False
+    reached_subprocesses = False
     has_returned = False
     fails_for = ""
     on_first_read: Callable[[], None] | None = None
+
+    @property
+    def has_reached_task(self) -> bool:
+        """Whether it may have cut the task short."""
+        return self.was_seen or self.reached_subprocesses
 
 
 EXITING_HOOKS: Final[ContextVar[StopRequest | None]] = ContextVar("fencepost_exiting_hooks", default=None)
@@ -291,7 +299,9 @@ def interruptible_run() -> Run | None:
     A task that has already seen the request is cleaning up, and may wait for the jobs that it has just cancelled.
     """
     run = CURRENT_RUN.get()
-    return None if run is None or stop_request(run).was_seen or EXITING_HOOKS.get() is stop_request(run) else run
+    if run is None or stop_request(run).has_reached_task or EXITING_HOOKS.get() is stop_request(run):
+        return None
+    return run
 
 
 def defer_import(importer: Callable[..., None]) -> None:

@@ -167,6 +167,16 @@ def unaware(_run, place: Path, how: str):
     signal.signal(signal.SIGTERM, previous)
 
 
+@task("mail", isolation="process", retry_on=())
+def mail(run, place: Path, looks: bool):
+    """Send with a subprocess, and fail to record that after SIGTERM. Reads `run.cancelled` only if it `looks`."""
+    subprocess.run(["true"], check=True)
+    (place / "started").write_text(f"{os.getpid()}\n")
+    while not (run.cancelled if looks else run._cancelled.is_set):
+        time.sleep(0.01)
+    raise ConnectionError
+
+
 @task("selective", isolation="process", retry_on=ConnectionError)
 def selective(how: str):
     """Fail with a "listed" or an "unlisted" exception, a request to retry "later", or a "crash"."""

@@ -97,7 +97,7 @@ class TaskExit:
             return EXIT_EXCLUDED
         if not self._result.succeeded:
             return EXIT_PERMANENT if self._result.permanent else 1
-        return EXIT_SAW_STOP if stop_request(self._run).was_seen else 0
+        return EXIT_SAW_STOP if stop_request(self._run).has_reached_task else 0
 
     def _start_watchdog(self) -> None:
         watchdog = threading.Thread(target=self._watch, name="fencepost-exit", daemon=True)
@@ -128,7 +128,11 @@ class TaskExit:
         """Write the result file atomically, ignoring I/O errors. Only the first call records the stop request."""
         if self._stop_facts is None:
             now_s, request = time.monotonic(), stop_request(self._run)
-            self._stop_facts = {"finished_mono_s": now_s, "signalled": request.is_set, "saw_stop": request.was_seen}
+            self._stop_facts = {
+                "finished_mono_s": now_s,
+                "signalled": request.is_set,
+                "saw_stop": request.has_reached_task,
+            }
         if self._tracker is not None:
             self._result = self._result.with_work_of(self._tracker)
         draft = self._folder / f"{RESULT}.draft"

@@ -179,14 +179,14 @@ def _cancel_on_sigterm(run: Run, tracker: "Tracker") -> None:
     """Make SIGTERM set `run.cancelled`.
 
     The signal also goes to the task's subprocesses, and a task may return only because one of them died. By the time
-    the handler runs, that one may have been reaped, so a task that has had any subprocess counts as having seen it.
+    the handler runs, that one may have been reaped, so any subprocess that the task has had counts.
     """
     reaped_before = resource.getrusage(resource.RUSAGE_CHILDREN)
 
     def on_sigterm(*_: object) -> None:
         request = stop_request(run)
         if not request.is_set and (_has_children() or resource.getrusage(resource.RUSAGE_CHILDREN) != reaped_before):
-            request.was_seen = True
+            request.reached_subprocesses = True
         cancel_blocking(run, tracker)
 
     signal.signal(signal.SIGTERM, on_sigterm)

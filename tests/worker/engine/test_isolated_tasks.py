@@ -1,6 +1,7 @@
 """Tasks with `isolation="process"`, under a real keeper."""
 
 import asyncio
+import os
 import shutil
 import signal
 import sys
@@ -319,3 +320,11 @@ async def test_retry_on_and_retry_later_cross_the_process_boundary(folder, how, 
     outcome = await run(folder, "selective", how=how)
     assert (outcome.succeeded, outcome.permanent, outcome.retry_in_ms) == (False, permanent, retry_in_ms)
     assert outcome.retry_excluded is permanent
+
+
+@pytest.mark.parametrize("looks", [False, True])
+async def test_a_subprocess_does_not_exempt_an_exception_at_a_shutdown_from_retry_on(folder, looks):
+    work = await submit(engine(folder), "mail", folder.name, place=str(folder), looks=looks)
+    os.kill((await started(folder))[0], signal.SIGTERM)
+    outcome = await work.observe()
+    assert (outcome.succeeded, outcome.permanent) == (False, not looks)
