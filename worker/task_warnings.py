@@ -12,6 +12,9 @@ from fencepost.worker.task_registrations import defining_code, registration_of
 
 _MAX_VISITED: Final = 100
 
+_called_through_decorator: Final[dict[str, Function]] = {}
+"""Tasks whose dropped decorator a call has revealed. Nothing else can find that of a factory's local function."""
+
 
 def task_warnings(name: str, *, resolve_celery: bool = True) -> list[str]:
     """Return the warnings about a registered task.
@@ -47,16 +50,19 @@ def dropped_decorator_warning(name: str, outer: object = None, *, resolve_celery
     function = registered().get(name)
     if function is None or (code := defining_code(function)) is None:
         return None
+    is_dropped = _called_through_decorator.get(name) is function
     with suppress(Exception):  # wrappers are arbitrary objects
-        outer = _published_as(function) if outer is None else outer
-        if (resolve_celery or not _is_celery_task(outer)) and not all(
-            map(_is_celery_task, _wrappers(outer, function, {}))
-        ):
-            return (
-                f"task {name}: workers call it without the decorator above @fencepost.task at"
-                f" {code.co_filename}:{code.co_firstlineno}; move @fencepost.task above that decorator"
-            )
-    return None
+        decorated = _published_as(function) if outer is None else outer
+        if resolve_celery or not _is_celery_task(decorated):
+            is_dropped = is_dropped or not all(map(_is_celery_task, _wrappers(decorated, function, {})))
+    if not is_dropped:
+        return None
+    if outer is not None:
+        _called_through_decorator[name] = function
+    return (
+        f"task {name}: workers call it without the decorator above @fencepost.task at"
+        f" {code.co_filename}:{code.co_firstlineno}; move @fencepost.task above that decorator"
+    )
 
 
 def _published_as(function: Function) -> object:

@@ -257,3 +257,13 @@ def test_a_submission_by_name_reports_a_decorator_above_an_imported_task(load, c
     load(MODULE.format(decorators=f"@atomic()\n{TASK}"))
     to_call("book", None)
     assert "move @fencepost.task above" in caplog.text
+
+
+def test_a_decorator_above_a_task_in_a_factory_is_reported_too(client):
+    @library()
+    @fencepost.task("book")
+    def book(): ...
+
+    with pytest.warns(RuntimeWarning, match="move @fencepost.task above"):
+        client.submit(fencepost.call(book), **JOB)
+    assert len(task_warnings("book")) == 1
