@@ -1,11 +1,13 @@
 """Imports the task modules of a project's apps."""
 
 import asyncio
+import inspect
+import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from importlib import import_module
 
-from django.apps import apps
+from django.apps import AppConfig, apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
@@ -31,7 +33,7 @@ def import_task_modules(*, is_embedded: bool) -> None:
         is_embedded: the process is the application's, so its start must not depend on the URLconf.
     """
     with _outside_event_loop():
-        if not apps.ready:
+        if not (apps.ready or _is_in_last_ready()):
             _import_while_apps_load()
             return
         try:
@@ -44,6 +46,15 @@ def import_task_modules(*, is_embedded: bool) -> None:
             why = f"{type(error).__name__} while importing ROOT_URLCONF; only the apps' task modules are searched"
             get_logger("fencepost.django").warning("urlconf_not_imported", why=why, fix="run `manage.py check`")
         autodiscover_modules(*task_module_names())
+
+
+def _is_in_last_ready() -> bool:
+    """Return whether the caller is the last `AppConfig.ready`, so that no other app can still add routes."""
+    if not apps.models_ready:
+        return False
+    *_, last = (each for each in apps.get_app_configs() if type(each).ready is not AppConfig.ready)
+    frames = (frame for frame, _ in traceback.walk_stack(inspect.currentframe()))
+    return any(each.f_code.co_name == "ready" and each.f_locals.get("self") is last for each in frames)
 
 
 def _import_while_apps_load() -> None:

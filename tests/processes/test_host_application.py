@@ -139,6 +139,15 @@ def test_a_worker_that_starts_while_apps_load_leaves_the_admin_whole(python, lay
     assert python(files) == "/admin/auth/user/\nSucceeded\n"
 
 
+@pytest.mark.host
+def test_a_worker_that_the_last_app_starts_also_serves_the_tasks_of_views(python):
+    main = "import django, django.urls; django.setup(); print(django.urls.reverse('admin:auth_user_changelist'))"
+    files = {**SITE, **IN_VIEWS, "shop/apps.py": START_WHEN_READY, "main.py": main + RUN_A_JOB}
+    files["shop/tasks.py"] = SITE["shop/tasks.py"].replace("purge", "other")
+    files["settings.py"] += 'INSTALLED_APPS += [INSTALLED_APPS.pop(1), "django.contrib.humanize"]'
+    assert python(files) == "/admin/auth/user/\nSucceeded\n"
+
+
 QUERY = "from django.db import connection\nconnection.cursor().execute('SELECT 1')\n"
 ON_A_LOOP = """
 import asyncio, sys, django, django.db, fencepost

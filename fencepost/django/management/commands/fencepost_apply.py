@@ -15,7 +15,7 @@ _FLAGS: Final = {
 }
 _VALUES: Final = {
     "set": "name of this deployment's definitions, which only an apply with the same name prunes",
-    "config": "client configuration (default: $FENCEPOST_CONFIG, or .fencepost/operator.toml)",
+    "config": "client configuration (default: $FENCEPOST_CLIENT_SECRET or $FENCEPOST_CONFIG, then .fencepost/operator.toml)",
     "key": "operation key, to retry a change whose outcome is unknown",
     "because": "reason to record in the audit log",
 }
