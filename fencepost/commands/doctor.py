@@ -31,8 +31,8 @@ def register(commands: Commands) -> None:
         action="append",
         metavar="FILE|DIR",
         help=(
-            "configuration file or directory; repeatable (default: the directory of $FENCEPOST_CONFIG, then "
-            ".fencepost, then /etc/fencepost and /etc/fencepost-worker)"
+            "configuration file or directory; repeatable (default: the worker and client secrets and the directory of "
+            "$FENCEPOST_CONFIG, then .fencepost, then /etc/fencepost and /etc/fencepost-worker)"
         ),
     )
     doctor.add_argument(
@@ -43,12 +43,14 @@ def register(commands: Commands) -> None:
 
 
 def run_doctor(arguments: Namespace) -> Exit:
-    """Diagnose this host's configuration files, probing voters and disks; print the findings, return 1 on a failure."""
+    """Diagnose this host's configuration, probing voters and disks; print the findings, return 1 on a failure."""
     from fencepost.doctor.checks import evaluate
-    from fencepost.doctor.collect import Clocks, collect_facts
+    from fencepost.doctor.collect import Clocks, collect_facts, collect_secret_facts
 
-    paths = arguments.config or _default_doctor_folders()
-    facts = collect_facts(paths, Clocks(lambda: time.time_ns() / 1e9, time.perf_counter))
+    clocks = Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)
+    facts = [] if arguments.config else [*collect_secret_facts(os.environ, clocks)]
+    if not facts or os.environ.get("FENCEPOST_CONFIG"):
+        facts += collect_facts(arguments.config or _default_doctor_folders(), clocks)
     findings = evaluate(facts, strict=arguments.strict)
     write_stdout(
         as_json([asdict(each) for each in findings]) if arguments.json else render_page(as_page(findings), False)  # noqa: FBT003 -- signature of `Render`

@@ -1,10 +1,12 @@
 """Spelling suggestions and safe quoting for error messages."""
 
 import difflib
+import re
 from collections.abc import Iterable
 from typing import Final
 
 MAX_QUOTED_CHARS: Final = 80
+ANY_SECRET: Final = re.compile(r"fencepost-(worker|client|invitation)-[\w-]{64,}", re.ASCII)
 
 
 def suggestion(word: str, choices: Iterable[str]) -> str:
@@ -21,6 +23,7 @@ def _normalize(word: str) -> str:
 
 
 def quoted(word: str) -> str:
-    """Quote untrusted text for a message: truncated, and with unprintable characters replaced."""
+    """Quote untrusted text for a message: truncated, and with secrets and unprintable characters replaced."""
+    word = ANY_SECRET.sub(r"fencepost-\1-[hidden]", word)
     safe = "".join(each if each.isprintable() else "\N{REPLACEMENT CHARACTER}" for each in word[:MAX_QUOTED_CHARS])
     return f'"{safe}"' if len(word) <= MAX_QUOTED_CHARS else f'"{safe}…"'

@@ -13,11 +13,11 @@ import msgspec
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.token_file import check_token
 from fencepost.config.address import parse_base_url
+from fencepost.config.nearest import ANY_SECRET
 from fencepost.errors import InputError
 
 MAX_BYTES: Final = 1 << 17
 """Maximum size of a secret, encoded or not. Linux passes no longer environment variable."""
-_ANY_SECRET: Final = re.compile(r"fencepost-(worker|client|invitation)-[\w-]{64}", re.ASCII)
 _CERTIFICATE: Final = re.compile(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
 
 
@@ -103,7 +103,7 @@ def only_certificates(pem: str | None) -> str | None:
 
 def refuse_secret_as(source: str, text: str) -> None:
     """Raise InputError if a secret was given in place of a path or setting, whose errors would print it."""
-    if _ANY_SECRET.search(text):
+    if ANY_SECRET.search(text):
         raise InputError(
             f"{source} is itself a secret (not shown); put it in {WorkerSecret.VARIABLE} or {ClientSecret.VARIABLE}"
         )
@@ -112,7 +112,7 @@ def refuse_secret_as(source: str, text: str) -> None:
 def _describe_other(word: str, prefix: str) -> str:
     if not word:
         return "is empty"
-    if found := _ANY_SECRET.match(word):
+    if found := ANY_SECRET.match(word):
         return "holds an invitation" if found[1] == "invitation" else f"holds a {found[1]} secret"
     return f"does not begin with {prefix}"
 

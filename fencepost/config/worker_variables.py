@@ -5,6 +5,8 @@ import socket
 import stat
 import tempfile
 from collections.abc import Mapping
+from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -51,7 +53,12 @@ def configure_worker(file: Path | None, environ: Mapping[str, str]) -> WorkerCon
             f"a worker needs {WorkerSecret.VARIABLE}, or a worker.toml (--config FILE); get either with `fencepost worker"
             f" add`, as in {cite('docs/jobs/production.md')}"
         )
-    return _from_secret(source, overrides, environ)
+    config = load_secret_worker(source, environ)
+    if overrides.data_dir is None:
+        parent = config.data_dir.parent
+        _exempt_from_cleanup(parent, _create_private_folder(parent).st_ino)
+    _create_private_folder(config.data_dir)
+    return config
 
 
 def restart_variables(config: WorkerConfig) -> dict[str, str]:
@@ -61,11 +68,12 @@ def restart_variables(config: WorkerConfig) -> dict[str, str]:
     return {**config.credential.as_variables(), DATA_VARIABLE: str(config.data_dir.parent)}
 
 
-def _from_secret(source: SecretSource, overrides: WorkerOverrides, environ: Mapping[str, str]) -> WorkerConfig:
-    secret = source.read(WorkerSecret)
+def load_secret_worker(source: SecretSource, environ: Mapping[str, str]) -> WorkerConfig:
+    """Return a worker secret's configuration, without creating its data directory. Raises like `configure_worker`."""
+    secret, overrides = source.read(WorkerSecret), _parse_overrides(environ)
     certificate = None if secret.certificate is None else secret.certificate.encode()
     host_id = choose_host_id(None, environ, socket.gethostname())
-    data_dir = _create_data_dir(secret, overrides.data_dir)
+    data_dir = _choose_data_dir(secret, overrides.data_dir)
     return WorkerConfig(
         name=secret.name,
         pools=None if overrides.pools is None else frozenset(overrides.pools),
@@ -82,20 +90,29 @@ def _from_secret(source: SecretSource, overrides: WorkerOverrides, environ: Mapp
     )
 
 
-def _create_data_dir(secret: WorkerSecret, parent: Path | None) -> Path:
-    """Create the directory of this credential and cluster. Other programs may use `parent` too."""
+def _choose_data_dir(secret: WorkerSecret, parent: Path | None) -> Path:
+    """Return the directory of this credential and cluster. Other programs may use `parent` too."""
     if parent is None:
         try:
             parent = Path(tempfile.gettempdir()).absolute() / f"fencepost-{os.geteuid()}"
         except FileNotFoundError:
             raise Unfit(f"no temporary directory is writable; set {DATA_VARIABLE} to a writable directory") from None
-        _create_private_folder(parent)
-    folder = parent / "-".join(filter(None, (secret.name, (secret.cluster_id or "")[-8:])))
-    _create_private_folder(folder)
-    return folder
+    return parent / "-".join(filter(None, (secret.name, (secret.cluster_id or "")[-8:])))
 
 
-def _create_private_folder(folder: Path) -> None:
+@cache
+def _exempt_from_cleanup(folder: Path, _inode: int) -> None:
+    """Share a lock on a temporary folder until this process exits, which makes systemd-tmpfiles skip it.
+
+    It would otherwise delete a running worker's oldest files, such as the lock that keeps others out of its ledger.
+    """
+    import fcntl  # noqa: PLC0415 - Windows imports this module too
+
+    with suppress(OSError):  # some file systems cannot lock a directory
+        fcntl.flock(os.open(folder, os.O_RDONLY | os.O_DIRECTORY), fcntl.LOCK_SH)
+
+
+def _create_private_folder(folder: Path) -> os.stat_result:
     """Create a folder unless it exists. Its name is predictable, so refuse one that another user could have prepared."""
     status = _create_folder(folder)
     if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid() or status.st_mode & stat.S_IWOTH:
@@ -103,6 +120,7 @@ def _create_private_folder(folder: Path) -> None:
             f"{folder} is a link, or another user owns it or can write to it; correct that, or set {DATA_VARIABLE} to"
             " another directory"
         )
+    return status
 
 
 def _create_folder(folder: Path) -> os.stat_result:

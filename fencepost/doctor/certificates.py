@@ -27,7 +27,10 @@ def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
 
 
 def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
-    """Return a worker's client TLS context and its certificate's days left; raises Unfit for unusable files."""
+    """Return a worker's client TLS context and its certificate's days left; raises Unfit for unusable files.
+
+    A secret's certificate may expire, because each start renews it in memory. The context then presents none.
+    """
     if config.tls is None:
         return None, {}
     from fencepost.tls.authority import CertificateError, parse_certificates  # noqa: PLC0415 - only where there is TLS
@@ -35,6 +38,8 @@ def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
 
     try:
         contexts = TlsContexts(config.tls.ca)
+        if config.tls.pem is not None and parse_certificates(config.tls.pem)[0].ends_ms > now_ms():
+            contexts.load_certificate(config.tls.pem, b"")
         if config.tls.certificate is None:
             return contexts.client, {}
         own = read_pem(config.tls.certificate, secret=True)

@@ -34,6 +34,7 @@ from fencepost.doctor.kubernetes import check_kubernetes
 from fencepost.doctor.listeners import loopback_problems, refused_peer_text, wrong_address_text
 from fencepost.doctor.local_worker import check_local_worker, is_unregistered
 from fencepost.doctor.pools import check_pools
+from fencepost.doctor.secrets import find_secret_problem
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
@@ -53,7 +54,7 @@ class Finding:
     """The result of one check, as printed by `--json`.
 
     Attributes:
-        about: the configuration file's name.
+        about: the name of the configuration file, or of a secret's variable.
         check: a stable code.
         verdict: only `wrong` fails the command.
         says: the observation and, for a problem, its fix.
@@ -87,6 +88,8 @@ def evaluate(facts: Sequence[Facts], *, strict: bool = False) -> list[Finding]:
                 result: Iterable[Check] = [("configuration", "wrong", each.error)]
             case NodeFacts():
                 result = _check_voter(each, reports_cluster=each in reporters)
+            case WorkerFacts() | ClientFacts() if each.is_secret and (problem := find_secret_problem(each.voters)):
+                result = [problem]
             case WorkerFacts():
                 result = _check_worker(each, nodes)
             case ServiceFacts():
@@ -339,7 +342,7 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
         fix = f"start the worker, which renews it; if its log shows that this failed, see {cite('docs/operate/tls.md')}"
         yield from check_certificates(facts.certificates, fix)
     if voters:
-        yield from _check_admission(voters)
+        yield from _check_admission(voters, is_secret=facts.is_secret)
     yield from check_pools(facts, nodes)
     if facts.kubernetes is not None:
         yield from check_kubernetes(facts.kubernetes)
@@ -389,7 +392,7 @@ def _credential_mismatches(
             )
 
 
-def _check_admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
+def _check_admission(voters: Mapping[str, Probe], *, is_secret: bool) -> Iterator[Check]:
     """Yield checks that each voter accepts the worker's credential, and that its clock agrees with this host's.
 
     All are checked because any may become the owner. If all refuse the connection, yields only a note.
@@ -397,7 +400,9 @@ def _check_admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
     if all(probe.outcome == "refused" for probe in voters.values()):
         yield "voters", "note", f"no voter is running: connection refused at {_join_names(voters)}"
         return
-    accepting = {url: probe for url, probe in voters.items() if probe.status in _AUTHENTICATED}
+    # A secret's expired certificate is not presented, and a voter asks for one only after it has accepted the token.
+    statuses = (*_AUTHENTICATED, HTTPStatus.FORBIDDEN) if is_secret else _AUTHENTICATED
+    accepting = {url: probe for url, probe in voters.items() if probe.status in statuses}
     if accepting:
         yield (
             "voters",

@@ -1,7 +1,8 @@
-"""Finds this host's configuration files and gathers facts about each."""
+"""Finds this host's configuration files and secrets, and gathers facts about each."""
 
+import os
 import ssl
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -14,12 +15,15 @@ from fencepost.client import api
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import check_identity, read_identity, require_disk
-from fencepost.config.client_file import load_client
+from fencepost.config.client_file import ClientSource, load_client
 from fencepost.config.console_file import load_console
 from fencepost.config.files import NodeConfig, WorkerConfig, load_node, load_worker
 from fencepost.config.packaged import service_of
+from fencepost.config.secret import ClientSecret, WorkerSecret, refuse_secret_as
+from fencepost.config.secret_source import SecretSource, find_secret
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.voter_addresses import current_admission_urls, with_learned_addresses
+from fencepost.config.worker_variables import load_secret_worker
 from fencepost.doctor import host
 from fencepost.doctor.accounts import account_problems
 from fencepost.doctor.certificates import voter_tls, worker_tls
@@ -69,6 +73,7 @@ def collect_facts(paths: Sequence[Path], clocks: Clocks) -> list[Facts]:
         InputError: a path does not exist, or no file is a Fencepost configuration.
     """
     for path in paths:
+        refuse_secret_as("the path of the configuration", str(path))
         if not path.exists():
             raise InputError(f"{path}: not found; --config takes a configuration file or its directory")
     files = [file for path in paths for file in _toml_files(path)]
@@ -83,6 +88,22 @@ def collect_facts(paths: Sequence[Path], clocks: Clocks) -> list[Facts]:
             f"{', '.join(map(str, paths))}: no voter, worker or client configuration; specify one with --config"
         )
     return facts
+
+
+def collect_secret_facts(environ: Mapping[str, str], clocks: Clocks) -> Iterator[Facts]:
+    """Examine the environment's worker and client secrets, as `collect_facts` does files."""
+    for kind in (WorkerSecret, ClientSecret):
+        source = find_secret(kind, environ)
+        if source is None or (environ.get("FENCEPOST_CONFIG") and not (source.text or source.path)):
+            continue
+        name = Path(source.variable)
+        try:
+            if kind is WorkerSecret:
+                yield _collect_worker_facts(name, load_secret_worker(source, environ), clocks)
+            else:
+                yield _collect_client_facts(name, source, clocks)
+        except (InputError, Unfit) as error:
+            yield Unreadable(name, str(error))
 
 
 def probed_urls(folder: Path) -> dict[Path, Sequence[str]]:
@@ -142,11 +163,11 @@ def _collect_file_facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts 
             case "node":
                 return _collect_voter_facts(file, clocks)
             case "worker":
-                return _collect_worker_facts(file, clocks)
+                return _collect_worker_facts(file, load_worker(file), clocks)
             case "console":
                 load_console(file)  # the operator's file covers the same URLs
             case "client":
-                return _collect_client_facts(file, clocks)
+                return _collect_client_facts(file, file, clocks)
             case _:
                 pass
     except (InputError, Unfit) as error:
@@ -169,13 +190,13 @@ def _collect_service_facts(file: Path) -> ServiceFacts | None:
     return None
 
 
-def _collect_client_facts(file: Path, clocks: Clocks) -> ClientFacts:
-    config = load_client(file)
+def _collect_client_facts(file: Path, source: ClientSource, clocks: Clocks) -> ClientFacts:
+    config = load_client(source)
     probe = partial(probe_all, token=config.token, wall_s=clocks.wall_s, tls=config.tls, cluster_ca=False)
     voters = probe({url: url for url in config.management_urls}, api.status().target)
     url = next((url for url, each in voters.items() if each.status == HTTPStatus.OK), None)
     owner = None if url is None else probe({url: url}, api.workers().target)[url]
-    return ClientFacts(file=file, config=config, voters=voters, owner=owner)
+    return ClientFacts(file=file, config=config, voters=voters, owner=owner, is_secret=isinstance(source, SecretSource))
 
 
 def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
@@ -249,19 +270,22 @@ def _probe_admission(config: WorkerConfig, clocks: Clocks, tls: ssl.SSLContext |
     return probes | probe(new) if new else probes
 
 
-def _collect_worker_facts(file: Path, clocks: Clocks) -> WorkerFacts:
-    """Load a worker's config, probe its admission URLs, time writes to its disk and inspect the host.
+def _collect_worker_facts(file: Path, config: WorkerConfig, clocks: Clocks) -> WorkerFacts:
+    """Probe a worker's admission URLs, time writes to its disk and inspect the host.
 
     May raise this process's soft open file limit.
     """
-    config = load_worker(file)
+    is_secret, folder = isinstance(config.credential, SecretSource), config.data_dir
+    if is_secret:  # the worker creates the rest
+        folder = next(each for each in (folder, *folder.parents) if os.access(each, os.F_OK))
     tls, certificates = worker_tls(config, clocks.wall_ms)
     accounts_error, root_warnings = account_problems(file, config)
     return WorkerFacts(
         file=file,
         config=config,
         voters=_probe_admission(config, clocks, tls),
-        disk=host.measure_disk(config.data_dir, clocks.mono_s),
+        disk=host.measure_disk(folder, clocks.mono_s),
+        is_secret=is_secret,
         limits_error=host.check_limits(config),
         accounts_error=accounts_error,
         root_warnings=root_warnings,

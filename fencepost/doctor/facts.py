@@ -157,6 +157,7 @@ class WorkerFacts:
         exposed_secrets: secret files that other users can access.
         stopped: see `NodeFacts`.
         certificates: see `NodeFacts`.
+        is_secret: the configuration is a secret, and `file` the name of its variable.
     """
 
     file: Path
@@ -172,6 +173,7 @@ class WorkerFacts:
     kubernetes: KubernetesFacts | None = None
     stopped: bool = False
     certificates: Mapping[str, int] = field(default_factory=dict)
+    is_secret: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,12 +182,14 @@ class ClientFacts:
 
     Attributes:
         owner: the owner's view of the workers, through the first voter that responded.
+        is_secret: see `WorkerFacts`.
     """
 
     file: Path
     config: ClientConfig
     voters: Mapping[str, Probe]
     owner: Probe | None = None
+    is_secret: bool = False
 
 
 @dataclass(frozen=True, slots=True)

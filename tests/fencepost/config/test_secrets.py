@@ -3,6 +3,8 @@
 import base64
 import json
 import os
+import socket
+import subprocess
 import textwrap
 import zlib
 from pathlib import Path
@@ -192,3 +194,30 @@ def test_the_clients_read_the_environment(client, monkeypatch):
 def test_join_checks_its_options_before_it_reads_the_invitation(words, message, capsys):
     assert main(words.split()) == 2
     assert message in capsys.readouterr().err
+
+
+@pytest.mark.host
+def test_systemd_does_not_clean_up_the_files_of_a_running_worker(tmp_path):
+    files = [configure_worker(None, {WORKER: SECRET}).data_dir / "lock", tmp_path / "other"]
+    for each in files:
+        each.touch()
+    subprocess.run(["systemd-tmpfiles", "--clean", "-"], input=f"d {tmp_path} - - - 0", text=True, check=True)
+    assert [each.exists() for each in files] == [True, False]
+
+
+@pytest.mark.parametrize("words", [[], ["worker"], ["status"], ["doctor", "--config"]])
+def test_a_secret_among_the_arguments_is_not_printed(words, capsys):
+    assert main([*words, SECRET]) == 2
+    assert SECRET[17:30] not in capsys.readouterr().err
+
+
+def test_doctor_checks_the_secrets_and_creates_nothing(tmp_path, monkeypatch, capsys):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        monkeypatch.setenv(WORKER, pack("worker", urls=[url := f"http://127.0.0.1:{closed.getsockname()[1]}"]))
+        monkeypatch.setenv(CLIENT, pack("client")[:-5])
+        assert main(["doctor", "--json"]) == 1
+    worker, client = json.loads(capsys.readouterr().out)
+    assert (worker["about"], worker["verdict"], f"refused at {url}" in worker["says"]) == (WORKER, "wrong", True)
+    assert f"{CLIENT} is truncated" in client["says"]
+    assert not [*tmp_path.iterdir()]
