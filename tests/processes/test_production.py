@@ -26,7 +26,15 @@ from pathlib import Path
 def unsent_invoices():
     while Path("wait").exists():
         yield None
-    yield "invoice"
+    if not marker().exists():
+        yield "invoice"
+
+def marker():
+    return Path(f"{os.environ.get('SHOP_NAMESPACE', 'shop')}.marked")
+
+def mark_sent(invoice):
+    if invoice is not None:
+        marker().touch()
 
 def send(invoice):
     if invoice is None:
@@ -34,8 +42,10 @@ def send(invoice):
         return time.sleep(0.05)
     with open("sent", "a") as file:
         print(os.environ.get("SHOP_NAMESPACE", "shop"), file=file)
-    if Path("database-is-down").exists():
-        raise ConnectionError("the invoice was sent, but not recorded")
+    if Path("crash").exists():
+        os.kill(os.getpid(), 9)
+    if Path("no-reply").exists():
+        raise ConnectionError("the invoice was sent, but not acknowledged")
 """
 PROBES = """
 import os, subprocess, time
@@ -118,6 +128,11 @@ def attempts_of(app, run, state):
     return [each["state"] for each in app.cluster.json("show", run)["attempts"]]
 
 
+def diagnose(app, variables):
+    findings = json.loads(app.run("fencepost doctor --json || true", **variables).stdout)
+    return {(each["about"], each["check"], each["verdict"]) for each in findings}
+
+
 def processes_in(folder):
     """Return the command line and initial environment of each process that runs in a folder, by PID."""
     found = {}
@@ -151,12 +166,13 @@ def test_four_steps_reach_production_and_staging_stays_apart(app):
 @pytest.mark.host
 @pytest.mark.gate
 def test_a_django_project_takes_the_same_steps(app):
-    (app.folder / "jobs.py").rename(app.folder / "shop/tasks.py")
+    app.write({"shop/tasks.py": (app.folder / "jobs.py").read_text() + 'os.system("env > at-import")'})
     app.write(
         {"manage.py": MANAGE, "shop/__init__.py": "", "settings.py": 'INSTALLED_APPS = ["shop", "fencepost.django"]'}
     )
     secrets, namespace = app.issue("django"), {"SHOP_NAMESPACE": "django"}
     app.start_worker(RUN_DJANGO_WORKER, **namespace, **{WORKER: secrets[WORKER]})
+    assert WORKER not in (app.folder / "at-import").read_text()
     app.run(APPLY_DJANGO, **namespace, **{CLIENT: secrets[CLIENT]})
     assert attempts_of(app, app.trigger("django/invoices"), "Succeeded") == ["Succeeded"]
     assert app.lines("sent") == ["django"]
@@ -187,9 +203,27 @@ def test_a_rollout_is_retried_on_a_new_directory_but_an_exception_is_not(app):
     app.start_worker(RUN_WORKER, **variables)
     assert attempts_of(app, run, "Succeeded") == ["Failed", "Succeeded"]
 
-    app.write({"database-is-down": ""})
+    (app.folder / "rollout.marked").unlink()
+    app.write({"no-reply": ""})
     assert attempts_of(app, app.trigger("rollout/invoices"), "Failed") == ["Failed"]
+    assert attempts_of(app, app.trigger("rollout/invoices"), "Succeeded") == ["Succeeded"]
     assert app.lines("sent") == ["rollout"] * 2
+
+
+@pytest.mark.extended
+def test_the_run_after_a_crash_and_its_attestation_repeats_nothing(app):
+    variables = deploy(app, "crash")
+    app.write({"crash": ""})
+    worker, run = app.start_worker(RUN_WORKER, **variables), app.trigger("crash/invoices")
+    worker.wait(HANG_S)
+    (app.folder / "crash").unlink()
+    app.start_worker(RUN_WORKER, **variables)
+    wait_for("the report", lambda: "its process is dead" in app.cluster.cli("show", run).stdout)
+    advice = app.run("fencepost unknown", **variables).stdout
+    attest = next(line for line in advice.splitlines() if f"fencepost attest {run}" in line)
+    app.run(attest.replace("DIR/", "/etc/fencepost/"))
+    assert attempts_of(app, app.trigger("crash/invoices"), "Succeeded") == ["Succeeded"]
+    assert app.lines("sent") == ["crash"]
 
 
 @pytest.mark.parametrize(
@@ -253,14 +287,17 @@ def test_rotation_and_revocation(app):
     mounted.write_text(first[WORKER] + "\n")
     app.start_worker(RUN_WORKER, SHOP_NAMESPACE="rotated", FENCEPOST_WORKER_SECRET_FILE=str(mounted))
     second = app.issue("rotated", "Rotate the secrets")
-    for line in commands(PAGE, "Rotate the secrets"):
+    for line in commands(PAGE, "Rotate the secrets")[:2]:
         refused = app.run_on_voter(line.replace("shop", "rotated"), status=1)
         assert "a third token would lock out" in refused.stderr
     app.run("fencepost trigger rotated/invoices --wait", **first)
 
     mounted.write_text(second[WORKER] + "\n")
-    for name in ("rotated", "rotated-app"):
-        app.run_on_voter(f"fencepost credential revoke {name} --older")
+    for line in commands(PAGE, "Rotate the secrets")[2:]:
+        app.run_on_voter(line.replace("shop", "rotated"))
+    assert {(each, "credentials", "wrong") for each in (WORKER, CLIENT)} == diagnose(app, first)
+    assert {(each, "voters", "good") for each in (WORKER, CLIENT)} <= diagnose(app, second)
+    (app.folder / "rotated.marked").unlink()
     app.run("fencepost schedules", status=1, **first)
     app.run("fencepost trigger rotated/invoices --wait", **second)
     assert app.lines("sent") == ["rotated"] * 2
@@ -280,6 +317,7 @@ def test_instances_start_from_an_old_secret_with_an_expired_certificate_and_a_mo
     secret = WorkerSecret.decode(variables[WORKER], WORKER)
     moved = f"https://127.0.0.1:{app.cluster.base + 102}"
     variables[WORKER] = replace(secret, certificate=expired.decode(), urls=(moved, *secret.urls)).encode()
+    assert {(WORKER, "voters", "good"), (WORKER, "voters", "wrong")} <= diagnose(app, variables)
     for slots in "23":
         app.start_worker(RUN_WORKER, **variables, FENCEPOST_SLOTS=slots)
     attempts_of(app, app.trigger("old/invoices"), "Succeeded")

@@ -75,7 +75,7 @@ class Application:
 
     def issue(self, name, heading="1. Issue the secrets"):
         """Run the commands that print the secrets, with `name` in place of "shop"; return them by variable."""
-        printed = [self.run_on_voter(line.replace("shop", name)).stdout for line in commands(PAGE, heading)]
+        printed = [self.run_on_voter(line.replace("shop", name)).stdout for line in commands(PAGE, heading)[:2]]
         assert [each.count("\n") for each in printed] == [1, 1]
         return {WORKER: printed[0].strip(), CLIENT: printed[1].strip()}
 
