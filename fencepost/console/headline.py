@@ -18,7 +18,14 @@ _WITHOUT_WORKERS: Final = frozenset(
     {"no_workers", "worker_out_of_contact", "worker_no_capacity", "pool_stalled", "stranded"}
 )
 _MAX_WORKERS: Final = 3
-_SCHEDULE_PROBLEMS: Final = {"failed": "failed", "missed": "missed an occurrence", "overdue": "is overdue"}
+_SCHEDULE_PROBLEMS: Final = {
+    "failed": "failed",
+    "interrupted": "was interrupted",
+    "missed": "missed an occurrence",
+    "overdue": "is overdue",
+    "blocked": "is blocked by an earlier run",
+    "behind": "is falling behind",
+}
 """In order of severity. Unknown runs are reported separately."""
 
 
@@ -48,7 +55,9 @@ def findings(
         yield Finding("human", "No worker is ready", _describe_workers(workers, status.runs.get("Pending", 0)))
     if "frozen" in names:
         yield Finding("cancelled", "The cluster is frozen", "No new runs start.", "cluster#freeze", "Unfreeze")
-    unhealthy = [each for problem in _SCHEDULE_PROBLEMS for each in status.troubled if each.by == problem]
+    unhealthy = [
+        each for problem in _SCHEDULE_PROBLEMS for each in status.troubled if (each.problem or each.by) == problem
+    ]
     unknown_runs = unknown_runs or sum(each.finding.count for each in conditions if each.name == "unresolved")
     others = [each.causes[0].cause for each in problems if each.name not in OWN_HEADLINE]
     if unknown_runs or others:
@@ -75,8 +84,10 @@ def _unhealthy_schedules(schedules: Sequence[TroubledForm]) -> Finding:
     """Return a finding that names the first unhealthy schedule and counts the rest; there must be at least one."""
     first, *others = schedules
     title, detail = (
-        f"{first.name} {_SCHEDULE_PROBLEMS.get(first.by, 'had an Unknown run')}",
-        "No run has succeeded since.",
+        f"{first.name} {_SCHEDULE_PROBLEMS.get(first.problem or first.by, 'had an Unknown run')}",
+        "Its occurrences do not start on time."
+        if first.problem in {"blocked", "behind"}
+        else "No run has succeeded since.",
     )
     if not others:
         return Finding("failed", title, detail, f"schedules/{first.name}", "Details")

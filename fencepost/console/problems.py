@@ -40,6 +40,9 @@ class Problem:
 
     @property
     def message(self) -> str:
+        first, *others = self.causes
+        if self.name == "unhealthy_schedules" and first.finding.run_id and not others:
+            return first.finding.detail
         return " ".join(message for _, message in summarize(self.causes))
 
     @property
@@ -54,7 +57,7 @@ class Problem:
     def links(self) -> list[tuple[str, str]]:
         """The path and label of each page that shows the cause."""
         first = self.causes[0].finding
-        links = list[tuple[str, str]]()
+        links = [(f"runs/{first.run_id}", "Show the run")] if first.run_id and len(self.causes) == 1 else []
         if state := _JOB_STATES.get(self.name):
             task = {"namespace": first.namespace, "task": first.subject} if len(self.causes) == 1 else {}
             links.append(("jobs?" + urlencode({"state": state, **task}), "Show these jobs"))

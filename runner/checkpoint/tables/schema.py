@@ -355,7 +355,8 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_failed ON runs ({JOB_TASK}, ended_ms, namespace, endpoint, needs, state, schedule) WHERE {FAILED_JOB}",
     f"CREATE INDEX runs_of_task ON runs (namespace, {RUN_TASK}, run_id) WHERE {RUN_TASK} IS NOT NULL",
     f"CREATE INDEX runs_rescheduled ON runs (namespace, triggered_ms) WHERE {RESCHEDULED}",
-    f"CREATE INDEX runs_of_job_task ON runs ({JOB_TASK}, state, ended_ms) WHERE {JOB_RUN}",
+    # Its last four columns make it a covering index.
+    f"CREATE INDEX runs_of_job_task ON runs ({JOB_TASK}, state, ended_ms, namespace, endpoint, needs, schedule) WHERE {JOB_RUN}",
     f"CREATE INDEX runs_abandoned ON runs ({HAS_EXPIRED}, {JOB_TASK}, ended_ms) WHERE {ABANDONED_JOB}",
     "CREATE INDEX runs_of_target ON runs (digest)",
     "CREATE INDEX schedules_of_target ON schedules (digest)",

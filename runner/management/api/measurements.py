@@ -17,7 +17,6 @@ from fencepost.models.conditions import (
     UnsuccessfulJobsForm,
     plain_reason,
 )
-from fencepost.models.wording import failure_line
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.states.evidence import ALIVE
@@ -25,13 +24,12 @@ from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.permissions import may_access, may_read_output
+from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_error
 from fencepost.runner.owner.stranded import Survey
 
 REUSE_S_PER_ROW: Final = 0.000_3
 """About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
 MIN_REUSED_ROWS: Final = 2_000
-MAX_ERROR_CHARS: Final = 200
 
 _LAST_ATTEMPT: Final = "SELECT exit_code, http_status, worker FROM attempts WHERE run_id = ? ORDER BY n DESC LIMIT 1"
 _IS_PAST_TIMEOUT: Final = f"(kind = 'task' AND attempts.reason IS 'cannot_tell' AND last_word IS '{ALIVE}')"
@@ -103,8 +101,8 @@ def failing_worker_forms(found: Failures, principal: Principal) -> Iterator[Fail
 
 def _last_error(db: sqlite3.Connection, run_id: str, principal: Principal) -> str | None:
     """Return the line of a run's output that explains its failure, if the principal may read it."""
-    attempts = queries.attempts(db, run_id) if may_read_output(principal) else []
-    return (failure_line(attempts[-1].tail)[:MAX_ERROR_CHARS] if attempts else "") or None
+    run = queries.run(db, run_id) if may_read_output(principal) else None
+    return run and visible_error(db, principal, run)
 
 
 def unresolved_forms(db: sqlite3.Connection, principal: Principal) -> list[UnresolvedHostForm]:

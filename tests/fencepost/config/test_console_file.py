@@ -67,3 +67,12 @@ def test_no_credential_crosses_a_network_in_clear_text(tmp_path: Path) -> None:
     (tmp_path / "c.key").write_bytes(key)
     config = load_console(written(tmp_path, f'{open_to_all}tls = {{ certificate = "c.pem", key = "c.key" }}\n'))
     assert config.tls is not None
+
+
+@pytest.mark.parametrize("name", ["Authorization", "Cookie", "", "X-Two Words"])
+def test_the_token_header_must_be_one_of_its_own(tmp_path, name):
+    path = tmp_path / "console.toml"
+    rest = 'management_urls = ["http://127.0.0.1:7301"]\nlisten = "127.0.0.1:7501"\ncluster = "c"\n'
+    path.write_text(f'token_header = "{name}"\n{rest}')
+    with pytest.raises(InputError, match="X-Fencepost-Token"):
+        load_console(path)
