@@ -168,7 +168,8 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
         later = (
             f"Set `on_unknown` in {'new jobs' if run.is_job else 'the schedule'} to release future runs automatically."
         )
-        return f"{later} Verify that any external work started by the task has stopped."
+        verify = "Verify that any external work started by the task has stopped."
+        return f"{later} {verify}" if run.on_unknown == "hold" else verify
     if all(map(_is_proved_stopped, uncertain)):
         if run.kind != "pod":
             return "Its host proved that the job has stopped. Check its effects and any external work that it started."

@@ -115,6 +115,7 @@ def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
     assert "external work started by the task has stopped, then say so: fencepost attest" in explanation
     assert "fencepost attest r1 1 --row-revision" in explanation
     proving = unknown_because(replace(call, on_unknown="prove"), [dead]) or ""
+    assert ("Set `on_unknown`" in explanation, "Set `on_unknown`" in proving) == (True, False)
     assert "it needs an attestation or, outside a container, a reboot of its host. " in proving
     released = unknown_because(replace(call, on_unknown="release"), [replace(dead, released=True)]) or ""
     assert "no report will come. " in released
