@@ -46,6 +46,10 @@ _FIRST_AND_LAST: Final = "SELECT " + ", ".join(
     for state in _PROBLEMS
     for end in ("MIN", "MAX")
 )
+_NEXT_RECORDED: Final = (
+    "SELECT MIN(at_ms) FROM (SELECT MIN(scheduled_for_ms) AS at_ms FROM runs WHERE schedule_id = :id AND"
+    " scheduled_for_ms > :after UNION ALL SELECT MIN(first_ms) FROM skips WHERE schedule_id = :id AND first_ms > :after)"
+)
 _FIRST_MISS: Final = (
     "SELECT IFNULL((SELECT at_ms FROM events WHERE revision = line_revision AND ordinal = line_ordinal), first_ms)"
     f" FROM skips WHERE schedule_id = ? AND first_ms > ? AND reason = '{MISSED_WINDOW}' ORDER BY first_ms LIMIT 1"
@@ -134,7 +138,7 @@ class _Review:
         return [run for run in runs if run and (run.state is not RunState.SKIPPED or run.reason == MISSED_WINDOW)]
 
     def _awaits_next_occurrence(self, runs: list[Run], success_due_ms: int) -> bool:
-        """Return whether the occurrence after the first problem was due soon, and may still succeed."""
+        """Return whether the occurrence after the first problem or a pause was due soon, and may still succeed."""
         ends_ms = [each.ended_ms for each in runs if each.ended_ms is not None]
         if len(ends_ms) < len(runs):
             return False  # an Unknown run does not go away
@@ -142,12 +146,23 @@ class _Review:
             ends_ms += self.db.execute(_FIRST_MISS, (self.row.schedule_id, success_due_ms)).fetchone() or ()
         if self.row.spec.expect_s is not None:
             return self._soon_after(max(ends_ms, default=self.now_ms)) is not None
-        if not ends_ms or (self.row.pruned_before_ms or 0) > success_due_ms:
-            return False  # earlier failures may have been pruned
-        if (next_ms := self._soon_after(min(ends_ms))) is None or self._failed_again(runs, min(ends_ms)):
+        next_ms = self._first_after_pause(runs[-1]) if runs else None
+        has_every_failure = (self.row.pruned_before_ms or 0) <= success_due_ms
+        if next_ms is None and ends_ms and has_every_failure and not self._failed_again(runs, min(ends_ms)):
+            next_ms = self._soon_after(min(ends_ms))
+        if next_ms is None:
             return False
         usual_ms = stalls.usual_duration_ms(self.db, self.row.schedule_id) or 0
         return self.now_ms < next_ms + max(SOON_MS, SLOWER * usual_ms)
+
+    def _first_after_pause(self, run: Run) -> int | None:
+        """Return the occurrence with which a frequent schedule resumes, if a pause dropped the one after this run."""
+        row, due_ms = self.row, run.scheduled_for_ms
+        if due_ms is None or self.root is not row or (following_ms := self._soon_after(due_ms)) is None:
+            return None
+        recorded_ms = self.db.execute(_NEXT_RECORDED, {"id": row.schedule_id, "after": due_ms}).fetchone()[0]
+        resumed_ms: int | None = recorded_ms or self._soon_after(row.watermark_ms)
+        return resumed_ms if resumed_ms is not None and resumed_ms > following_ms else None
 
     def _failed_again(self, runs: list[Run], first_end_ms: int) -> bool:
         """Return whether a further run began after the first had finished. Runs that failed together count once."""

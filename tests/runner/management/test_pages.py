@@ -188,3 +188,29 @@ async def test_a_worker_that_was_lost_earlier_does_not_hide_that_its_pool_has_st
     await one.apply(tick(every_s=30))
     await one.runner.submit(SetDrained(operation("drain"), "w1", drained=True))
     assert alerts(await serve(worker, 400)) == [("trigger", "pool_stalled/default")]
+
+
+@pytest.mark.parametrize("is_fixed", [True, False])
+def test_a_resumed_schedule_gets_one_occurrence_to_succeed(is_fixed):
+    async def check(one, worker):
+        await one.apply(tick(every_s=90, retry=Retry(1)))
+        await serve(worker, 185, failing(worker))
+        await one.runner.submit(SetEnabled(operation("pause"), "demo", "tick", enabled=False))
+        await serve(worker, 90)
+        await one.runner.submit(SetEnabled(operation("resume"), "demo", "tick", enabled=True))
+        assert await serve(worker, 70) == []
+        assert len(await serve(worker, 70, failing(worker, lambda: not is_fixed))) == (not is_fixed)
+
+    scenario(check)()
+
+
+@pytest.mark.parametrize(("version", "problems"), [(4, []), (5, ["interrupted"])])
+def test_a_run_that_is_proved_stopped_before_it_is_unknown_makes_its_schedule_unhealthy(version, problems):
+    async def check(one, worker):
+        one.node.cluster_version = version
+        await one.apply(tick(every_s=86_400, on_unknown="prove"))
+        run_id = await trigger_run(one)
+        await serve(worker, 1, lambda _: worker.report(Quiet(**worker._of(run_id, 1))))
+        assert (one.states(), [each.problem for each in status(one).troubled]) == (["Quiesced"], problems)
+
+    scenario(check)()
