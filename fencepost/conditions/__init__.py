@@ -3,13 +3,14 @@
 `status`, `top`, `doctor`, the console, the metrics and notifications all show this one list.
 """
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import replace
 from typing import Final
 
 from fencepost.conditions import failed_work, history, voters, work, workers
 from fencepost.conditions.definition import Condition, ConditionType, Finding
 from fencepost.models.cluster import StatusForm
+from fencepost.models.conditions import ConditionKey
 from fencepost.models.wording import MAX_NAMED, abbreviate
 
 TYPES: Final[dict[str, ConditionType]] = {
@@ -22,9 +23,17 @@ def find_conditions(status: StatusForm) -> list[Condition]:
     """Return the conditions that a status shows. Those of workers, clocks and load need the owner's fields."""
     found = [Condition(each, finding) for each in TYPES.values() for finding in each.detect(status)]
     present = {each.key for each in found}
-    return [
-        each._replace(caused_by=next(filter(present.__contains__, each.finding.explained_by), None)) for each in found
-    ]
+    return [_with_cause(each, present) for each in found]
+
+
+def find_of_type(name: str, status: StatusForm, present: Container[ConditionKey]) -> list[Condition]:
+    """Return the conditions of one type, with their causes among `present`."""
+    return [_with_cause(Condition(TYPES[name], finding), present) for finding in TYPES[name].detect(status)]
+
+
+def _with_cause(condition: Condition, present: Container[ConditionKey]) -> Condition:
+    cause = next(filter(present.__contains__, condition.finding.explained_by), None)
+    return Condition(condition.type, replace(condition.finding, explained_by=()), cause)  # the owner may keep many
 
 
 def needing_action(status: StatusForm) -> list[Condition]:

@@ -105,6 +105,7 @@ def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
                 detail=_describe_latest(each),
                 run_id=each.run_id,
                 began=each.ended_at,
+                size=each.count,
             )
 
 

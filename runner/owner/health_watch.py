@@ -5,7 +5,7 @@ The checkpoint records each open alert, so that a new owner neither repeats it n
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import chain, islice
+from itertools import islice
 from typing import Final, cast
 
 from msgspec import UNSET
@@ -58,14 +58,14 @@ class HealthWatch:
 
     def observe(
         self, status: StatusForm, conditions: Sequence[Condition], elapsed_s: float, undecided: Collection[str] = ()
-    ) -> None:
-        """Record a check, `elapsed_s` after the previous one.
+    ) -> Iterator[None]:
+        """Record a check, `elapsed_s` after the previous one, in the steps of `advance`.
 
         Args:
             undecided: names of conditions whose absence from `conditions` proves nothing.
         """
         self._watched_s, self._undecided = self._watched_s + elapsed_s, undecided
-        advance(self._problems, conditions, elapsed_s)
+        yield from advance(self._problems, conditions, elapsed_s)
         events = dict(_single_events(status, conditions))
         for key in self._events.keys() - events.keys():
             self._events[key].absent_s += elapsed_s
@@ -90,7 +90,7 @@ class HealthWatch:
     def changes(
         self, status: StatusForm, recorded: OpenAlerts, endings: Mapping[AlertMember, Ending]
     ) -> Iterator[Sequence[HealthOp]]:
-        """Yield the operations that are due after the last check, one rule's at a time."""
+        """Yield the operations that are due after the last check, a change at a time, and none where it can pause."""
         yield list(islice(self._event_changes(recorded), MAX_CHANGES))
         if not Feature.CONDITIONS.is_in(status.cluster_version):
             return
@@ -108,7 +108,11 @@ class HealthWatch:
         self._paged_s = {rule: self._paged_s.get(rule, {}) for rule in (*recorded.subscribers, LOG)}
         for rule, paged_s in self._paged_s.items():
             alerts = RuleAlerts(check, rule, recorded.subscribers.get(rule), recorded.conditions.get(rule, {}), paged_s)
-            yield list(chain.from_iterable(islice(alerts.changes(), MAX_CHANGES)))
+            changed = 0
+            for change in alerts.changes():
+                yield change
+                if (changed := changed + bool(change)) == MAX_CHANGES:
+                    break
         for rule, keys in recorded.conditions.items():
             if rule not in self._paged_s and rule not in recorded.disabled:
                 update = AlertUpdate(ending="removed") if check.tracks_members else UNSET

@@ -50,9 +50,17 @@ class Problem:
         began = self.conditions[0].finding.began
         return 0 if began is None else parse_ms(began)
 
+    def grow_older(self, elapsed_s: float, *, is_present: bool) -> bool:
+        """Begin a check; return whether the problem is still worth remembering."""
+        self.wait_s.clear()
+        self.age_s, self.counted_s = (0.0, {}) if self.is_over else (self.age_s + elapsed_s, self.counted_s)
+        self.calm_s = None if self.calm_s is None else self.calm_s + elapsed_s
+        self.absent_s = 0.0 if is_present else self.absent_s + elapsed_s
+        return not self.is_over or (self.calm_s is not None and self.calm_s <= FLAPPING_S)
+
     def record_sighting(self, causes: Sequence[Sequence[Condition]], elapsed_s: float) -> None:
         """Add a check to its duration, for each kind of rule that gets no page about the `causes` of its conditions."""
-        self.absent_s, first = 0.0, self.conditions[0]
+        first = self.conditions[0]
         if first.finding.may_heal:
             return
         if first.finding.schedule_id is not None and self.calm_s is not None and self.calm_s <= FLAPPING_S:
@@ -66,30 +74,27 @@ class Problem:
                 self.wait_s[scope] = delay_s - self.counted_s[scope]
 
 
-def advance(problems: dict[str, Problem], conditions: Iterable[Condition], elapsed_s: float) -> None:
-    """Update `problems`, by `problem_id`, with a check that came `elapsed_s` after the previous one."""
+def advance(problems: dict[str, Problem], conditions: Iterable[Condition], elapsed_s: float) -> Iterator[None]:
+    """Update `problems`, by `problem_id`, with a check that came `elapsed_s` after the previous one.
+
+    Every schedule can fail at once, so it yields after each step, where the caller may pause.
+    """
     present, seen = dict[ConditionKey, Condition](), dict[str, list[Condition]]()
     for each in conditions:
         present[each.key] = each
         if each.type.notify_after_s is not None:
             seen.setdefault(problem_id(each), []).append(each)
-    for name, problem in list(problems.items()):
-        problem.wait_s.clear()
-        problem.age_s += elapsed_s
-        if problem.is_over:
-            problem.age_s, problem.counted_s = 0.0, {}
-        problem.calm_s = None if problem.calm_s is None else problem.calm_s + elapsed_s
-        if name not in seen:
-            problem.absent_s += elapsed_s
-            if problem.is_over and (problem.calm_s is None or problem.calm_s > FLAPPING_S):
-                del problems[name]
-    problems |= {name: Problem(found) for name, found in seen.items() if name not in problems}
+        yield
+    for name in list(problems):
+        if not problems[name].grow_older(elapsed_s, is_present=name in seen):
+            del problems[name]
+        yield
     for name, found in seen.items():
-        problem = problems[name]
+        problem = problems.setdefault(name, Problem(found))
         problem.conditions = found
-        problem.record_sighting(
-            [[*_notified_causes(each, problem.age_s, present, problems)] for each in found], elapsed_s
-        )
+        causes = [[*_notified_causes(each, problem.age_s, present, problems)] for each in found]
+        problem.record_sighting(causes, elapsed_s)
+        yield
 
 
 def parse_ms(timestamp: str) -> int:
@@ -116,6 +121,7 @@ def _notified_causes(
         cause = present[cause.caused_by]
         if cause.type.notify_after_s is not None:
             is_worse = (symptom.type.severity, cause.type.severity) == ("critical", "warning")
-            if is_worse and problems[problem_id(cause)].age_s - age_s > cause.type.notify_after_s:
+            known = problems.get(problem_id(cause))
+            if is_worse and known is not None and known.age_s - age_s > cause.type.notify_after_s:
                 return
             yield cause

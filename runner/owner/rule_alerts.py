@@ -23,6 +23,7 @@ from fencepost.runner.owner.problems import Problem
 
 MAX_SEPARATE: Final = 5
 """The first subjects of a condition have an alert each, up to this many. More share the alert of `OTHERS`."""
+MAX_LOGGED_SEPARATELY: Final = 1_000
 OTHERS: Final = "*"
 PAGE_EVERY_S: Final = 60.0
 """Per rule and condition."""
@@ -33,7 +34,7 @@ MEMBERS_PER_OP: Final = 200
 _LEAST_FIXED_FIRST: Final[tuple[Ending, ...]] = ("superseded", "expired", "stopped", "paused", "removed", "resolved")
 
 Change = list[ConditionChanged]
-"""The operations of one change to an alert."""
+"""The operations of one change to an alert. An empty one only lets the caller pause."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,15 +82,19 @@ class RuleAlerts:
         members = {key: alert.members or self._members(matching.get(key, ())) for key, alert in self.alerts.items()}
         for member in (each for found in members.values() for each in found if each.ending is None):
             self._announced.setdefault(member.problem, []).append(member)
+            yield []
         new: dict[str, dict[str, float]] = {}
         for name, problem in self.check.problems.items():
             if (wait_s := problem.wait_s.get(self.namespace, inf)) <= SOON_S and self._is_new(name, problem):
                 new.setdefault(problem.key.name, {})[name] = wait_s
+            yield []
         for condition, waits_s in new.items():
             yield from self._announce(condition, waits_s)
         for key, alert in self.alerts.items():
-            if change := self._follow(key, alert) if alert.members else self._adopt(key, members[key]):
-                yield change
+            if not alert.members:
+                yield self._adopt(key, members[key])
+            elif self.check.is_decided(key.name):
+                yield from self._follow(key, alert)
 
     def _matching(self) -> dict[ConditionKey, list[str]]:
         """Return the problems that each key stood for in release 0.4."""
@@ -119,18 +124,25 @@ class RuleAlerts:
         by_key: dict[ConditionKey, list[str]] = {}
         for name in (name for name, wait_s in waits_s.items() if wait_s <= 0):
             by_key.setdefault(self.check.problems[name].key, []).append(name)
+            yield []
+        limit = MAX_LOGGED_SEPARATELY
         if self.rule != LOG:
             is_gathering = max(waits_s.values()) > 0 and min(waits_s.values()) > -PAGE_EVERY_S
             if is_gathering or self.check.watched_s < self.paged_s.get(condition, -inf) + PAGE_EVERY_S:
                 return
             self.paged_s[condition] = self.check.watched_s
             is_first = all(key.name != condition for key in self.alerts)
-            if len(by_key) > (MAX_SEPARATE if is_first or not self.check.tracks_members else 1):
-                by_key = {self._group_key(condition): list(waits_s)}
+            limit = MAX_SEPARATE if is_first or not self.check.tracks_members else 1
+        if len(by_key) > limit:
+            by_key = {self._group_key(condition): list(waits_s)}
         for key, names in by_key.items():
             keys = (key._replace(subject=f"{key.subject}#{n}") if n > 1 else key for n in count(1))
             unused = next(each for each in keys if each not in self.alerts)
-            yield self._with_members(self._page(unused, names), self._members(names))
+            members = []
+            for name in names:
+                members += self._members([name])
+                yield []
+            yield self._with_members(self._page(unused, names), members)
 
     def _adopt(self, key: ConditionKey, members: Sequence[AlertMember]) -> Change:
         """Follow an alert without stored members. A group is sent again, because it may have hidden some."""
@@ -141,21 +153,26 @@ class RuleAlerts:
         page = self._page(key, [each.problem for each in members], is_reminder=key.subject == OTHERS)
         return self._with_members(page, members)
 
-    def _follow(self, key: ConditionKey, alert: OpenAlert) -> Change:
+    def _follow(self, key: ConditionKey, alert: OpenAlert) -> Iterator[Change]:
         """Record how an alert's members changed, and end it with the last or remind of the rest."""
-        check = self.check
-        is_old = self.rule != LOG and check.now_ms - alert.sent_ms >= REMIND_AFTER_MS
-        members = [self._updated(each, is_old=is_old) for each in alert.members] if check.is_decided(key.name) else []
-        remaining = [each.problem for each in members if each.ending is None]
-        if members and not remaining:
-            endings = Counter(each.ending for each in members)
+        is_old = self.rule != LOG and self.check.now_ms - alert.sent_ms >= REMIND_AFTER_MS
+        changed, remaining, endings = list[AlertMember](), list[str](), Counter[Ending]()
+        for before in alert.members:
+            if (member := self._updated(before, is_old=is_old)) != before:
+                changed.append(member)
+            if member.ending is None:
+                remaining.append(member.problem)
+            else:
+                endings[member.ending] += 1
+            yield []
+        if not remaining:
             ending = next(each for each in _LEAST_FIXED_FIRST if each in endings)
             text = ", ".join(f"{number} {each}" for each, number in endings.items()) if len(endings) > 1 else ""
-            return [replace(self._op(key, is_over=True), text=text, update=AlertUpdate(ending=ending))]
-        changed = [after for before, after in zip(alert.members, members, strict=False) if after != before]
-        if is_old and any(not self._is_clearing(name) for name in remaining):
-            return self._with_members(self._page(key, remaining, is_reminder=True), changed)
-        return self._with_members(self._op(key), changed) if changed else []
+            yield [replace(self._op(key, is_over=True), text=text, update=AlertUpdate(ending=ending))]
+        elif is_old and any(not self._is_clearing(name) for name in remaining):
+            yield self._with_members(self._page(key, remaining, is_reminder=True), changed)
+        elif changed:
+            yield self._with_members(self._op(key), changed)
 
     def _is_clearing(self, name: str) -> bool:
         problem = self.check.problems.get(name)

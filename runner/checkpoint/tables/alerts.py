@@ -12,6 +12,13 @@ from fencepost.runner.schedule_spec import CONDITION
 LOG: Final = ""
 """Stands for the owner's log where a rule's ID is expected."""
 MEMBER_COLUMNS: Final = "kind, of, problem, seen_ms, size, example, ending"
+Members = dict[tuple[str, str], list[AlertMember]]
+"""By `stored_key`."""
+_MEMBERS_PER_READ: Final = 400
+_MEMBERS: Final = (
+    f"SELECT {MEMBER_COLUMNS} FROM alert_members WHERE (kind, of, problem) > (?, ?, ?)"  # noqa: S608 -- constants only
+    f" ORDER BY kind, of, problem LIMIT {_MEMBERS_PER_READ}"
+)
 _SUBSCRIBERS: Final = (
     f"SELECT schedule_id, IIF({IS_GLOBAL_RULE}, NULL, namespace), enabled"  # noqa: S608 -- constants only
     " FROM schedules INDEXED BY schedules_listening, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
@@ -47,11 +54,17 @@ def stored_key(rule: str, key: ConditionKey) -> tuple[str, str]:
     return f"{CONDITION}:{rule}", "/".join(key)
 
 
-def open_alerts(db: sqlite3.Connection) -> OpenAlerts:
-    events, conditions = set(), dict[str, dict[ConditionKey, OpenAlert]]()
-    members: dict[tuple[str, str], list[AlertMember]] = {}
-    for kind, of, *member in db.execute(f"SELECT {MEMBER_COLUMNS} FROM alert_members ORDER BY kind, of, problem"):  # noqa: S608 -- constants only
+def read_members(db: sqlite3.Connection, members: Members) -> bool:
+    """Add the next slice of the open alerts' members to those read so far; return whether more may follow."""
+    last = next(reversed(members), None)
+    rows = db.execute(_MEMBERS, ("", "", "") if last is None else (*last, members[last][-1].problem)).fetchall()
+    for kind, of, *member in rows:
         members.setdefault((kind, of), []).append(AlertMember(*member))
+    return len(rows) == _MEMBERS_PER_READ
+
+
+def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
+    events, conditions = set(), dict[str, dict[ConditionKey, OpenAlert]]()
     for kind, of, sent_ms in db.execute("SELECT kind, of, since_ms FROM troubles ORDER BY kind, of"):
         if kind.startswith(f"{CONDITION}:"):
             alerts = conditions.setdefault(kind.partition(":")[2], {})

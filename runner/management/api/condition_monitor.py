@@ -3,7 +3,7 @@
 import asyncio
 import sqlite3
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NoReturn, TypeVar
@@ -12,22 +12,27 @@ from msgspec.structs import replace
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Principal
-from fencepost.conditions import find_conditions
+from fencepost.conditions import find_conditions, find_of_type
+from fencepost.conditions.definition import Condition
+from fencepost.models.cluster import StatusForm
+from fencepost.models.conditions import PausedForm
 from fencepost.runner.authorization import VIEWER
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
-from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.alert_endings import find_ending
-from fencepost.runner.checkpoint.tables.alerts import open_alerts
+from fencepost.runner.checkpoint.tables.alerts import Members, open_alerts, read_members
 from fencepost.runner.management.api.probes import status_query
 from fencepost.runner.management.api.schedule_problems import find_suspects, paused_forms, troubled_forms
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.owner.health_watch import HealthWatch
+from fencepost.runner.owner.problems import parse_ms
 
 T = TypeVar("T")
 R = TypeVar("R")
 CHECK_EVERY_S: Final = 10.0
 SLICE_ROWS: Final = 50
-SLICE_REST_S: Final = 0.02
+STEPS_PER_SLICE: Final = 2_000
+SLICE_REST_S: Final = 0.01
+OPS_PER_COMMAND: Final = 20
 _READER: Final = Principal("conditions", VIEWER)
 """Sees every namespace, but no job output or operator's note, which must not reach a chat."""
 
@@ -45,29 +50,56 @@ async def monitor_conditions(management: Management) -> NoReturn:
 
 
 async def _check(management: Management, watch: HealthWatch, epoch: int) -> None:
-    read = management.node.read
-    now_ms = max(management.clock.wall_ms(), (await read(queries.head)).now_ms)
-    suspects = await read(partial(find_suspects, namespaces=None, now_ms=now_ms))
-    troubled = await _read_in_slices(management, partial(troubled_forms, now_ms=now_ms), suspects)
-    if management.owner.epoch != epoch:
-        return
+    read, members = management.node.read, Members()
     status = await read(status_query(management, _READER, sys.maxsize, lists_schedules=False))
-    paused = await read(lambda db: list(paused_forms(db, None, now_ms, has_expect=True)))
-    status = replace(status, troubled=troubled, paused=paused)
+    undecided, now_ms = _undecided(management, status), parse_ms(status.checked_at or status.now)
+    conditions = await _all_conditions(management, status, now_ms)
+    async for _ in _paced(watch.observe(status, conditions, CHECK_EVERY_S, undecided)):
+        pass
+    while await read(partial(read_members, members=members)):  # noqa: ASYNC110 -- rests between slices
+        await asyncio.sleep(SLICE_REST_S)
+    recorded = await read(partial(open_alerts, members=members))
+    endings = await _read_in_slices(management, partial(_endings, now_ms=now_ms), watch.absent_members(recorded))
+    ops = [op async for change in _paced(watch.changes(status, recorded, dict(endings))) for op in change]
+    for start in range(0, len(ops), OPS_PER_COMMAND):
+        if management.owner.epoch == epoch:
+            await management.owner.submit_all(ops[start : start + OPS_PER_COMMAND])
+
+
+def _undecided(management: Management, status: StatusForm) -> set[str]:
+    """Return the conditions whose absence from this status proves nothing."""
     undecided = {"stranded", "long_wait", "calendar_ending"} if status.survey is None else set()
     if not management.failures.is_complete:
         undecided.add("task_failing")
     if status.clock != "ok":  # a wrong clock would make these expire
         undecided |= {"task_failing", "jobs_interrupted", "pause_overdue"}
+    return undecided
+
+
+async def _all_conditions(management: Management, status: StatusForm, now_ms: int) -> list[Condition]:
+    """Return the conditions of a status that lists no schedules, and those of every schedule that may page."""
     conditions = find_conditions(status)
-    await asyncio.sleep(0)
-    watch.observe(status, conditions, CHECK_EVERY_S, undecided)
-    recorded = await read(open_alerts)
-    endings = await _read_in_slices(management, partial(_endings, now_ms=now_ms), watch.absent_members(recorded))
-    for ops in watch.changes(status, recorded, dict(endings)):
-        if ops and management.owner.epoch == epoch:
-            await management.owner.submit_all(ops)
-        await asyncio.sleep(0)
+    present = {each.key for each in conditions}
+
+    def unhealthy(db: sqlite3.Connection, ids: Sequence[str]) -> list[Condition]:
+        return find_of_type(
+            "unhealthy_schedules", replace(status, troubled=[*troubled_forms(db, ids, now_ms)]), present
+        )
+
+    def overdue(_: sqlite3.Connection, paused: Sequence[PausedForm]) -> list[Condition]:
+        return find_of_type("pause_overdue", replace(status, paused=list(paused)), present)
+
+    suspects = await management.node.read(partial(find_suspects, namespaces=None, now_ms=now_ms))
+    conditions += await _read_in_slices(management, unhealthy, suspects)
+    paused = await management.node.read(lambda db: list(paused_forms(db, None, now_ms, has_expect=True)))
+    return conditions + await _read_in_slices(management, overdue, paused)
+
+
+async def _paced(steps: Iterable[T]) -> AsyncIterator[T]:
+    for n, step in enumerate(steps, 1):
+        yield step
+        if n % STEPS_PER_SLICE == 0:
+            await asyncio.sleep(SLICE_REST_S)
 
 
 async def _read_in_slices(
