@@ -165,7 +165,9 @@ def test_scheduling_from_python(cluster, terminal):
     submit, postpone, manage = page.python
     program = ("import fencepost\nfrom datetime import timedelta\n", submit, fails, postpone, waits, manage)
     write(terminal.folder / "program.py", "".join(program))
-    cluster.apply('[[schedule]]\nnamespace = "billing"\nname = "retired"\nevery = "365d"\ncall.task = "billing.report"')
+    retired = 'import fencepost\nfencepost.schedule("billing/retired", "billing.report", every="365d")'
+    write(terminal.folder / "earlier.py", retired)
+    terminal.run("fencepost apply --tasks earlier")
     with terminal.background("fencepost worker --config worker.toml --tasks billing", stop=signal.SIGTERM):
         assert terminal.run("python program.py") == "['Succeeded']\nSucceeded\n"
         validate, preview, deploy = page.commands
