@@ -38,6 +38,7 @@ _FAILURE_SAMPLE: Final = 50
 _ATTEMPT_SAMPLE: Final = 500
 _SUCCESS_SAMPLE: Final = 1_000
 _MAX_NAMESPACES: Final = 5
+"""Examined for failing workers per search. The others keep their earlier result, and go first in the next search."""
 _MAX_SAMPLE_ROWS: Final = 8_000
 """Per search. Further tasks keep their earlier verdict, and go first in the next search."""
 
@@ -112,7 +113,8 @@ class Failures:
     Attributes:
         rows_read: its approximate cost.
         verdicts: by NAMESPACE/TASK, of those with `MIN_FAILED_JOBS`; the oldest verdict first.
-        is_complete: every task that needs a verdict has one.
+        blamed: the failing workers by namespace; the oldest result first.
+        is_complete: every task and namespace that needs a verdict has one.
     """
 
     jobs: list[UnsuccessfulJobs] = field(default_factory=list)
@@ -120,6 +122,7 @@ class Failures:
     workers: list[FailingWorker] = field(default_factory=list)
     rows_read: int = 0
     verdicts: dict[str, Verdict] = field(default_factory=dict)
+    blamed: dict[str, list[FailingWorker]] = field(default_factory=dict)
     is_complete: bool = True
 
 
@@ -143,7 +146,7 @@ def find_failures(db: sqlite3.Connection, now_ms: int, previous: Failures | None
         if count >= MANY_FAILED_JOBS or verdict.is_failing:
             namespace, _, task = key.partition("/")
             found.tasks.append(FailingTask(namespace, task, count, latest_failure[key].run_id, verdict.since_ms))
-    found.workers += _failing_workers(db, now_ms - WORKER_WINDOW_MS, found)
+    _add_failing_workers(db, now_ms - WORKER_WINDOW_MS, found, previous or Failures())
     return found
 
 
@@ -202,21 +205,27 @@ def _is_rate_high(db: sqlite3.Connection, key: str, failed: Sequence[str], cost:
     return [task for _, task in rows].count(key) <= covered * MAX_SUCCESSES_PER_FAILURE
 
 
-def _failing_workers(db: sqlite3.Connection, since_ms: int, cost: Failures) -> Iterator[FailingWorker]:
+def _add_failing_workers(db: sqlite3.Connection, since_ms: int, found: Failures, previous: Failures) -> None:
     failed: dict[str, dict[str, list[_Result]]] = {}
     for namespace, work, worker, run_id, ended_ms in db.execute(_FAILED_ATTEMPTS, (since_ms,)):
         failed.setdefault(namespace, {}).setdefault(work, []).append(_Result(worker, ended_ms, run_id))
-        cost.rows_read += 2
+        found.rows_read += 2
     suspects = [name for name, works in failed.items() if any(len(each) >= MIN_FAILED_RUNS for each in works.values())]
     undrained = db.execute(_UNDRAINED, (since_ms,)).fetchall() if suspects else []
-    for namespace in suspects[:_MAX_NAMESPACES]:
+    found.blamed = {name: workers for name, workers in previous.blamed.items() if name in suspects}
+    for namespace in [*(name for name in suspects if name not in found.blamed), *found.blamed][:_MAX_NAMESPACES]:
         succeeded: dict[str, list[_Result]] = {}
         for work, worker, ended_ms in db.execute(_SUCCEEDED_ATTEMPTS, (namespace, since_ms)):
             succeeded.setdefault(work, []).append(_Result(worker, ended_ms))
-            cost.rows_read += 2
-        for work, failures in failed[namespace].items():
-            for worker, runs in _blamed_workers(failures, succeeded.get(work, ()), undrained):
-                yield FailingWorker(worker, namespace, work, len(runs), runs[0])
+            found.rows_read += 2
+        found.blamed.pop(namespace, None)
+        found.blamed[namespace] = [
+            FailingWorker(worker, namespace, work, len(runs), runs[0])
+            for work, failures in failed[namespace].items()
+            for worker, runs in _blamed_workers(failures, succeeded.get(work, ()), undrained)
+        ]
+    found.workers = [each for name in suspects for each in found.blamed.get(name, ())]
+    found.is_complete &= len(found.blamed) == len(suspects)
 
 
 def _blamed_workers(

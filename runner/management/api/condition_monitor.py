@@ -70,7 +70,7 @@ def _undecided(management: Management, status: StatusForm) -> set[str]:
     """Return the conditions whose absence from this status proves nothing."""
     undecided = {"stranded", "long_wait", "calendar_ending"} if status.survey is None else set()
     if not management.failures.is_complete:
-        undecided.add("task_failing")
+        undecided |= {"task_failing", "worker_failing"}
     if status.clock != "ok":  # a wrong clock would make these expire
         undecided |= {"task_failing", "jobs_interrupted", "pause_overdue"}
     return undecided
