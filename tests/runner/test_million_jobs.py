@@ -1,7 +1,7 @@
 """An application submits a million jobs a day, with the default quota, rate limit and retention.
 
 The management API, owner, admission API and state machine are real, and the tables are a file. Time is virtual, and
-there is no Raft, so this shows no speed. A week of such jobs would take 26 GB; the test stores the first six hours,
+there is no Raft, so this shows no speed. A week of such jobs would take 27 GB; the test stores the first six hours,
 which exceed the quota of a small disk, and continues a week later, when they expire as fast as new ones arrive.
 """
 
