@@ -102,7 +102,7 @@ def failing_worker_forms(found: Failures, principal: Principal) -> Iterator[Fail
 def _last_error(db: sqlite3.Connection, run_id: str, principal: Principal) -> str | None:
     """Return the line of a run's output that explains its failure, if the principal may read it."""
     run = queries.run(db, run_id) if may_read_output(principal) else None
-    return run and visible_error(db, principal, run)
+    return None if run is None else visible_error(db, principal, run)
 
 
 def unresolved_forms(db: sqlite3.Connection, principal: Principal) -> list[UnresolvedHostForm]:
