@@ -100,6 +100,7 @@ class Operator:
             release = replace(release, renamed_from=intent.name)
         if (await self._apply(command, self.project.declarations(release), ALERTS)).succeeded:
             self.project.deployed(release)
+            self._oracle.ask(has_dependant=self.project.has_dependant and release.name is not None)
             if release.name is not None:
                 self._defined(release, is_made_at_run_time=False)
             elif not (intent.is_made_at_run_time and self.uses_python):

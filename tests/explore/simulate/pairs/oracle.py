@@ -86,6 +86,7 @@ class Intent:
     names: frozenset = frozenset({SCHEDULE})
     is_defined: bool = False
     is_made_at_run_time: bool = False
+    has_dependant: bool = False
     call: Call = FIRST_CALL
     pause: str | None = None
     kept: frozenset = frozenset()
@@ -245,6 +246,9 @@ class Oracle:
         names = {each for each in listing.names if each.startswith(SCHEDULE)}
         wanted = {intent.name} if intent.is_defined else set()
         self.require(names == wanted, f"rule 3: the schedules are {sorted(names)}, not {sorted(wanted)}")
+        self.require(
+            (DEPENDANT in listing.names) == intent.has_dependant, "rule 3: the dependant is not as it was deployed"
+        )
         for name in names & wanted:
             schedule = listing.schedules[name]
             pause = "held" if schedule.get("held") else None if schedule["enabled"] else "paused"

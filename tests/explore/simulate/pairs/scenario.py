@@ -242,7 +242,7 @@ class PairScenario(Deployment):
         oracle.check_effects()
 
     async def _run_next_occurrence(self):
-        oracle, names = self.oracle, (SCHEDULE, DEPENDANT) if self.operator.project.has_dependant else (SCHEDULE,)
+        oracle, names = self.oracle, (SCHEDULE, DEPENDANT) if self.oracle.intent.has_dependant else (SCHEDULE,)
 
         def has_run():
             return all(oracle.has_run(each, since_s) for each in names)
