@@ -227,6 +227,8 @@ class Oracle:
         self.require(not is_drained, f"rule 3: launched on a drained worker: {work}")
         is_early = self._clock.mono_s() < self.due_s.get(work, 0) - 1
         self.require(not is_early, f"rule 3: launched before its due time: {work}")
+        if work.startswith(DEPENDANT):
+            self.require(not self._held(DEPENDANT), f"rule 2: launched despite an Unknown hold: {work}")
         if not work.startswith(SCHEDULE):
             return
         is_new = not is_requested and work not in intent.planned
@@ -270,8 +272,11 @@ class Oracle:
     def expects_occurrences(self):
         return self.intent.is_defined and self.intent.call.task == TASK and not (self.intent.pause or self._held())
 
-    def _held(self):
-        return [each for each in self.holds.values() if each.startswith(SCHEDULE)]
+    def expects_dependant(self):
+        return self.intent.has_dependant and not self._held(DEPENDANT)
+
+    def _held(self, name=SCHEDULE):
+        return [each for each in self.holds.values() if each.startswith(name)]
 
     def has_run(self, name, since_s):
         """Return whether a schedule has launched an occurrence that fell due since then, as currently defined."""

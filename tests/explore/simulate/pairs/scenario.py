@@ -242,9 +242,10 @@ class PairScenario(Deployment):
         oracle.check_effects()
 
     async def _run_next_occurrence(self):
-        oracle, names = self.oracle, (SCHEDULE, DEPENDANT) if self.oracle.intent.has_dependant else (SCHEDULE,)
+        oracle = self.oracle
 
         def has_run():
+            names = (SCHEDULE, DEPENDANT) if oracle.expects_dependant() else (SCHEDULE,)
             return all(oracle.has_run(each, since_s) for each in names)
 
         await self._wait_until(lambda: not self._running(), PERIOD_S)
@@ -255,5 +256,6 @@ class PairScenario(Deployment):
         if oracle.expects_occurrences() and not await self._wait_until(has_run, PERIOD_S + 4):
             await self._inspect()
             oracle.require(
-                not oracle.expects_occurrences(), "rule 3: the schedule has stopped running as it is defined"
+                has_run() or not oracle.expects_occurrences(),
+                "rule 3: the schedule has stopped running as it is defined",
             )
