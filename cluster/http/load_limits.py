@@ -75,18 +75,25 @@ class RateLimiter:
         self._burst = burst
         self._buckets: dict[str, tuple[float, float]] = {}
 
-    def take(self, name: str, per_s: float, mono_s: float, count: int = 1) -> None:
-        """Consume tokens from a credential's bucket, which refills at `per_s`; raise a 429 `Problem` if it has too few."""
+    def take(self, name: str, per_s: float, mono_s: float, count: int = 1) -> int:
+        """Consume up to `count` tokens from a credential's bucket, which refills at `per_s`, and return how many.
+
+        Raises:
+            Problem: 429 if the bucket has neither `count` nor one second's worth.
+        """
         burst = max(self._burst, per_s)
         tokens, since_s = self._buckets.get(name, (burst, mono_s))
         tokens = min(burst, tokens + (mono_s - since_s) * per_s)
-        self._buckets[name] = (tokens - count if tokens >= count else tokens), mono_s
-        if tokens < count:
-            wait_s = ceil((count - tokens) / per_s)
+        fewest = min(count, ceil(per_s))
+        taken = min(count, int(tokens)) if tokens >= fewest else 0
+        self._buckets[name] = tokens - taken, mono_s
+        if not taken:
+            wait_s = ceil((fewest - tokens) / per_s)
             detail = (
                 f"Rate limit: {name!r} requested more than {burst:.0f} changes in a short time; retry in {wait_s} s."
             )
             raise Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=wait_s)
+        return taken
 
 
 class LoopBudget:

@@ -8819,7 +8819,7 @@ components:
       - certainty
       properties:
         status:
-          description: its HTTP status.
+          description: its HTTP status. After 429, send the job again under the same key.
           type: integer
         code:
           type:

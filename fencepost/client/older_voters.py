@@ -28,7 +28,7 @@ def _without_new_fields(body: bytes, *, is_old_voter: bool) -> bytes | None:
 
     try:
         decoded: Any = json.loads(body)
-        calls = [each.get("call") or {} for each in (decoded, *decoded.get("schedules", ()))]
+        calls = [each.get("call") or {} for each in (decoded, *decoded.get("schedules", ()), *decoded.get("jobs", ()))]
         marked = [each for each in calls if "unset" in each]
         checked = decoded.pop("checked_tasks", None) if is_old_voter else None
         for call in marked:

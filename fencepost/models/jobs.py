@@ -8,6 +8,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import JobStateName, Name
 from fencepost.models.definitions import RetryBody
+from fencepost.models.uuid7 import derive_key
 from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
 
 MAX_JOB_ID_CHARS: Final = 200
@@ -155,7 +156,7 @@ class SubmissionError(Struct, frozen=True, kw_only=True):
     """The error with which POST /v1/jobs would have answered.
 
     Attributes:
-        status: its HTTP status.
+        status: its HTTP status. After 429, send the job again under the same key.
         certainty: `unknown` if an earlier try may have created the job.
     """
 
@@ -176,6 +177,11 @@ class JobBatchResult(Struct, frozen=True):
     """The results of a batch of jobs, in the order of the request."""
 
     results: list[SubmissionResult]
+
+
+def key_in_batch(key: str, namespace: str, job_id: str) -> str:
+    """Return the idempotency key of one job of a batch, whether it is sent in the batch or, to an older voter, alone."""
+    return derive_key(key, f"submit {namespace}/{job_id}")
 
 
 AMBIGUOUS_NAME: Final = "ambiguous_name"

@@ -68,6 +68,7 @@ from fencepost.models.jobs import (
     JobOrder,
     RescheduleBody,
     describe_unchecked_bytes,
+    key_in_batch,
 )
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved, ShowForm
 from fencepost.models.schedules import (
@@ -83,7 +84,6 @@ from fencepost.models.schedules import (
     ScheduleSwitched,
     Triggered,
 )
-from fencepost.models.uuid7 import derive_key
 from fencepost.worker.task import interruptible_run
 from fencepost.worker.task_policy import policy_of, with_task_defaults
 
@@ -97,6 +97,10 @@ PAGE_ROWS: Final = 200
 _CONFLICT: Final = (
     "job {name!r} exists and has a different task, arguments or timeout; it may be the same work, so compare it with"
     " `job_status` before you submit anything again"
+)
+_KEY_REUSED: Final = (
+    "this key was used for a different request, which may have submitted job {name!r} with other settings; check the"
+    " job's effects before you submit it under a new key"
 )
 
 
@@ -130,62 +134,74 @@ class Operations:
         key = new_key() if shared.key is None else checked_key(shared.key)
         prepared = []
         for job_id, job in checked_jobs(jobs):
-            options = shared._replace(id=job_id, key=derive_key(key, job_id))
+            options = shared._replace(id=job_id, key=key_in_batch(key, shared.namespace, job_id))
             if job.delay is not None or job.at is not None:
                 options = options._replace(delay=job.delay, at=job.at)
             prepared.append(task_job(job.task, options, call_options, job.args))
         results: dict[str, JobChanged | Exception] = {}
         try:
             for batch in batches_of(prepared):
-                yield from self._submit_batch(batch, key, results, is_new=shared.key is None)
+                while undecided := [job for job in batch if job.options.id not in results]:
+                    yield from self._submit_batch(undecided, key, results, is_new=shared.key is None)
         except (NotDone, OutcomeUnknown) as error:
             if isinstance(error, NotDone) and not results:
                 raise
             message = f"only {len(results)} of {len(prepared)} jobs have a result; repeat the call with key={key!r}"
-            raise OutcomeUnknown(f"{message}: {error}", key=key, code=error.code, status=error.status) from error
+            cause = error.__cause__ or error  # without the advice to repeat one request under its own key
+            raise OutcomeUnknown(
+                f"{message}. Last error: {cause}", key=key, code=error.code, status=error.status
+            ) from error
         return {job_id: results[job_id] for job_id in jobs}
 
     def _submit_batch(
         self, batch: Sequence[TaskJob], key: str, results: dict[str, JobChanged | Exception], *, is_new: bool
     ) -> Steps[None]:
-        """Add the jobs' results to `results`. Voters up to 0.4 lack the route, and get one request per job."""
+        """Add to `results` those of the jobs that the rate limit allows, which is at least one.
+
+        Voters up to 0.4 lack the route, and get one request per job.
+        """
         body = b'{"jobs":[%b]}' % b",".join(job.body for job in batch)
         call = Change(SUBMIT_JOBS.path, JobBatchResult, {"base64_args": ",".join(batch[0].base64_args) or None}, body)
         try:
             decided = (yield from self.retrier.change(call, key, is_new=is_new)).results
             results.update((each.job.id, each.job) for each in decided if each.job)  # before a further request can fail
-            submissions = [
-                self._accept_equal_job(_logging_warnings(outcome_of(result)), job.call, job.options)
+            submissions = {
+                job.options.id: self._accept_equal_job(_logging_warnings(outcome_of(result)), job.call, job.options)
                 for job, result in zip(batch, decided, strict=True)
-            ]
+                if result.error is None or result.error.status != HTTPStatus.TOO_MANY_REQUESTS
+            }
         except (Refused, OutcomeUnknown) as fault:
             if fault.status != HTTPStatus.NOT_FOUND:
                 raise
-            submissions = [self._submit_call(job, is_new=isinstance(fault, Refused)) for job in batch]
-        for job, submission in zip(batch, submissions, strict=True):
+            submissions = {job.options.id: self._submit_call(job, is_new=isinstance(fault, Refused)) for job in batch}
+        for job_id, submission in submissions.items():
             try:
-                results[job.options.id] = yield from submission
+                results[job_id] = yield from submission
             except (Refused, TypeError) as error:
-                results[job.options.id] = error
+                results[job_id] = error
             except OutcomeUnknown as error:
-                if error.code not in LOST_RESULT_CODES:
+                if error.code not in {*LOST_RESULT_CODES, "key_reused"}:
                     raise
-                results[job.options.id] = error
+                results[job_id] = error
 
     def _accept_equal_job(
         self, submission: Steps[JobChanged], call: Mapping[str, object], options: JobOptions
     ) -> Steps[JobChanged]:
         """Submit a call, and return the existing job if it conflicts only in how equal values are written.
 
-        The server compares JSON, in which it cannot tell the amount "1.10" from the version "1.10".
+        The server compares JSON, in which it cannot tell the amount "1.10" from the version "1.10". Likewise, it takes a
+        repeat for another request if a deployment has changed the task's defaults since the key's first use.
         """
         try:
             return (yield from submission)
-        except Conflict as conflict:
-            if conflict.code != "job_conflict":
+        except (Refused, OutcomeUnknown) as conflict:
+            is_reused = conflict.code == "key_reused"
+            if not (is_reused or (isinstance(conflict, Conflict) and conflict.code == "job_conflict")):
                 raise
-            # Voters up to 0.4 advise another ID, which would repeat the work if this is the same job.
-            conflict.args = (_CONFLICT.format(name=f"{options.namespace}/{options.id}"),)
+            # Voters advise another key, or up to 0.4 another ID, which would repeat the work if this is the same job.
+            conflict.args = (
+                (_KEY_REUSED if is_reused else _CONFLICT).format(name=f"{options.namespace}/{options.id}"),
+            )
             try:
                 job = yield from self.job_status(options.namespace, options.id)
             except Refused:

@@ -144,7 +144,9 @@ class _Tries(Generic[T]):
         if not self.maybe_done:
             return cause
         message = f"the change may have taken effect; repeat the call with key={self.key!r}. Last error: {cause}"
-        return OutcomeUnknown(message, key=self.key, code=cause.code, status=cause.status)
+        unknown = OutcomeUnknown(message, key=self.key, code=cause.code, status=cause.status)
+        unknown.__cause__ = cause
+        return unknown
 
 
 class Retrier:

@@ -273,8 +273,8 @@ class Voter(Protocol):
         """Taken while a batch is submitted."""
         ...
 
-    def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> None:
-        """Charge submitted jobs, or else one change, to a credential; raise a 429 if they exceed its limit."""
+    def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> int:
+        """Charge submitted jobs, or else one change, to a credential; return how many it allows, or raise a 429."""
         ...
 
     def with_quota(self, op: SubmitJob) -> SubmitJob:

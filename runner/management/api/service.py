@@ -289,19 +289,19 @@ class Management:
         more = deleted if result.kind == "done" else {"already_pruned": len(pruned)}
         return structs.replace(result, detail=result.detail | more)
 
-    def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> None:
-        """Charge submitted jobs, or else one change, to the credential's rate limit, or raise a 429. Standard input is exempt.
+    def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> int:
+        """Charge submitted jobs, or else one change, to a credential; return how many it allows, or raise a 429.
 
-        While disks are nearly full, namespace-scoped credentials are limited to `LOW_DISK_CHANGES_PER_S`.
+        While disks are nearly full, namespace-scoped credentials are limited to `LOW_DISK_CHANGES_PER_S`. Standard
+        input is exempt.
         """
         if principal is LOCAL:
-            return
+            return max(jobs, 1)
         is_disk_low = principal.namespaces is not None and not has_disk_space(self.node.status())
         if jobs and principal.rate_limit is None and not is_disk_low:
-            self.submissions.take(principal.account, SUBMISSIONS_PER_S, self.clock.mono_s(), jobs)
-        else:
-            per_s = LOW_DISK_CHANGES_PER_S if is_disk_low else principal.rate_limit or CHANGES_PER_S
-            self.changes.take(principal.account, per_s, self.clock.mono_s(), max(jobs, 1))
+            return self.submissions.take(principal.account, SUBMISSIONS_PER_S, self.clock.mono_s(), jobs)
+        per_s = LOW_DISK_CHANGES_PER_S if is_disk_low else principal.rate_limit or CHANGES_PER_S
+        return self.changes.take(principal.account, per_s, self.clock.mono_s(), max(jobs, 1))
 
     async def _build_op(
         self, endpoint: Endpoint, parsed: Change | DeferredChange, operation: Operation, request: Request

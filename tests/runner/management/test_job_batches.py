@@ -44,7 +44,9 @@ async def test_a_repeat_creates_no_job_again_even_after_it_was_pruned():
     repeat = await change(owner, PATH, batch([1, 0], delay_ms=9, retention_s=60), 1)
     assert outcomes(repeat) == [(True, False), (True, True)]
     assert [each["id"] for each in decoded(await owner.ask("GET", "/v1/jobs"))] == ["j1"]
-    assert outcomes(await change(owner, PATH, batch([0], delay_ms=10), 1)) == ["key_reused"]
+    assert outcomes(await change(owner, PATH, batch([0, 1], retry={"attempts": 3}), 1)) == [(True, True)] * 2
+    assert outcomes(await change(owner, PATH, batch([1], call={"task": "other"}), 1)) == ["job_conflict"]
+    assert [each["id"] for each in decoded(await owner.ask("GET", "/v1/jobs"))] == ["j1"]
 
 
 async def test_another_namespace_refuses_the_whole_batch(credential):

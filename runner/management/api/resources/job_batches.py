@@ -4,7 +4,6 @@ Each job's idempotency key derives from the request's key and the job's name, so
 reordered under one key.
 """
 
-import hashlib
 import sqlite3
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
@@ -20,15 +19,16 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.jobs import (
     MAX_SUBMITTED,
+    SUBMIT_JOB,
     SUBMIT_JOBS,
     JobBatchResult,
     JobBody,
     JobChanged,
     SubmissionError,
     SubmissionResult,
+    key_in_batch,
 )
 from fencepost.models.queries import SubmitQuery
-from fencepost.models.uuid7 import derive_key
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -47,6 +47,7 @@ from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
 router: Final = Router()
 
@@ -62,20 +63,16 @@ class _Job:
     """A valid job of a batch.
 
     Attributes:
-        digest: of its JSON.
+        operation: as if it had been sent alone, so that an older owner recognizes a repeat.
         outcome: None until it is decided.
     """
 
     body: JobBody
     spec: ScheduleSpec
     delay_ms: int | None
-    digest: str
+    operation: Operation
     outcome: OpResult | Problem | None = None
     warning: str | None = None
-
-    def operation(self, request: Operation) -> Operation:
-        key = derive_key(request.key, f"submit {self.spec.namespace}/{self.spec.name}")
-        return replace(request, key=key, digest=self.digest)
 
 
 @router.post(SUBMIT_JOBS, query=SubmitQuery)
@@ -89,9 +86,12 @@ def post_job_batch(request: Request) -> ParsedRequest:
 
 
 def _parse_job(request: Request, raw: bytes) -> _Job | Problem:
+    alone = copy_with(request, path=SUBMIT_JOB.path, body=raw)
+    operation = operation_of(alone)
     try:
-        body = decode_body(copy_with(request, body=raw), JobBody, partial(decode_any_spelling, struct=JobBody))
-        return _Job(body, *checked_submission(body), hashlib.sha256(raw).hexdigest())
+        body = decode_body(alone, JobBody, partial(decode_any_spelling, struct=JobBody))
+        key = key_in_batch(operation.key, body.namespace, body.id)
+        return _Job(body, *checked_submission(body), replace(operation, key=key))
     except Problem as problem:
         return problem
 
@@ -100,15 +100,19 @@ async def _submit(
     voter: Voter, *, request: Request, items: Sequence[_Job | Problem], base64_args: Collection[str]
 ) -> Reply:
     """Submit the jobs that have no result yet. Only those count toward the rate limit, so a repeat makes progress."""
-    operation, principal = operation_of(request), request.principal
+    principal = request.principal
     valid = [each for each in items if isinstance(each, _Job)]
     async with voter.batch_turns.take(principal.account):
-        await voter.node.read(lambda db: _decide_known(db, valid, operation, base64_args, voter.owner.fleet()))
+        await voter.node.read(lambda db: _decide_known(db, valid, base64_args, voter.owner.fleet()))
         if new := [each for each in valid if each.outcome is None]:
-            voter.enforce_rate_limit(principal, jobs=len(new))
+            allowed = voter.enforce_rate_limit(principal, jobs=len(new))
+            detail = f"Rate limit: only {allowed} of {len(new)} new jobs were accepted; send the others again."
+            for job in new[allowed:]:
+                job.outcome = Problem(429, "Too Many Requests", detail, "not_done")
+            del new[allowed:]
         bounded = principal.namespaces is not None
         ops = (
-            SubmitJob(each.operation(operation), replace(each.spec, schedule_id=voter.new_id()), each.delay_ms, bounded)
+            SubmitJob(each.operation, replace(each.spec, schedule_id=voter.new_id()), each.delay_ms, bounded)
             for each in new
         )
         for job, result in zip(new, await submit_all(voter, list(map(voter.with_quota, ops))), strict=True):
@@ -119,21 +123,36 @@ async def _submit(
     return json_reply(JobBatchResult([_result_of(each, fleet) for each in items]))
 
 
-def _decide_known(
-    db: sqlite3.Connection, valid: Sequence[_Job], request: Operation, base64_args: Collection[str], fleet: Fleet
-) -> None:
+def _decide_known(db: sqlite3.Connection, valid: Sequence[_Job], base64_args: Collection[str], fleet: Fleet) -> None:
     """Set the outcome of each job that has a stored result, or whose bytes a worker would misread."""
     for job in valid:
         spec = job.spec
-        if (stored := queries.stored_result(db, job.operation(request).key)) is not None:
-            job.outcome = (
-                replace(stored[1], again=True) if stored[0] == job.digest else OpResult("refused", "key_reused")
-            )
+        if (stored := queries.stored_result(db, job.operation.key)) is not None:
+            job.outcome = _result_of_repeat(db, job, *stored)
         elif base64_args and isinstance(spec.target, TaskTarget) and not jobs.by_name(db, spec.namespace, spec.name):
             try:
                 job.warning = check_base64(fleet, spec.target, spec.pool, spec.namespace, base64_args)
             except Problem as problem:
                 job.outcome = problem
+
+
+def _result_of_repeat(db: sqlite3.Connection, job: _Job, digest: str, first: OpResult) -> OpResult:
+    """Return the result for a job that was decided under its key before.
+
+    A deployment or a recomputed time can change the request in between. That is a duplicate like any other: refusing
+    the key would invite a new one, under which a job that was removed runs again.
+    """
+    if digest != job.operation.digest and first.kind == "done":
+        spec = job.spec
+        if "created" not in first.detail or (first.detail.get("namespace"), first.detail.get("id")) != (
+            spec.namespace,
+            job.body.id,
+        ):
+            return OpResult("refused", "key_reused")
+        existing = jobs.by_name(db, spec.namespace, spec.name)
+        if existing is not None and existing.digest != digest_of(target_bytes(spec.target)):
+            return OpResult("refused", "job_conflict", again=True)
+    return replace(first, again=True)
 
 
 def _review_conflicts(db: sqlite3.Connection, *, valid: Sequence[_Job], fleet: Fleet) -> None:
