@@ -159,11 +159,15 @@ def _done(world: World, view: CheckpointView, workers: bool) -> bool:
     """Return whether all occurrences are planned and each run is settled or cannot proceed within the bounds."""
     if view.watermark_ms < world.instants[-1] and not world.bounds.has_clock:
         return False
-    beyond = any(len(view.attempts[run_id]) == world.bounds.attempts for run_id in view.claimable)
+    # The clock's timeline can end during the delay before a next attempt.
+    delayed = (run.run_id for run in view.runs.values() if 0 < run.not_before_ms - view.head.now_ms <= 60_000)
+    beyond = any(len(view.attempts[run_id]) == world.bounds.attempts for run_id in (*view.claimable, *delayed))
+    # With a clock, a run that queues behind an Unknown one does not always expire: a backfill has no deadline.
+    is_blocked = world.bounds.has_clock and view.slot is not None and view.runs[view.slot].state is R.UNKNOWN
     return all(
         _is_settled(run, view.attempts[run.run_id])
         # It waits for a worker, or for more attempts than this walk follows, or behind a run that does.
-        or (run.state is R.PENDING and (beyond or not workers))
+        or (run.state is R.PENDING and (beyond or is_blocked or not workers))
         for run in view.runs.values()
     )
 
