@@ -4,23 +4,26 @@ A run that is created and claimed in one command is never stored as Pending, fou
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import starmap
+from itertools import islice
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.claimable import Claimable
-from fencepost.runner.checkpoint.tables.planned import WorkScope, group_namespaces
+from fencepost.runner.checkpoint.tables.planned import Need, WorkScope, group_namespaces, need_of
 from fencepost.runner.checkpoint.tables.schema import Lane
+from fencepost.runner.planning.next_fire_times import round_robin
 from fencepost.runner.workers.assignment import WorkerCapacity
-from fencepost.worker.protocol.kinds import kind_of, required_capability
 
 MIN_CLAIMS_PER_S: Final = 250
 """Below this rate the workers are the limit, and waiting runs are worth showing as Pending."""
 MIN_CREDIT_MS: Final = 200
 MAX_CREDIT_MS: Final = 700
 """Pacing stops at most `MAX_CREDIT_MS - MIN_CREDIT_MS` after a namespace's last claim."""
+
+DueByNeed = Callable[[str], Iterable[tuple[Need, Iterable[str]]]]
+"""For a namespace, the IDs of its due schedules or jobs by need, oldest first."""
 
 
 @dataclass(slots=True, eq=False)
@@ -73,13 +76,41 @@ class FreeSlots:
             free += max(min(at_workers, self.pools[name].limit - self.pools[name].held) - waiting, 0)
         return free
 
-    def idle_tasks(self, namespace: str, jobs: Iterable[Schedule]) -> set[str]:
-        """Return the tasks of the free workers that support none of a namespace's jobs and waiting runs."""
-        targets = (row.spec.target for row in jobs if row.spec.namespace == namespace)
-        wanted = {(kind_of(each), required_capability(each)) for each in targets}
-        wanted.update((run.kind, run.needs) for run in self.claimable if run.namespace == namespace)
-        idle = (each.contact for each in self.capacities if not any(starmap(each.contact.supports, wanted)))
-        return {task for contact in idle for task in contact.tasks}
+    def passing(self, oldest: Iterable[Schedule], due_by_need: DueByNeed, limit: int) -> list[str]:
+        """Return the IDs of later schedules or jobs for the slots that the oldest of their namespace leave idle."""
+        ahead: dict[str, set[Need]] = {}
+        for row in oldest if self.capacities else ():
+            ahead.setdefault(row.spec.namespace, set()).add(need_of(row.spec))
+        found = []
+        for namespace, needs in ahead.items():
+            if later := {need: ids for need, ids in due_by_need(namespace) if need not in needs}:
+                needs.update(
+                    Need(run.pool, run.kind, run.needs or "") for run in self.claimable if run.namespace == namespace
+                )
+                idle = self._idle_slots(namespace, needs, later)
+                found.append(round_robin([islice(later[need], slots) for need, slots in idle.items()]))
+        return list(islice(round_robin(found), min(limit, self.total)))
+
+    def _idle_slots(self, namespace: str, ahead: Collection[Need], later: Collection[Need]) -> Counter[Need]:
+        """Count the slots for each later need that no amount of the work ahead could take."""
+        idle = Counter[Need]()
+        for worker in self.capacities:
+            taken = {
+                (need.pool, need.kind): slots for need in ahead if (slots := self._usable(worker, namespace, need))
+            }
+            spare = worker.free - sum(taken.values())
+            for need in later if spare > 0 else ():
+                if (need.pool, need.kind) not in taken:
+                    idle[need] += min(spare, self._usable(worker, namespace, need)) * worker.count
+        return idle
+
+    def _usable(self, worker: WorkerCapacity, namespace: str, need: Need) -> int:
+        contact, pool = worker.contact, self.pools.get(need.pool)
+        if pool is None or not (
+            contact.serves_scope(need.pool, namespace) and contact.supports(need.kind, need.capability)
+        ):
+            return 0
+        return max(min(worker.free_for(need.kind, need.pool), pool.limit - pool.held), 0)
 
     def jobs_to_start(self, jobs: Iterable[Schedule], paced: Iterable[str]) -> Iterator[Schedule]:
         """Yield the due one-off jobs, except those of a paced namespace beyond its free slots."""

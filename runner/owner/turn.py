@@ -85,6 +85,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         enabled_after=owned.fire_times.listed_until,
         schedules=schedules,
         paced=paced,
+        due_by_need=lambda namespace: owned.fire_times.due_by_need(namespace, now_ms, owned.is_plan_quarantined),
         budget=budget,
         quarantined_claims=owned.quarantine.count(ClaimOp, served_s),
         available_workers=owned.workers.available(),
@@ -426,7 +427,12 @@ def _plan_due(
     claims = {} if _is_planning_overdue(owned, context.now_ms) else _claim_costs(view)
     limit = _planning_limit(owned, context.now_ms, context.budget)
     contention = Contention(claims, owned.deferred_since_ms, owned.cluster_version, owned.backlogs.excused_since_ms)
-    plans = plan_due(rows, fire_times.known, context.now_ms, limit, restore_cutoffs(view.head), contention=contention)
+    plan = partial(
+        plan_due, fire_times=fire_times.known, now_ms=context.now_ms, skip_cutoffs=restore_cutoffs(view.head)
+    )
+    plans = plan([row for row in rows if row.schedule_id not in view.passing], limit=limit, contention=contention)
+    if passing := [row for row in rows if row.schedule_id in view.passing]:
+        plans += plan(passing, limit=len(passing), contention=contention._replace(claims={}))
     batch.fire_times = {op.schedule_id: fire_time for op, fire_time in plans if fire_time is not None}
     batch.unplanned = fire_times.unplanned_namespaces(
         context.now_ms, is_quarantined, handled | {op.schedule_id for op, _ in plans}

@@ -31,7 +31,7 @@ from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.checkpoint.tables.set_aside import SetAside
-from fencepost.runner.owner.pacing import FreeSlots
+from fencepost.runner.owner.pacing import DueByNeed, FreeSlots
 from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.owner.stranded import StrandedWatch
 from fencepost.runner.ports import CheckpointCache
@@ -76,6 +76,7 @@ class TurnQuery:
         enabled: whether to list the IDs of the next `MAX_LISTED` enabled schedules after `enabled_after`.
         schedules: IDs of the schedules to load.
         paced: by namespace, the due ones among them that are loaded only as far as slots are free (`pacing`).
+        due_by_need: finds further due schedules for workers that can run none of them.
         available_workers: the groups that may have free slots or reserve. Without any, no claimable runs are read.
         poll_s: the workers' poll interval.
         scan_cursors: cursors of the scans for claimable runs.
@@ -124,6 +125,7 @@ class TurnQuery:
     clocks_ms: int | None = None
     survey: StrandedWatch | None = None
     paced: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    due_by_need: DueByNeed = lambda _: ()
     set_aside: SetAside = field(default_factory=SetAside)
     scopes: KnownScopes = field(default_factory=KnownScopes)
     contact_of: Callable[[str], Contact | None] = lambda _: None
@@ -161,6 +163,7 @@ class TurnView:
         expired_claims: after a takeover, the claims that an outage has made too late.
         following: frees the stranded runs that the survey found.
         capacities: enough of the available workers for this turn's claims.
+        passing: the IDs of the `schedules` that pass a burst, because a worker is idle for them.
     """
 
     head: Head
@@ -187,6 +190,7 @@ class TurnView:
     submitted: Sequence[Claimable] = ()
     expired_claims: Sequence[Attempt] = ()
     following: Sequence[FollowEdit] = ()
+    passing: frozenset[str] = frozenset()
 
 
 def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache) -> TurnView:
@@ -208,21 +212,20 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     claimable = _merge_scans(notifications, found)
     following = _survey(db, query)
     slots = FreeSlots(planned, workers.first, pools, found)
-    held_back = {
-        schedule_id
-        for namespace, due in query.paced.items()
-        for schedule_id in due[slots.for_new_runs(namespace, Lane.SCHEDULE) :]
-    }
+    schedules, passing = _find_schedules(db, query, memory, slots)
     edited = schedule_lists.by_name(db, sorted(query.edited))
     due_jobs, submitted = _find_jobs(db, query, memory, slots, head), _predict_submitted(db, query, slots, head)
-    claims = min(len(claimable) + len(query.schedules) + len(due_jobs.claimable) + len(submitted), query.budget)
+    claims = min(
+        len(claimable) + len(query.schedules) + len(passing) + len(due_jobs.claimable) + len(submitted), query.budget
+    )
     attempts = tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values()))
     return TurnView(
         head=head,
         edited=edited,
         attested_runs={run_id: queries.attempts(db, run_id) for run_id in sorted(query.attested_runs)},
         enabled=queries.enabled_ids(db, query.enabled_after, MAX_LISTED) if query.enabled else {},
-        schedules=_load_schedules(db, (each for each in query.schedules if each not in held_back), memory),
+        schedules=schedules,
+        passing=passing,
         attempts=attempts,
         claimable=claimable,
         demand=demand,
@@ -243,6 +246,21 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         following=following,
         expired_claims=_expired_claims(db, query, attempts, head.epoch) if query.awaits_workers else (),
     )
+
+
+def _find_schedules(
+    db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache, slots: FreeSlots
+) -> tuple[tuple[Schedule, ...], frozenset[str]]:
+    """Return the values of `TurnView.schedules` and `TurnView.passing`."""
+    held_back = {
+        schedule_id
+        for namespace, due in query.paced.items()
+        for schedule_id in due[slots.for_new_runs(namespace, Lane.SCHEDULE) :]
+    }
+    oldest = _load_schedules(db, (each for each in query.schedules if each not in held_back), memory)
+    passing = slots.passing(oldest, query.due_by_need, max(query.budget // 4, 1))
+    rows = {row.schedule_id: row for row in (*oldest, *_load_schedules(db, passing, memory))}
+    return tuple(rows.values()), frozenset(passing)
 
 
 def _survey(db: sqlite3.Connection, query: TurnQuery) -> list[FollowEdit]:
@@ -384,23 +402,13 @@ def _find_jobs(
     if found.start is None or head.frozen:
         return found
     oldest = _load_schedules(db, found.start.schedule_ids, memory)
-    passing = _jobs_for_idle_workers(db, oldest, slots, query.now_ms) if len(oldest) == MAX_STARTED else ()
+    due_by_need = partial(jobs.due_by_need, db, now_ms=query.now_ms, limit=MAX_STARTED)
+    passing = slots.passing(oldest, due_by_need, MAX_STARTED) if len(oldest) == MAX_STARTED else ()
     rows = [*_load_schedules(db, passing, memory), *slots.jobs_to_start(oldest, query.paced)]
     first = rows[: slots.total]
     claimable = predict_job_runs(first, cache(partial(queries.verified_target, db)), head.cluster_id)
     start = StartJobs(tuple(row.schedule_id for row in rows)) if rows else None
     return DueJobs(start, found.prune, found.next_ms, claimable)
-
-
-def _jobs_for_idle_workers(
-    db: sqlite3.Connection, oldest: Sequence[Schedule], slots: FreeSlots, now_ms: int
-) -> list[str]:
-    """Return the IDs of later due jobs for workers that can run none of the oldest, so that they pass a burst."""
-    found, limit = list[str](), min(slots.total, MAX_STARTED)
-    for namespace, reached_ms in {row.spec.namespace: row.watermark_ms for row in oldest}.items():
-        if tasks := slots.idle_tasks(namespace, oldest):
-            found += jobs.due_of_tasks(db, namespace, tasks, (reached_ms, now_ms), limit - len(found))
-    return found
 
 
 def find_due_jobs(db: sqlite3.Connection, now_ms: int, expired_ms: int) -> DueJobs:

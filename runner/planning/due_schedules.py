@@ -29,6 +29,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
 from fencepost.runner.checkpoint.ops.versions import FIRST_VERSION
 from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.tables.planned import Need, need_of
 from fencepost.runner.schedule_spec import AnyOf, Every, max_lateness_ms
 
 # Plans per schedule in one command. Catching up after a long outage takes several (calendar.planning).
@@ -55,6 +56,7 @@ class NextFireTime(Struct, frozen=True, gc=False):
     definition_revision: int
     watermark_ms: int
     next_ms: int | None
+    need: Need
     error: str | None = None
     catches_up: bool = True
 
@@ -124,7 +126,9 @@ def _fire_time(row: Schedule, watermark_ms: int, next_ms: int | None, error: str
     """Wrap these times in a `NextFireTime`, with the schedule's namespace, revision and whether runs may overlap."""
     namespace, exclusive = intern(row.spec.namespace), row.spec.overlap != "allow"
     catches_up = row.spec.catch_up.policy != "none"
-    return NextFireTime(namespace, exclusive, row.definition_revision, watermark_ms, next_ms, error, catches_up)
+    return NextFireTime(
+        namespace, exclusive, row.definition_revision, watermark_ms, next_ms, need_of(row.spec), error, catches_up
+    )
 
 
 def is_current(fire_time: NextFireTime, row: Schedule) -> bool:

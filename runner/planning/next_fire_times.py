@@ -7,6 +7,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables.planned import Need
 from fencepost.runner.ids import format_timestamp, occurrence_hash
 from fencepost.runner.planning.due_schedules import NextFireTime, is_current, next_fire_time_of
 
@@ -24,8 +25,8 @@ Six B-trees are ordered by run ID, so each save then writes a few adjacent pages
 _RANK_BITS: Final = 30  # the most that Python stores in its smallest integer
 
 T = TypeVar("T")
-_Entry = tuple[int, int, str]
-"""When to plan a schedule, its rank among those with the same time, and its ID."""
+_Entry = tuple[int, int, str, Need]
+"""When to plan a schedule, its rank among those with the same time, its ID, and what its runs need."""
 
 
 def round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
@@ -40,15 +41,20 @@ def round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
 
 
 class _Timers:
-    """One namespace's schedules, ordered by when to plan them. The top of the heap is never stale."""
+    """One namespace's schedules, ordered by when to plan them. The top of a heap is never stale.
+
+    Attributes:
+        by_need: the entries of `heap` again, in one heap for each need.
+    """
 
     def __init__(self, cluster_id: str) -> None:
         self._cluster_id = cluster_id
         self.heap: list[_Entry] = []
+        self.by_need: dict[Need, list[_Entry]] = {}
         self._valid: dict[str, _Entry] = {}
 
-    def set(self, schedule_id: str, at_ms: int | None) -> None:
-        """Replace a schedule's timer, or remove it if `at_ms` is None; discard stale heap entries as needed."""
+    def set(self, schedule_id: str, need: Need, at_ms: int | None) -> None:
+        """Replace a schedule's timer, or remove it if `at_ms` is None. Its need changes only after a removal."""
         if at_ms is None:
             self._valid.pop(schedule_id, None)
         elif schedule_id not in self._valid or self._valid[schedule_id][0] != at_ms:
@@ -56,17 +62,25 @@ class _Timers:
             rank = (
                 occurrence_hash(self._cluster_id, schedule_id, format_timestamp(at_ms), _RANK_BITS) if is_ranked else 0
             )
-            entry = self._valid[schedule_id] = (at_ms, rank, schedule_id)
+            entry = self._valid[schedule_id] = (at_ms, rank, schedule_id, need)
             heappush(self.heap, entry)
+            heappush(self.by_need.setdefault(need, []), entry)
         if len(self.heap) > 2 * len(self._valid) + MAX_STALE_ENTRIES:
-            self.heap = list(self._valid.values())
-            heapify(self.heap)
-        while self.heap and self._valid.get(self.heap[0][2]) is not self.heap[0]:
-            heappop(self.heap)
+            self.heap, self.by_need = list(self._valid.values()), {}
+            for entry in self.heap:
+                self.by_need.setdefault(entry[3], []).append(entry)
+            for heap in (self.heap, *self.by_need.values()):
+                heapify(heap)
+        of_need = self.by_need.get(need, [])
+        for heap in (self.heap, of_need):
+            while heap and self._valid.get(heap[0][2]) is not heap[0]:
+                heappop(heap)
+        if not of_need:
+            self.by_need.pop(need, None)
 
-    def expiring(self, until_ms: int) -> Iterator[_Entry]:
+    def expiring(self, until_ms: int, need: Need | None = None) -> Iterator[_Entry]:
         """Lazily yield the timers that expire by `until_ms`, earliest first, without removing them."""
-        heap = self.heap
+        heap = self.heap if need is None else self.by_need[need]
         frontier = [(entry, 0) for entry in heap[:1]]
         while frontier and frontier[0][0][0] <= until_ms:
             entry, index = heappop(frontier)
@@ -141,7 +155,7 @@ class NextFireTimes:
         """Return up to `limit` schedules in `namespaces` (None for all) due by `until_ms`, earliest first."""
         names = [name for name in self.due_namespaces(until_ms) if namespaces is None or name in namespaces]
         entries = merge(*(self._timers[name].expiring(until_ms) for name in names))
-        return [schedule_id for _, _, schedule_id in islice(entries, limit)]
+        return [schedule_id for _, _, schedule_id, _ in islice(entries, limit)]
 
     def queue_all(self, namespaces: Mapping[str, str], *, has_more: bool = False) -> None:
         """Queue a page of enabled schedules (ID to namespace), advance `listed_until`, and set `listed` if last."""
@@ -162,22 +176,22 @@ class NextFireTimes:
         self._dequeue(schedule_id, fire_time.namespace)
         self._drop(schedule_id)
         self.known[schedule_id] = fire_time
-        self._set_timer(self._timers, schedule_id, fire_time.namespace, fire_time.next_ms)
+        self._set_timer(self._timers, schedule_id, fire_time, fire_time.next_ms)
         if not fire_time.catches_up:
-            self._set_timer(self._without_catch_up, schedule_id, fire_time.namespace, fire_time.next_ms)
+            self._set_timer(self._without_catch_up, schedule_id, fire_time, fire_time.next_ms)
 
     def postpone(self, schedule_id: str, until_ms: int) -> None:
         """Leave a known schedule unplanned until `until_ms` or `resume`, if it fires before then."""
         fire_time = self.known[schedule_id]
         if fire_time.next_ms is not None and fire_time.next_ms < until_ms:
             self.postponed.setdefault(fire_time.namespace, set()).add(schedule_id)
-            self._set_timer(self._timers, schedule_id, fire_time.namespace, until_ms)
+            self._set_timer(self._timers, schedule_id, fire_time, until_ms)
 
     def resume(self, schedule_id: str) -> None:
         """Make a postponed schedule due at its fire time again. It stays in `postponed` until it is planned."""
         fire_time = self.known.get(schedule_id)
         if fire_time is not None and schedule_id in self.postponed.get(fire_time.namespace, ()):
-            self._timers[fire_time.namespace].set(schedule_id, fire_time.next_ms)
+            self._timers[fire_time.namespace].set(schedule_id, fire_time.need, fire_time.next_ms)
             self._earliest_ms = None
 
     def schedules_to_read(
@@ -200,6 +214,14 @@ class NextFireTimes:
         due = round_robin(islice(self._due_in(name, now_ms, is_quarantined), quota(name)) for name in names)
         queued = round_robin(islice(self._queues.values(), MAX_COMPUTED))
         return tuple(dict.fromkeys((*islice(due, min(limit, MAX_DUE)), *islice(queued, MAX_COMPUTED))))
+
+    def due_by_need(
+        self, namespace: str, now_ms: int, is_quarantined: Callable[[str], bool]
+    ) -> Iterator[tuple[Need, Iterator[str]]]:
+        """Yield each need of a namespace's due schedules, with a lazy list of their IDs, most overdue first."""
+        for need, heap in self._timers[namespace].by_need.items() if namespace in self._timers else ():
+            if heap[0][0] <= now_ms:
+                yield need, self._due_in(namespace, now_ms, is_quarantined, need)
 
     def unplanned_namespaces(
         self, now_ms: int, is_quarantined: Callable[[str], bool], planned: Collection[str]
@@ -237,26 +259,28 @@ class NextFireTimes:
         known = self.known.get(row.schedule_id)
         return known is not None and is_current(known, row)
 
-    def _due_in(self, namespace: str, now_ms: int, is_quarantined: Callable[[str], bool]) -> Iterator[str]:
+    def _due_in(
+        self, namespace: str, now_ms: int, is_quarantined: Callable[[str], bool], need: Need | None = None
+    ) -> Iterator[str]:
         """Yield a namespace's due schedules, most overdue first, except quarantined ones (`is_quarantined`)."""
-        return (each for _, _, each in self._timers[namespace].expiring(now_ms) if not is_quarantined(each))
+        return (each for _, _, each, _ in self._timers[namespace].expiring(now_ms, need) if not is_quarantined(each))
 
-    def _set_timer(self, among: dict[str, _Timers], schedule_id: str, namespace: str, at_ms: int | None) -> None:
+    def _set_timer(self, among: dict[str, _Timers], schedule_id: str, known: NextFireTime, at_ms: int | None) -> None:
         """Set or remove a schedule's timer, and move its namespace to the back of the rotation."""
-        timers = among.pop(namespace, None) or _Timers(self._cluster_id)
-        timers.set(schedule_id, at_ms)
+        timers = among.pop(known.namespace, None) or _Timers(self._cluster_id)
+        timers.set(schedule_id, known.need, at_ms)
         self._earliest_ms = None
         if timers.heap:
-            among[namespace] = timers
+            among[known.namespace] = timers
 
     def _drop(self, schedule_id: str) -> str | None:
         """Remove a schedule's fire time, timer and postponement; return its namespace, or None if it was unknown."""
         known = self.known.pop(schedule_id, None)
         if known is None:
             return None
-        self._set_timer(self._timers, schedule_id, known.namespace, None)
+        self._set_timer(self._timers, schedule_id, known, None)
         if not known.catches_up:
-            self._set_timer(self._without_catch_up, schedule_id, known.namespace, None)
+            self._set_timer(self._without_catch_up, schedule_id, known, None)
         if (postponed := self.postponed.get(known.namespace)) is not None:
             postponed.discard(schedule_id)
             if not postponed:

@@ -3,9 +3,8 @@
 They are stored disabled and found through indexes, so neither the owner's memory nor a takeover grows with their number.
 """
 
-import json
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice, zip_longest
 from typing import Final
 
@@ -16,7 +15,8 @@ from fencepost.models.common import JobStateName
 from fencepost.models.jobs import SCHEDULED
 from fencepost.runner import ids
 from fencepost.runner.checkpoint.records import Run, RunState
-from fencepost.runner.checkpoint.tables.schema import IS_JOB, SPEC_TASK
+from fencepost.runner.checkpoint.tables.planned import Need
+from fencepost.runner.checkpoint.tables.schema import IS_JOB, JOB_NEED
 from fencepost.runner.schedule_spec import At, ScheduleSpec
 
 MAX_NAMESPACES: Final = 200
@@ -29,11 +29,9 @@ _DUE: Final = "SELECT schedule_id FROM schedules WHERE job_due_ms <= ? ORDER BY 
 _WAITING: Final = "FROM schedules INDEXED BY jobs_due_in_namespace WHERE job_due_ms IS NOT NULL"
 _NEXT_NAMESPACE: Final = f"SELECT namespace {_WAITING} AND namespace > ? ORDER BY namespace LIMIT 1"
 _DUE_IN: Final = f"SELECT schedule_id {_WAITING} AND namespace = ? AND job_due_ms <= ? ORDER BY job_due_ms LIMIT ?"
-_DUE_OF_TASKS: Final = (
-    f"SELECT schedule_id FROM schedules INDEXED BY jobs_of_task WHERE {IS_JOB} AND namespace = ?"  # noqa: S608 -- constants
-    f" AND {SPEC_TASK} IN (SELECT value FROM json_each(?)) AND watermark_ms BETWEEN ? AND ? AND job_due_ms IS NOT NULL"
-    " ORDER BY watermark_ms LIMIT ?"
-)
+_BY_NEED: Final = f"FROM schedules INDEXED BY jobs_due_by_need WHERE job_due_ms IS NOT NULL AND {JOB_NEED}"
+_NEXT_NEED: Final = f"SELECT {JOB_NEED}, job_due_ms {_BY_NEED} > ? ORDER BY {JOB_NEED}, job_due_ms LIMIT 1"
+_DUE_WITH_NEED: Final = f"SELECT schedule_id {_BY_NEED} = ? AND job_due_ms <= ? ORDER BY job_due_ms LIMIT ?"
 _NEXT_TIMES: Final = (
     "SELECT (SELECT MIN(job_due_ms) FROM schedules WHERE job_due_ms IS NOT NULL),"
     " (SELECT MIN(job_check_ms) FROM schedules WHERE job_check_ms IS NOT NULL)"
@@ -124,11 +122,19 @@ def due_fairly(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
     return list(islice(dict.fromkeys(interleaved), limit))
 
 
-def due_of_tasks(
-    db: sqlite3.Connection, namespace: str, tasks: Iterable[str], span_ms: tuple[int, int], limit: int
-) -> list[str]:
-    """Return the schedule IDs of these tasks' oldest Scheduled jobs that are due within an inclusive span."""
-    return [row[0] for row in db.execute(_DUE_OF_TASKS, (namespace, json.dumps(sorted(tasks)), *span_ms, limit))]
+def due_by_need(
+    db: sqlite3.Connection, namespace: str, now_ms: int, limit: int
+) -> Iterator[tuple[Need, Iterator[str]]]:
+    """Yield each need of a namespace's due jobs, with a lazy list of the schedule IDs of the oldest."""
+
+    def oldest(key: str) -> Iterator[str]:
+        yield from [row[0] for row in db.execute(_DUE_WITH_NEED, (key, now_ms, limit))]
+
+    key = prefix = f"{namespace} "
+    while (found := db.execute(_NEXT_NEED, (key,)).fetchone()) and (key := found[0]).startswith(prefix):
+        if found[1] <= now_ms:
+            _, pool, task = key.split(" ", 2)
+            yield (Need(pool, "task" if task else "webhook", task), oldest(key))
 
 
 def maybe_expired(db: sqlite3.Connection, before_ms: int, limit: int) -> list[Job]:

@@ -3,12 +3,13 @@
 import sqlite3
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.tables.schema import IS_JOB, PLANNED, WORK_SCOPE
-from fencepost.worker.protocol.kinds import Kind
+from fencepost.runner.schedule_spec import ScheduleSpec
+from fencepost.worker.protocol.kinds import Kind, kind_of, required_capability
 
 MAX_AGE_MS: Final = 10_000
 """For this long, a namespace whose last job was pruned may still count."""
@@ -25,6 +26,21 @@ class WorkScope(Struct, frozen=True, gc=False):
     pool: str
     kind: Kind
     namespace: str
+
+
+class Need(NamedTuple):
+    """What a run needs of a worker. `capability` is its `Run.needs`, or "" for none."""
+
+    pool: str
+    kind: Kind
+    capability: str = ""
+
+
+_shared_need: Final = lru_cache(maxsize=1_024)(Need)  # the owner keeps one for each schedule
+
+
+def need_of(spec: ScheduleSpec) -> Need:
+    return _shared_need(spec.pool, kind_of(spec.target), required_capability(spec.target) or "")
 
 
 class KnownScopes:

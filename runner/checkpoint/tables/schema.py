@@ -288,6 +288,10 @@ PLANNED: Final = f"enabled = 1 AND {IS_SCHEDULE}"
 PAUSED: Final = f"enabled = 0 AND {IS_SCHEDULE} AND deleted_ms IS NULL AND resume_ms IS NULL"
 WORK_SCOPE: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
 """SQL: POOL/KIND/NAMESPACE as one string, because SQLite seeks on only one expression."""
+JOB_NEED: Final = (
+    "(namespace || ' ' || json_extract(spec, '$.pool') || ' ' || IFNULL(json_extract(spec, '$.target.task'), ''))"
+)
+"""SQL: a job's namespace, pool and task, which is empty for a webhook."""
 RUNS_AFTER: Final = "json_extract(spec, '$.trigger.schedule')"
 """SQL: the name of the schedule that this one runs after; NULL for any other trigger."""
 
@@ -376,6 +380,7 @@ _INDEXES: Final = (
     f"CREATE INDEX schedules_sending ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {NOT_JOB} AND {TARGET_ENDPOINT} IS NOT NULL",
     "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
     "CREATE INDEX jobs_due_in_namespace ON schedules (namespace, job_due_ms) WHERE job_due_ms IS NOT NULL",
+    f"CREATE INDEX jobs_due_by_need ON schedules ({JOB_NEED}, job_due_ms) WHERE job_due_ms IS NOT NULL",
     f"CREATE INDEX jobs_planned ON schedules ({WORK_SCOPE}) WHERE {IS_JOB}",
     f"CREATE INDEX jobs_by_time ON schedules (namespace, watermark_ms, schedule_id) WHERE {IS_JOB}",
     f"CREATE INDEX jobs_of_task ON schedules (namespace, {SPEC_TASK}, watermark_ms, schedule_id) WHERE {IS_JOB}",

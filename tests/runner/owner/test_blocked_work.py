@@ -11,18 +11,19 @@ from msgspec.structs import replace
 from fencepost.models.definitions import RetryBody
 from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import SetDrained
+from fencepost.runner.checkpoint.ops.management_ops import SetDrained, SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.owner import turn_view
 from fencepost.runner.owner.stranded import StrandedWatch
-from fencepost.runner.schedule_spec import PoolSpec
+from fencepost.runner.planning import next_fire_times
+from fencepost.runner.schedule_spec import At, PoolSpec
 from fencepost.runner.settings import Timing
 from fencepost.worker.protocol import Held, PermitRequest, Reports, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
 from tests.support.costs import counting
-from tests.support.rows import endpoint
+from tests.support.rows import endpoint, spec
 from tests.support.runner import VERSION, FakeWorker, elapsed_s, operation, running, tick, voter
 
 MAIL, VIDEO = TaskForm("mail"), TaskForm("video")
@@ -319,17 +320,32 @@ def test_a_backlog_for_a_reserved_slot_hides_nothing_from_an_idle_worker():
     on_site(scenario)
 
 
-def test_a_job_does_not_wait_until_a_blocked_burst_has_its_runs(monkeypatch):
+@pytest.mark.parametrize("is_job", [True, False])
+@pytest.mark.parametrize(
+    ("task", "pool", "passes"), [("video", "default", True), ("mail", "narrow", True), ("mail", "default", False)]
+)
+def test_work_passes_a_burst_only_for_a_slot_that_the_burst_cannot_use(monkeypatch, is_job, task, pool, passes):
     monkeypatch.setattr(turn_view, "MAX_STARTED", 2)
+    monkeypatch.setattr(next_fire_times, "MAX_DUE", 2)
 
     async def scenario(site):
-        for n, task in enumerate(["video"] * 40 + ["mail"]):
-            spec = job_spec(JobBody("demo", f"j{n}", call=TaskTarget(task)), site.one.clock.wall_ms() - 100 + n)
-            submissions.append(SubmitJob(site.operation(), replace(spec, schedule_id=f"j{n}"), None, bounded=False))
-        await site.one.runner.submit_all(submissions)
-        assert (await site.idle.launched()).schedule == "job:j40"
-        await site.settle(1)
-        return site.one.log.db.execute("SELECT needs FROM runs ORDER BY created_revision, needs").fetchall()
+        await site.one.apply(pools=(PoolSpec("narrow", 1),), key="pools")
+        await site.do(SetFrozen, frozen=True)
+        for n, (name, in_pool) in enumerate([(task, pool)] * 20 + [("mail", "default")]):
+            at_ms, target = site.one.clock.wall_ms() + 1_000 + n, TaskTarget(name)
+            if is_job:
+                job = job_spec(JobBody("demo", f"n{n}", call=target, pool=in_pool), at_ms)
+                await site.do(SubmitJob, replace(job, schedule_id=f"n{n}"), None, bounded=False)
+            else:
+                await site.one.apply(
+                    spec(f"n{n}", At((at_ms,)), schedule_id=f"n{n}", target=target, pool=in_pool), key=f"n{n}"
+                )
+        await site.settle(3)
+        await site.do(SetFrozen, frozen=False)
+        await site.idle.poll(1.0)
+        await asyncio.sleep(1)
+        return dict(site.one.log.db.execute("SELECT schedule_id, created_revision FROM runs"))
 
-    submissions = []
-    assert on_site(scenario) == [("mail",)] + [("video",)] * 40
+    revisions = on_site(scenario)
+    assert len(revisions) == 21
+    assert revisions["n20"] == (min if passes else max)(revisions.values())

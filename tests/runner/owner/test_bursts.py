@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.planned import Need
 from fencepost.runner.ids import format_timestamp, run_id
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.owner import turn
@@ -199,6 +200,6 @@ def test_schedules_that_fall_due_together_are_planned_in_order_of_run_id(monkeyp
     monkeypatch.setattr(next_fire_times, "MANY_TIMERS", 0)
     fire_times, ids = next_fire_times.NextFireTimes(CLUSTER), [f"s{n}" for n in range(100)]
     for each in ids:
-        fire_times.store(each, NextFireTime("demo", True, 1, 0, DUE_MS))
+        fire_times.store(each, NextFireTime("demo", True, 1, 0, DUE_MS, Need("default", "command")))
     in_order = sorted(ids, key=lambda each: run_id(CLUSTER, each, format_timestamp(DUE_MS), DUE_MS))
     assert list(fire_times.schedules_to_read(DUE_MS)) == in_order

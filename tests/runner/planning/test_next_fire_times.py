@@ -13,6 +13,7 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.tables.planned import Need
 from fencepost.runner.owner.quarantine import plan_key, quarantine_key
 from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning import next_fire_times as aims_module
@@ -290,7 +291,7 @@ def _planned(one: Voter) -> list[Run]:
 def test_hidden_namespaces_do_not_use_up_the_limit_of_upcoming_schedules():
     fire_times = NextFireTimes()
     for name, at_ms in (("hidden", 1), ("own", 2)):
-        fire_times.store(name, due_schedules.NextFireTime(name, True, 1, 0, at_ms))
+        fire_times.store(name, due_schedules.NextFireTime(name, True, 1, 0, at_ms, Need("default", "command")))
     assert fire_times.soonest(10, 1, None) == ["hidden"]
     assert fire_times.soonest(10, 1, {"own"}) == ["own"]
 
