@@ -1,7 +1,7 @@
 """Reports for the ledgers that exited instances left on a shared volume.
 
 Adopting a ledger is a restart that takes no work: a new incarnation locks it, recovers its rows and polls under its
-name (`Worker.run_adopted`). It unlocks the ledger once nothing is left to follow or report.
+name (`Worker.run_adopted`). It unlocks the ledger once nothing is left to follow or report, or a start recalls it.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from typing import Final, Protocol
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import HostEngine
 from fencepost.worker.errors import DataDirLocked, LedgerBroken, Unfit
-from fencepost.worker.ledger import copies, recovery
+from fencepost.worker.ledger import copies, loans, recovery
 from fencepost.worker.ledger.file import UnusedLedger
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
@@ -90,10 +90,12 @@ class AdoptedLedgers:
             scanning = group.create_task(self._scan(group, worker))
             await worker.wait_draining()
             scanning.cancel()  # it may be queued behind an application's own work for threads
+        loans.record_use(self._folder, self._clock.wall_ms())
 
     async def _scan(self, group: asyncio.TaskGroup, worker: Worker) -> None:
         folders: list[Path] = []
         while True:
+            loans.record_use(self._folder, self._clock.wall_ms())
             with suppress(OSError):
                 folders = copies.instance_folders(self._folder.parent)
                 for folder, need in await self._find_due(folders):
@@ -163,7 +165,7 @@ class AdoptedLedgers:
                 log("ledger_adopted", instance=ledger.worker, unreported=ledger.unanswered_count)
                 try:
                     async with self._factory.open_worker(ledger, folder) as worker:
-                        await worker.run_adopted(adopter)
+                        await loans.run_until_recalled(folder, worker.run_adopted(adopter))
                 finally:
                     await ledger.aclose()
                 log("ledger_released", instance=ledger.worker)

@@ -15,7 +15,7 @@ from fencepost.worker.admission.client import Admission, RequestFailed
 from fencepost.worker.admission.pruning import BATCH_DELAY_S, LedgerPruner
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.errors import DataDirLocked, LedgerBroken, Unfit
-from fencepost.worker.ledger import copies
+from fencepost.worker.ledger import copies, loans
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import LineageRelation, compare_lineages
@@ -78,11 +78,11 @@ class UnusedInstances:
                 return
             is_empty = False
             try:
-                is_empty = await self._prune(folder, ledger)
+                is_empty = bool(await loans.run_until_recalled(folder, self._prune(folder, ledger)))
             finally:
                 try:
                     await ledger.aclose(keep_lock=True)
-                    if is_empty and copies.discard_instance(folder):
+                    if is_empty and not self._may_restart(folder) and copies.discard_instance(folder):
                         _log.info("deleted the directory of an unused instance", instance=ledger.worker)
                 finally:
                     ledger.close()
@@ -90,6 +90,11 @@ class UnusedInstances:
             return
         except (Unfit, LedgerBroken, OSError) as fault:
             _log.debug("unused_instance_not_pruned", folder=str(folder), why=str(fault))
+
+    def _may_restart(self, folder: Path) -> bool:
+        """Return whether an instance has used the directory so recently that its name is kept for a successor."""
+        used_ms = loans.read_last_use_ms(folder)
+        return used_ms is not None and abs(self._clock.wall_ms() - used_ms) < self._timing.retention_s * 1000
 
     async def _prune(self, folder: Path, ledger: Ledger) -> bool:
         """Delete the rows and output of pruned runs, and return whether the directory may be deleted."""

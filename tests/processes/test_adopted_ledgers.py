@@ -87,3 +87,25 @@ def test_an_adopted_ledger_exposes_a_rollback_that_its_adopter_has_not_witnessed
         restart_voter(cluster, revert)
         rollback = wait_for("the halt", lambda: cluster.json("status")["rollback"])
         assert rollback["worker"] == events(cluster, "worker2", "ledger_adopted")[0]["instance"]
+
+
+@pytest.mark.extended
+def test_a_drained_instance_takes_its_ledger_back_and_stays_drained(tmp_path, request):
+    request.addfinalizer(lambda: release_jobs(tmp_path))
+    with running_cluster(tmp_path, made=share_volume(Cluster(tmp_path, voters=1), "slots = 1\n")) as cluster:
+        cluster.apply(LONG_JOB)
+        run_id = trigger(cluster, "long")
+        wait_for("the job", lambda: launches(tmp_path, "long"))
+        start_sibling(cluster)
+        cluster.kill("worker")
+        wait_for("the adoption", lambda: events(cluster, "worker2", "attempt_resumed"))
+        name = events(cluster, "worker2", "ledger_adopted")[0]["instance"]
+        cluster.cli("drain", name).check_returncode()
+        cluster.start("worker")
+        wait_for("the return", lambda: events(cluster, "worker", "attempt_resumed"))
+        release_jobs(tmp_path)
+        wait_for_state(cluster, run_id, "Succeeded")
+        wait_for_state(cluster, later := trigger(cluster, "long"), "Succeeded")
+        assert name in cluster.cli("show", run_id).stdout
+        assert name not in cluster.cli("show", later).stdout
+        assert list(launches(tmp_path, "long").values()) == [1, 1]

@@ -4,6 +4,7 @@ import asyncio
 import fcntl
 import os
 import re
+import time
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from functools import partial
@@ -12,6 +13,7 @@ from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.errors import DataDirLocked, Unfit
+from fencepost.worker.ledger import loans
 from fencepost.worker.ledger.disk_thread import DiskThread
 from fencepost.worker.ledger.file import (
     COPY_LOCK,
@@ -37,11 +39,21 @@ def open_instance(data_dir: Path, *, credential: str, clock: Clock, randomness: 
     """Open an unused ledger under a shared directory, or create one; return it and its subdirectory.
 
     Reusing the ledger of an exited process gets its attempts reported. The subdirectory's name is the instance ID, and
-    the worker is named `CREDENTIAL/ID`. An unusable ledger is logged and skipped.
+    the worker is named `CREDENTIAL/ID`. An unusable ledger is logged and skipped. Blocks while a borrower closes it.
 
     Raises:
         Unfit: the directory is unusable.
     """
+    with closing(try_instances(data_dir, credential=credential, clock=clock, randomness=randomness)) as tries:
+        while (opened := next(tries)) is None:
+            time.sleep(loans.RECALL_CHECK_S)
+        return opened
+
+
+def try_instances(
+    data_dir: Path, *, credential: str, clock: Clock, randomness: Randomness
+) -> Generator[tuple[Ledger, Path] | None, None, None]:
+    """Yield None for each wait of `open_instance`, and then its result. The caller must then close the generator."""
     with ExitStack() as held:
         try:
             data_dir.mkdir(mode=0o700, exist_ok=True)
@@ -49,9 +61,9 @@ def open_instance(data_dir: Path, *, credential: str, clock: Clock, randomness: 
             known = instance_folders(data_dir)
         except OSError as fault:
             raise unusable_directory(data_dir, fault) from fault
-        for folder in held.enter_context(closing(_most_urgent_first(known))):
+        for folder in held.enter_context(closing(_most_urgent_first(known, clock))):
             try:
-                return _open_ledger(folder, credential, clock, randomness), folder
+                yield None if folder is None else (_open_ledger(folder, credential, clock, randomness), folder)
             except DataDirLocked:
                 continue
             except Unfit as error:
@@ -59,7 +71,7 @@ def open_instance(data_dir: Path, *, credential: str, clock: Clock, randomness: 
         while True:
             folder = data_dir / f"{randomness.getrandbits(_BITS):08x}"
             with suppress(DataDirLocked):  # a concurrent start found the new directory and locked it first
-                return _open_ledger(folder, credential, clock, randomness), folder
+                yield _open_ledger(folder, credential, clock, randomness), folder
 
 
 def instance_folders(data_dir: Path) -> list[Path]:
@@ -85,8 +97,9 @@ def read_unused(folders: Sequence[Path], credential: str) -> dict[Path, UnusedLe
 async def open_unused(
     folder: Path, credential: str, clock: Clock, randomness: Randomness, *, adopts: bool = False
 ) -> Ledger | None:
-    """Open an instance's ledger; None if another is starting or, unless the caller `adopts` it, it has unreported rows.
+    """Borrow a ledger; None if an instance is starting or, unless the caller `adopts` it, it has unreported rows.
 
+    Any long use of it belongs in `loans.run_until_recalled`.
     It opens in a thread, because it syncs. If cancelled, this closes the ledger once it is open.
 
     Raises:
@@ -111,6 +124,11 @@ def _open_unused(folder: Path, credential: str, clock: Clock, randomness: Random
         if not adopts and ledger.unanswered_count:  # its process exited between the two checks
             ledger.close()
             return None
+        try:
+            ledger.hold_lock(loans.mark_borrowed(folder))
+        except OSError:
+            ledger.close()
+            raise
         return ledger
 
 
@@ -171,25 +189,40 @@ def _locked(data_dir: Path, mode: int) -> Iterator[bool]:
         yield is_locked
 
 
-def _most_urgent_first(folders: Iterable[Path]) -> Generator[Path, None, None]:
-    """Yield the ledgers in the order of `Backlog`, each in its turn: there may be fewer processes than ledgers."""
-    lost, others = [], []
+def _most_urgent_first(folders: Iterable[Path], clock: Clock) -> Generator[Path | None, None, None]:
+    """Yield each ledger in its turn, or None to wait for a borrower: there may be fewer processes than ledgers.
+
+    Unlocked ledgers with unreported rows come first, then the most recently used, so that a restart keeps its name.
+    """
+    last_use_ms = {each: loans.read_last_use_ms(each) or 0 for each in folders}
+    folders = sorted(last_use_ms, key=lambda each: -last_use_ms[each])
+    is_urgent, deadline_s = dict[Path, bool](), clock.mono_s() + loans.RECALL_TIMEOUT_S
     for folder in folders:
         with _turn(folder, fcntl.LOCK_EX):
-            match read_backlog(folder):
-                case Backlog.UNREPORTED:
-                    yield folder  # at once, because a start of a release before 0.4 may have skipped it just now
-                case Backlog.LOST:
-                    lost.append(folder)
-                case Backlog.NONE:
-                    others.append(folder)
-    for folder in lost:
-        with _turn(folder, fcntl.LOCK_EX):
-            yield folder
-    for folder in others:  # any of these will do, so a start does not queue behind the others
-        with _turn(folder, fcntl.LOCK_EX | fcntl.LOCK_NB) as is_free:
+            if (backlog := read_backlog(folder)) is Backlog.UNREPORTED:
+                yield folder  # at once, because a start of a release before 0.4 may have skipped it just now
+            else:
+                is_urgent[folder] = backlog is Backlog.LOST or loans.is_borrowed(folder)
+    for folder in sorted(is_urgent, key=lambda each: (-last_use_ms[each], not is_urgent[each])):
+        yield from _await_return(folder, clock, deadline_s)
+        # If any ledger will do, a start does not queue behind the others.
+        queues = is_urgent[folder] or last_use_ms[folder]
+        with _turn(folder, fcntl.LOCK_EX if queues else fcntl.LOCK_EX | fcntl.LOCK_NB) as is_free:
             if is_free:
                 yield folder
+
+
+def _await_return(folder: Path, clock: Clock, deadline_s: float) -> Iterator[None]:
+    """Recall a ledger, and yield while it is borrowed. The start's lock keeps it from being borrowed again."""
+    with loans.recall(folder):
+        while loans.is_borrowed(folder):
+            if clock.mono_s() >= deadline_s:
+                _log.warning(
+                    "a hung instance holds an unused ledger, so this one takes another name; repeat any drain of it",
+                    instance=folder.name,
+                )
+                return
+            yield None
 
 
 @contextmanager

@@ -140,6 +140,10 @@ class Ledger:
         finally:
             self.close(keep_lock=keep_lock)
 
+    def hold_lock(self, descriptor: int) -> None:
+        """Take over another lock's descriptor, and close it after the ledger's own."""
+        self._locks.insert(0, descriptor)
+
     def _close_locks(self) -> None:
         """Close this process's descriptors of the data directory's lock files. Idempotent."""
         while self._locks:

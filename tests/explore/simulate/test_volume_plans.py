@@ -87,3 +87,16 @@ def test_an_adopter_hands_over_when_it_stops():
 def test_a_restarting_instance_gets_its_ledger_before_a_neighbour(neighbour, restart_s):
     result = result_of(*BUSY, (2, "start", neighbour), (3, "stop", 0, True), (3 + restart_s, "start", "a"))
     assert (histories(result), result.oracle.counts["adopted ledgers"]) == (FOLLOWED, 0)
+
+
+@pytest.mark.parametrize(("restart_s", "outage_s"), [(30, 0), (30, 20), (80, 0)], ids=["adopted", "outage", "reported"])
+def test_a_slow_restart_keeps_its_name_beside_spare_ledgers(restart_s, outage_s):
+    spares = *[(2, "start", "a")] * 4, *[(3 + n, "stop", 2, True) for n in range(3)]
+    result = result_of(*BUSY, *spares, (9, "stop", 0, True), (28, "outage", outage_s), (restart_s, "start", "a"))
+    assert (histories(result), result.oracle.counts["adopted ledgers"]) == (FOLLOWED, 1)
+    assert result.hosts["process 6"].ledgers[0].id == result.hosts["process 1"].ledgers[0].id
+
+
+def test_an_empty_ledger_is_kept_for_a_restart():
+    result = result_of(START, START, (5, "stop", 0, True), (100, "start", "a"))
+    assert (result.violations, result.hosts["process 3"].ledgers[0].id) == ([], result.hosts["process 1"].ledgers[0].id)

@@ -1,13 +1,13 @@
 """One process of a worker with `copies = true`: real ledgers, file locks, adoption and pruning, on virtual time."""
 
 import asyncio
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from random import Random
 from unittest.mock import patch
 
 from fencepost.worker.admission.client import Unreachable
 from fencepost.worker.adopted_ledgers import AdoptedLedgers
-from fencepost.worker.ledger import copies
+from fencepost.worker.ledger import copies, loans
 from fencepost.worker.ledger.disk_thread import InlineRunner
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.protocol.slots import Places
@@ -66,7 +66,7 @@ class Instance:
         self._scenario, self.container, self._host = scenario, container, Host(None, "boot 1", container=container)
         self._loop, self._random = asyncio.get_running_loop(), Random(f"{scenario.plan.seed} {name}")
         self.life, self.ledgers, self.worker = Incarnation(name), [], None
-        self.lives, self.life.died = [self.life], self.kill
+        self.lives, self.life.died, self._starting = [self.life], self.kill, ExitStack()
         self._loop.spawn(self.life, self._run())
 
     @property
@@ -78,6 +78,7 @@ class Instance:
 
     def kill(self):
         self.life.alive = False
+        self._starting.close()
         for ledger in self.locked_ledgers:
             ledger.close()
 
@@ -102,11 +103,22 @@ class Instance:
             **parts,
         )
 
+    async def _open_instance(self, ports):
+        with self._starting:
+            tries = copies.try_instances(self._scenario.home, credential=CREDENTIAL, **ports)
+            self._starting.enter_context(closing(tries))
+            while (opened := next(tries)) is None:
+                self._scenario.oracle.counts["waits for a borrower"] += 1
+                await asyncio.sleep(loans.RECALL_CHECK_S)
+        if opened[0].life == 1 and any(map(loans.is_borrowed, copies.instance_folders(self._scenario.home))):
+            self._scenario.report(f"{self.life.name} took a new name, although a ledger was only borrowed")
+        return opened
+
     async def _run(self):
         scenario = self._scenario
         ports = {"clock": scenario.cluster.clock, "randomness": self._random}
         try:
-            ledger, folder = copies.open_instance(scenario.home, credential=CREDENTIAL, **ports)
+            ledger, folder = await self._open_instance(ports)
             scenario.note(f"{self.life.name} starts as {ledger.worker}")
             self.worker = self._create_worker(
                 ledger,

@@ -56,7 +56,8 @@ class VolumeScenario(Deployment):
         return any(run["state"] == "Pending" for run in runs) or not all(each.end for each in self.oracle.launches())
 
     def _serving(self):
-        return [each for each in self.hosts.values() if each.life.alive and not each.worker.is_draining]
+        started = [each for each in self.hosts.values() if each.worker is not None]
+        return [each for each in started if each.life.alive and not each.worker.is_draining]
 
     def _pick(self, n):
         serving = self._serving()
