@@ -1,4 +1,4 @@
-"""Finds tasks whose jobs fail in large numbers, and workers that fail what others complete.
+"""Finds tasks whose jobs fail in large numbers, and adds the result of the search for `failing_workers`.
 
 Only failures are indexed. Successes are sampled, so the cost does not depend on how many runs are retained.
 """
@@ -8,12 +8,13 @@ Only failures are indexed. Successes are sampled, so the cost does not depend on
 import sqlite3
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from fencepost.runner.checkpoint.tables.schema import EXPIRING, FAILED_ATTEMPT, JOB_TASK, RUN_TASK
+from fencepost.runner.checkpoint.tables.failing_workers import MAX_SUCCESSES_PER_FAILURE, FailingWorker, WorkerSearch
+from fencepost.runner.checkpoint.tables.schema import JOB_TASK, RUN_TASK
 from fencepost.runner.checkpoint.tables.unsuccessful_jobs import (
     FAILURES,
     MAX_COUNTED,
@@ -22,23 +23,13 @@ from fencepost.runner.checkpoint.tables.unsuccessful_jobs import (
     count_by_task,
     latest,
 )
-from fencepost.runner.ids import is_worker_listed
 
 MIN_FAILED_JOBS: Final = 10
 MANY_FAILED_JOBS: Final = 1_000
 """This many count as a mass failure however many jobs succeeded."""
-MAX_SUCCESSES_PER_FAILURE: Final = 9
 MIN_SPELL_MS: Final = 900_000
-WORKER_WINDOW_MS: Final = 900_000
-MIN_FAILED_RUNS: Final = 3
-"""Of one task on one worker, without a success in between."""
-MIN_WITNESSED: Final = 3
-"""Successes of that task on other workers."""
 _FAILURE_SAMPLE: Final = 50
-_ATTEMPT_SAMPLE: Final = 500
 _SUCCESS_SAMPLE: Final = 1_000
-_MAX_NAMESPACES: Final = 5
-"""Examined for failing workers per search. The others keep their earlier result, and go first in the next search."""
 _MAX_SAMPLE_ROWS: Final = 8_000
 """Per search. Further tasks keep their earlier verdict, and go first in the next search."""
 
@@ -49,20 +40,6 @@ _HISTORY: Final = (
 _SUCCEEDED: Final = "runs INDEXED BY runs_of_namespace WHERE namespace = ? AND state = 'Succeeded'"
 _SUCCEEDED_BETWEEN: Final = (
     f"SELECT run_id, {JOB_TASK} FROM {_SUCCEEDED} AND run_id BETWEEN ? AND ? ORDER BY run_id LIMIT {_SUCCESS_SAMPLE}"
-)
-_WORK: Final = "IIF(attempts.kind = 'task', runs.needs, IFNULL(runs.endpoint, runs.schedule))"
-_FAILED_ATTEMPTS: Final = f"""
-    SELECT runs.namespace, {_WORK}, worker, runs.run_id, attempts.ended_ms
-    FROM (SELECT run_id, kind, worker, ended_ms FROM attempts INDEXED BY attempts_failed
-        WHERE {FAILED_ATTEMPT} AND ended_ms >= ? ORDER BY ended_ms DESC LIMIT {_ATTEMPT_SAMPLE}) AS attempts
-    CROSS JOIN runs ON runs.run_id = attempts.run_id ORDER BY attempts.ended_ms DESC"""
-_SUCCEEDED_ATTEMPTS: Final = f"""
-    SELECT {_WORK}, worker, attempts.ended_ms
-    FROM (SELECT run_id, needs, endpoint, schedule FROM {_SUCCEEDED} ORDER BY run_id DESC LIMIT {_SUCCESS_SAMPLE}) AS runs
-    CROSS JOIN attempts ON attempts.run_id = runs.run_id WHERE attempts.state = 'Succeeded' AND attempts.ended_ms >= ?"""
-_UNDRAINED: Final = (
-    "SELECT json_extract(fact, '$.worker'), at_ms FROM events INDEXED BY events_expiring"
-    f" WHERE {EXPIRING} AND at_ms >= ? AND op = 'undrain'"
 )
 
 
@@ -90,22 +67,6 @@ class Verdict(NamedTuple):
     jobs: UnsuccessfulJobs | None = None
 
 
-class FailingWorker(NamedTuple):
-    """A worker that failed its latest runs of a task, schedule or endpoint (`work`), which succeeded elsewhere."""
-
-    worker: str
-    namespace: str
-    work: str
-    failed: int
-    run_id: str
-
-
-class _Result(NamedTuple):
-    worker: str
-    ended_ms: int
-    run_id: str = ""
-
-
 @dataclass(slots=True)
 class Failures:
     """The result of one search.
@@ -113,8 +74,8 @@ class Failures:
     Attributes:
         rows_read: its approximate cost.
         verdicts: by NAMESPACE/TASK, of those with `MIN_FAILED_JOBS`; the oldest verdict first.
-        blamed: the failing workers by namespace; the oldest result first.
-        is_complete: every task and namespace that needs a verdict has one.
+        worker_search: continued by the next search.
+        is_complete: every task and worker that needs a verdict has one.
     """
 
     jobs: list[UnsuccessfulJobs] = field(default_factory=list)
@@ -122,7 +83,7 @@ class Failures:
     workers: list[FailingWorker] = field(default_factory=list)
     rows_read: int = 0
     verdicts: dict[str, Verdict] = field(default_factory=dict)
-    blamed: dict[str, list[FailingWorker]] = field(default_factory=dict)
+    worker_search: WorkerSearch = field(default_factory=WorkerSearch)
     is_complete: bool = True
 
 
@@ -146,7 +107,10 @@ def find_failures(db: sqlite3.Connection, now_ms: int, previous: Failures | None
         if count >= MANY_FAILED_JOBS or verdict.is_failing:
             namespace, _, task = key.partition("/")
             found.tasks.append(FailingTask(namespace, task, count, latest_failure[key].run_id, verdict.since_ms))
-    _add_failing_workers(db, now_ms - WORKER_WINDOW_MS, found, previous or Failures())
+    search = found.worker_search = (previous or found).worker_search
+    found.workers = search.advance(db, now_ms)
+    found.rows_read += search.rows_read
+    found.is_complete &= search.is_complete
     return found
 
 
@@ -203,53 +167,3 @@ def _is_rate_high(db: sqlite3.Connection, key: str, failed: Sequence[str], cost:
     cost.rows_read += len(failed) + len(rows)
     covered = bisect_right(failed, rows[-1][0]) if len(rows) == _SUCCESS_SAMPLE else len(failed)
     return [task for _, task in rows].count(key) <= covered * MAX_SUCCESSES_PER_FAILURE
-
-
-def _add_failing_workers(db: sqlite3.Connection, since_ms: int, found: Failures, previous: Failures) -> None:
-    failed: dict[str, dict[str, list[_Result]]] = {}
-    for namespace, work, worker, run_id, ended_ms in db.execute(_FAILED_ATTEMPTS, (since_ms,)):
-        failed.setdefault(namespace, {}).setdefault(work, []).append(_Result(worker, ended_ms, run_id))
-        found.rows_read += 2
-    suspects = [name for name, works in failed.items() if any(len(each) >= MIN_FAILED_RUNS for each in works.values())]
-    undrained = db.execute(_UNDRAINED, (since_ms,)).fetchall() if suspects else []
-    found.blamed = {name: workers for name, workers in previous.blamed.items() if name in suspects}
-    for namespace in [*(name for name in suspects if name not in found.blamed), *found.blamed][:_MAX_NAMESPACES]:
-        succeeded: dict[str, list[_Result]] = {}
-        for work, worker, ended_ms in db.execute(_SUCCEEDED_ATTEMPTS, (namespace, since_ms)):
-            succeeded.setdefault(work, []).append(_Result(worker, ended_ms))
-            found.rows_read += 2
-        found.blamed.pop(namespace, None)
-        found.blamed[namespace] = [
-            FailingWorker(worker, namespace, work, len(runs), runs[0])
-            for work, failures in failed[namespace].items()
-            for worker, runs in _blamed_workers(failures, succeeded.get(work, ()), undrained)
-        ]
-    found.workers = [each for name in suspects for each in found.blamed.get(name, ())]
-    found.is_complete &= len(found.blamed) == len(suspects)
-
-
-def _blamed_workers(
-    failures: Sequence[_Result], successes: Sequence[_Result], undrained: Sequence[tuple[str, int]]
-) -> Iterator[tuple[str, list[str]]]:
-    """Yield each worker with the runs that it failed since its last success, if reliable workers succeeded meanwhile.
-
-    A worker is reliable if it rarely failed the same work, which excludes an outage that affected all of them.
-
-    Args:
-        failures: newest first.
-        undrained: names and times. An operator who undrains a worker has dealt with its earlier failures.
-    """
-    failed, succeeded = Counter(each.worker for each in failures), Counter(each.worker for each in successes)
-    witnessed = sorted(
-        each.ended_ms for each in successes if failed[each.worker] * MAX_SUCCESSES_PER_FAILURE <= succeeded[each.worker]
-    )
-    last_success_ms = {each.worker: each.ended_ms for each in sorted(successes, key=lambda each: each.ended_ms)}
-    streaks: dict[str, dict[str, int]] = {}
-    for each in failures:
-        is_dealt_with = is_worker_listed(each.worker, [name for name, at_ms in undrained if at_ms >= each.ended_ms])
-        if each.ended_ms > last_success_ms.get(each.worker, -1) and not is_dealt_with:
-            streaks.setdefault(each.worker, {})[each.run_id] = each.ended_ms
-    for worker, runs in sorted(streaks.items()):
-        since = len(witnessed) - bisect_right(witnessed, min(runs.values()) - 1)
-        if len(runs) >= max(MIN_FAILED_RUNS, succeeded[worker] // _FAILURE_SAMPLE) and since >= MIN_WITNESSED:
-            yield worker, list(runs)

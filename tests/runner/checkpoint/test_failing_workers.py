@@ -1,23 +1,41 @@
-"""The search for failing workers reaches every namespace, although it examines only a few at a time."""
+"""The volume of other work delays the search for failing workers, but does not change its result."""
 
 from itertools import count
 
+import pytest
+
+from fencepost.runner.checkpoint.tables import failing_workers
 from fencepost.runner.checkpoint.tables.failures import find_failures
 from tests.support.checkpoint import owned_checkpoint
-from tests.support.inserted_rows import insert_attempt, insert_run, insert_schedule, spec
+from tests.support.inserted_rows import insert_attempt, insert_run, spec
 from tests.support.management import NOW_MS
 
+NOISE = {
+    "failures of another schedule": [(spec("shop", "noisy"), "good", "Failed")] * 520,
+    "successes of another schedule": [(spec("shop", "noisy"), "good", "Succeeded")] * 1_010,
+    "failures in many namespaces": [(spec(f"n{n}"), "good", "Failed") for n in range(40)] * 3,
+}
 
-def test_later_failures_in_other_namespaces_do_not_hide_a_failing_worker():
-    db, times_ms = owned_checkpoint().db, count(NOW_MS)
-    results = {"shop": [("broken", "Failed"), ("good", "Succeeded")]} | {f"n{n}": [("w", "Failed")] for n in range(11)}
-    for namespace, outcomes in results.items():
-        insert_schedule(db, schedule := spec(namespace))
-        for (worker, state), at_ms in zip(outcomes * 3, times_ms, strict=False):
+
+@pytest.mark.parametrize("noise", NOISE)
+def test_other_work_does_not_hide_a_failing_worker_or_its_recovery(monkeypatch, noise):
+    monkeypatch.setattr(failing_workers, "_OLDER_FAILURES", 300)
+    monkeypatch.setattr(failing_workers, "_MAX_VERDICT_ROWS", 200)
+    db, times_ms, payout, found = owned_checkpoint().db, count(NOW_MS), spec("shop", "payout"), None
+
+    def record(results):
+        for (schedule, worker, state), at_ms in zip(results, times_ms, strict=False):
             insert_run(db, f"r{at_ms}", schedule, at_ms, state)
-            insert_attempt(db, f"r{at_ms}", 1, state, worker=worker, namespace=namespace, ended_ms=at_ms)
-    found, seen = None, []
-    for _ in range(5):
-        found = find_failures(db, NOW_MS + 1_000, found)
-        seen.append((found.is_complete, [each.worker for each in found.workers]))
-    assert seen == [(False, [])] * 2 + [(True, ["broken"])] * 3
+            insert_attempt(db, f"r{at_ms}", 1, state, worker=worker, namespace=schedule.namespace, ended_ms=at_ms)
+        db.execute("UPDATE runs SET ended_ms = created_ms")
+
+    def complete_results():
+        nonlocal found
+        for _ in range(8):
+            if (found := find_failures(db, NOW_MS + 10_000, found)).is_complete:
+                yield tuple(each[:4] for each in found.workers)
+
+    record([*NOISE[noise], *[(payout, "broken", "Failed"), (payout, "good", "Succeeded")] * 3, *NOISE[noise]])
+    assert set(complete_results()) == {(("broken", "shop", "payout", 3),)}
+    record([(payout, "broken", "Succeeded")])
+    assert list(complete_results())[-1] == ()
