@@ -2,7 +2,8 @@
 
 Each job has its own arguments, so no index can count those that the workers reject. The owner therefore surveys all
 waiting work in slices, and `status` surveys a small cluster itself. Jobs that are not yet due can number millions, so
-beyond the first slice they have a survey of their own, which does not hold up the other.
+beyond the first slice they have a survey of their own, which does not hold up the other. The main survey still
+sees one of each task and pool, so only their counts and rejected arguments can be out of date.
 """
 
 import sqlite3
@@ -22,6 +23,7 @@ from fencepost.runner.checkpoint.tables.waiting import (
     START,
     Position,
     Waiting,
+    read_soonest_by_need,
     read_waiting,
 )
 from fencepost.runner.ids import is_job
@@ -87,6 +89,7 @@ class Survey:
         turns: since when each queued run has had its schedule's overlap slot. The checkpoint does not store this.
         position: where to continue; None once complete.
         has_more_jobs: it stopped after the first slice of jobs that are not yet due.
+        saw_every_task: beyond that slice, it saw a job of each task and pool.
         ready_since_ms: by namespace and pool, when the oldest run became ready.
         calendars: the number of schedules by the last date, namespace and name of a calendar that they will outlast.
     """
@@ -97,6 +100,7 @@ class Survey:
     position: Position | None = START
     slices: int = 0
     has_more_jobs: bool = False
+    saw_every_task: bool = False
     ready_since_ms: dict[tuple[str, str], int] = field(default_factory=dict)
     calendars: Counter[tuple[str, str, str]] = field(default_factory=Counter)
     _subjects: Counter[str] = field(default_factory=Counter)
@@ -106,8 +110,9 @@ class Survey:
         assert self.position is not None, "the survey is complete"
         is_last = self.position >= FUTURE_JOBS and not all_jobs
         found, self.position = read_waiting(db, self.position, SLICE_ROWS, now_ms)
-        if is_last:
-            self.position, self.has_more_jobs = None, self.position is not None
+        if is_last and self.position is not None:
+            later, self.saw_every_task = read_soonest_by_need(db, self.position, SLICE_ROWS)
+            found, self.position, self.has_more_jobs = found + later, None, True
         self.slices += 1
         frozen = queries.head(db).frozen
         for work in found:
@@ -214,7 +219,10 @@ class StrandedWatch:
             survey = fresh if fresh.position is None else self._main.current or fresh
         groups, of_jobs = dict(survey.groups), self._jobs and (self._jobs.latest or self._jobs.current)
         for key, jobs in of_jobs.groups.items() if of_jobs else ():  # both surveys count the soonest jobs
-            groups[key] = replace(groups[key], counts=groups[key].counts | jobs.counts) if key in groups else jobs
+            if key in groups:
+                groups[key] = replace(groups[key], counts=groups[key].counts | jobs.counts)
+            elif not (survey.saw_every_task and key.cause in {"task", "pool"}):  # else those jobs are gone
+                groups[key] = jobs
         return {
             key: group
             for key, group in sorted(groups.items())

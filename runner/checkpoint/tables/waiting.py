@@ -4,7 +4,7 @@
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any, Final, Literal
 
 import msgspec
@@ -13,7 +13,7 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of
-from fencepost.runner.checkpoint.tables.schema import CONCURRENT, NOT_DELIVERY, NOT_HELD, NOT_JOB
+from fencepost.runner.checkpoint.tables.schema import CONCURRENT, JOB_NEED, NOT_DELIVERY, NOT_HELD, NOT_JOB
 from fencepost.runner.ids import NOTIFICATION_PREFIX
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import calendar_ends, last_occurrence_ms
@@ -68,6 +68,10 @@ _JOBS: Final = f"""
     SELECT job_due_ms, schedule_id, {_payload("schedules")}, namespace, name, json_extract(spec, '$.pool')
     FROM schedules INDEXED BY jobs_due
     WHERE job_due_ms IS NOT NULL AND (job_due_ms, schedule_id) > (:after_ms, :after) ORDER BY job_due_ms, schedule_id"""
+_SOONEST_OF_NEXT_NEED: Final = f"""
+    SELECT {JOB_NEED}, job_due_ms, schedule_id, {_payload("schedules")}, namespace, name, json_extract(spec, '$.pool')
+    FROM schedules INDEXED BY jobs_due_by_need WHERE job_due_ms IS NOT NULL AND {JOB_NEED} > ?
+    ORDER BY {JOB_NEED}, job_due_ms LIMIT 1"""
 _LAST_ENDED: Final = (
     "SELECT n, reason, worker FROM attempts WHERE attempts.run_id = runs.run_id AND attempts.ended_ms IS NOT NULL"
     f" AND rejected_by IS NULL ORDER BY n DESC LIMIT {FAILED_STARTS}"
@@ -92,6 +96,7 @@ _RUNS: Final = f"""
         state, {NOT_HELD}
     FROM runs INDEXED BY runs_by_state WHERE state = '{{state}}' AND run_id > :after ORDER BY run_id"""
 
+_CORRUPT: Final = (msgspec.MsgspecError, TypeError, UnicodeDecodeError)  # the claim's digest check handles it
 _decode_target: Final = msgspec.json.Decoder(Target).decode
 
 
@@ -104,7 +109,7 @@ def read_waiting(
     for seen, (position, row) in enumerate(_rows(db, after, now_ms), 1):
         try:
             work = _SOURCES[position[0]][1](row)
-        except (msgspec.MsgspecError, TypeError, UnicodeDecodeError):  # corrupt; the claim's digest check handles it
+        except _CORRUPT:
             work = None
         if work is not None:
             found.append(work)
@@ -112,6 +117,21 @@ def read_waiting(
         if seen >= limit or size >= MAX_SLICE_BYTES:
             return found, position
     return found, None
+
+
+def read_soonest_by_need(db: sqlite3.Connection, after: Position, limit: int) -> tuple[list[Waiting], bool]:
+    """Return the soonest job of each namespace, pool and task that has none up to `after`, and whether that is all."""
+    found, need, size = list[Waiting](), "", 0
+    for _ in range(limit):
+        if (row := db.execute(_SOONEST_OF_NEXT_NEED, (need,)).fetchone()) is None:
+            return found, True
+        need, size = row[0], size + len(row[3] or b"")
+        if row[1:3] > after[1:]:
+            with suppress(*_CORRUPT):
+                found.append(_job(row[3:]))
+        if size >= MAX_SLICE_BYTES:
+            break
+    return found, False
 
 
 def _rows(db: sqlite3.Connection, after: Position, now_ms: int) -> Iterator[tuple[Position, Sequence[Any]]]:
