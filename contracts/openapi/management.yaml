@@ -8397,7 +8397,7 @@ components:
           items:
             $ref: '#/components/schemas/AttemptInFull'
         events:
-          description: newest first.
+          description: newest first, up to 1,000.
           type: array
           items:
             $ref: '#/components/schemas/EventForm'
@@ -8435,6 +8435,9 @@ components:
           description: present if the run is not Succeeded although its work reported success or was in flight,
             so that a rerun needs `succeeded`.
           type: boolean
+        has_older_events:
+          description: present if there are more, which GET /v1/events lists.
+          type: boolean
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open; a backfill with `include_skipped` runs them.
       type: object
@@ -8458,6 +8461,7 @@ components:
       required:
       - at
       - states
+      - capped
       properties:
         at:
           description: start of the bucket.
@@ -8467,6 +8471,11 @@ components:
           type: object
           additionalProperties:
             type: integer
+        capped:
+          description: the states whose count is a lower bound.
+          type: array
+          items:
+            type: string
     StatusForm:
       description: Cluster status as seen by the responding voter.
       type: object
@@ -8682,7 +8691,7 @@ components:
           items:
             $ref: '#/components/schemas/PausedForm'
         truncated:
-          description: which of `troubled` and `paused` are incomplete.
+          description: the names of the incomplete lists, and `runs` if its largest counts are lower bounds.
           type: array
           items:
             type: string
@@ -9706,6 +9715,7 @@ components:
       - rollback_reports
       - missing
       - survey
+      - truncated
       properties:
         workers:
           description: workers that have polled this owner and still have a valid credential.
@@ -9757,6 +9767,11 @@ components:
           anyOf:
           - $ref: '#/components/schemas/SurveyForm'
           - type: 'null'
+        truncated:
+          description: the names of the incomplete lists.
+          type: array
+          items:
+            type: string
     Problem:
       description: RFC 9457.
       type: object

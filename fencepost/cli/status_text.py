@@ -24,7 +24,10 @@ def status(view: StatusForm) -> Page:
         (each.name, each.connected, _voting_cell(each), each.applied_index if each.connected else None, each.disk_id)
         for each in view.voters
     ]
-    runs = ", ".join(f"{count} {state}" for state, count in sorted(view.runs.items()) if count)
+    cap = max(view.runs.values()) if "runs" in view.truncated else None
+    runs = ", ".join(
+        f"{'at least ' * (count == cap)}{count} {state}" for state, count in sorted(view.runs.items()) if count
+    )
     details = (
         f"cluster id {view.cluster_id}, generation {view.generation}, cluster version {view.cluster_version},"
         f" role {view.role}, epoch {view.epoch}, revision {view.revision}, term {view.term},"

@@ -110,7 +110,9 @@ def disks_block_work(status: StatusForm) -> bool:
 
 def with_workers(status: StatusForm, workers: WorkersForm | None) -> StatusForm:
     """Return a copy of a voter's status with the fields that only the owner knows; the same status for None."""
-    return status if workers is None else replace(status, **asdict(workers))
+    if workers is None:
+        return status
+    return replace(status, **asdict(workers) | {"truncated": sorted({*status.truncated, *workers.truncated})})
 
 
 def is_out_of_contact(worker: WorkerForm, status: StatusForm) -> bool:

@@ -15,6 +15,13 @@ from fencepost.models.wording import plural
 QUOTA_WARNING: Final = 0.8
 _PLAIN_EXAMPLE: Final = re.compile(r"[^:]*(:[\w:-]+)?", re.ASCII)
 """A schedule, or a job whose ID no chat service turns into a link. Callers choose job IDs freely."""
+_LISTS: Final = {
+    "stranded": "causes of waiting work",
+    "overloaded": "overloaded namespaces",
+    "held_up": "failing endpoints",
+    "rollback_reports": "workers that report a rollback",
+    "calendars": "calendars that end soon",
+}
 
 catalog: Final = Catalog()
 
@@ -218,3 +225,19 @@ def _calendar_ending(status: StatusForm) -> Iterator[Finding]:
                 f" {plural(each.schedules, 'schedule')} in {each.namespace}."
             )
             yield Finding(cause, each.name, each.namespace, count=each.schedules)
+
+
+@catalog.define(
+    "more_problems",
+    "info",
+    subject="list in the status",
+    cause="There are more problems of one kind than the status lists. Notification rules receive all of them.",
+    next_step="The others appear as you resolve these.",
+    notify_after_s=None,
+)
+def _more_problems(status: StatusForm) -> Iterator[Finding]:
+    calendars = status.survey.calendars if status.survey else ()
+    are_all_ending = all(is_calendar_ending(each.last_date, status.checked_at or status.now) for each in calendars)
+    for name, label in _LISTS.items():
+        if name in status.truncated and (name != "calendars" or are_all_ending):
+            yield Finding("These lists are incomplete: {}.", name, label=label)

@@ -108,4 +108,6 @@ def describe_counts(spans: Sequence[SpanForm]) -> str:
     for span in spans:
         for state, count in span.states.items():
             totals[state] = totals.get(state, 0) + count
-    return ", ".join(f"{count} {state}" for state, count in sorted(totals.items())) or "nothing was due"
+    capped = {state for span in spans for state in span.capped}
+    parts = (f"{'at least ' * (state in capped)}{count} {state}" for state, count in sorted(totals.items()))
+    return ", ".join(parts) or "nothing was due"

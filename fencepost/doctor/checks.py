@@ -450,7 +450,8 @@ def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:
     statuses = [*filter(None, (probe.decode(StatusForm) for probe in voters.values()))]
     if names := sorted({name for status in statuses for name in status.uncovered_namespaces}):
         fix = f'add a [[notify]] rule with namespace = "*" (see {cite("docs/jobs/notifications.md")})'
-        yield "notify", "note", f"no notification rule covers failures in {', '.join(names)}; {fix}"
+        more = " and others" if any("uncovered_namespaces" in status.truncated for status in statuses) else ""
+        yield "notify", "note", f"no notification rule covers failures in {', '.join(names)}{more}; {fix}"
     if any(status.notifies_conditions is False for status in statuses):
         fix = f'add a [[notify]] rule with namespace = "*" and on = ["condition"] (see {cite("docs/jobs/notifications.md")})'
         yield "notify", "note", f"no notification rule receives the cluster's conditions, such as a clock halt; {fix}"

@@ -246,6 +246,7 @@ class WorkersForm(Struct, frozen=True):
         missing: those of `unheard` that were out of contact for a long time before.
         survey: null until this owner has completed one.
         rollback_reports: workers that get no work because they report a rollback; long lists are truncated.
+        truncated: the names of the incomplete lists.
     """
 
     workers: list[WorkerForm]
@@ -258,6 +259,7 @@ class WorkersForm(Struct, frozen=True):
     rollback_reports: list[RollbackForm] = []
     missing: list[str] = []
     survey: SurveyForm | None = None
+    truncated: list[str] = []
 
 
 class FreezeForm(Struct, frozen=True):
@@ -307,7 +309,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         unresolved: attempts in the caller's namespaces that await attestation; `fencepost unknown` lists them.
         troubled: unhealthy enabled schedules, sorted by name; long lists are truncated.
         paused: schedules whose pause has no end and has lasted a day, those with `expect` first.
-        truncated: which of `troubled` and `paused` are incomplete.
+        truncated: the names of the incomplete lists, and `runs` if its largest counts are lower bounds.
         held_up: failing endpoints, and disabled ones with waiting deliveries; long lists are truncated.
         uncovered_namespaces: namespaces with no notification rule for failures; long lists are truncated.
         untold: notification rules with unconfirmed deliveries, each with a suggested fix.

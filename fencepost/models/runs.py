@@ -136,10 +136,12 @@ class SpanForm(Struct, frozen=True):
     Attributes:
         at: start of the bucket.
         states: occurrences per run state, capped at 200; omits empty states and intentional skips.
+        capped: the states whose count is a lower bound.
     """
 
     at: str
     states: dict[str, int]
+    capped: list[str] = []
 
 
 class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from", "to_state": "to"}):
@@ -231,7 +233,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         attempts_allowed: maximum number of launches; null for no limit.
         retry: the retry policy frozen into the run.
         not_before: earliest time of a claim.
-        events: newest first.
+        events: newest first, up to 1,000.
+        has_older_events: present if there are more, which GET /v1/events lists.
         unknown_because: explanation of an uncertain outcome; null otherwise.
         waits_for: why a Pending run is waiting; null in other states.
         waiting: `waits_for` as a code and fields.
@@ -260,6 +263,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     maybe_delivered: bool = False
     log_url: str | UnsetType = UNSET
     may_be_complete: bool | UnsetType = UNSET
+    has_older_events: bool | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):

@@ -25,10 +25,10 @@ Buckets = list[dict[str, int]]
 
 def count_buckets(
     db: sqlite3.Connection, since_ms: int, span_ms: int, spans: int, namespaces: Collection[str] | None
-) -> Buckets:
+) -> list[tuple[dict[str, int], list[str]]]:
     """Count runs and skipped occurrences in `spans` buckets starting at `since_ms`.
 
-    Run counts are capped at `MAX_COUNT` per state and bucket. Deliberate skips are omitted.
+    Each comes with the states whose count reached a cap. Deliberate skips are omitted.
     """
     edges = [RunCursor(since_ms + n * span_ms, 0, "").first_run_id for n in range(spans + 1)]
     namespace_filter, values = "", sorted(namespaces or ())
@@ -38,8 +38,12 @@ def count_buckets(
     for state in _COUNTED_STATES:
         for span, count in _count_by_bucket(db, edges, state, namespace_filter, values).items():
             buckets[span][state] = min(count, MAX_COUNT)
-    _add_skips(db, buckets, since_ms, span_ms, namespace_filter, values)
-    return buckets
+    has_all_skips = _add_skips(db, buckets, since_ms, span_ms, namespace_filter, values)
+
+    def is_capped(state: str, count: int) -> bool:
+        return count == MAX_COUNT if state in _COUNTED_STATES else not has_all_skips
+
+    return [(each, [state for state, count in each.items() if is_capped(state, count)]) for each in buckets]
 
 
 def _count_by_bucket(
@@ -61,11 +65,11 @@ def _add_skips(
     span_ms: int,
     namespace_filter: str,
     values: Collection[str],
-) -> None:
+) -> bool:
     """Add skipped occurrences to the buckets of `buckets`, spreading each range evenly over its duration.
 
     A range counts at most `MAX_COUNT` times. Beyond the newest `MAX_ROWS_READ` ranges, the earlier buckets share as
-    many again, so that none of them looks empty. Deliberate skips are omitted.
+    many again, so that none of them looks empty. Returns whether neither limit was reached.
     """
     reasons = ", ".join(f"'{reason}'" for reason in DELIBERATE_SKIPS)
     query = (
@@ -84,3 +88,4 @@ def _add_skips(
             span = (at_ms - since_ms) // span_ms
             if 0 <= span < len(buckets):
                 buckets[span][RunState.SKIPPED.value] = buckets[span].get(RunState.SKIPPED.value, 0) + 1
+    return len(ranges) < MAX_ROWS_READ and all(count <= MAX_COUNT for _, _, count in ranges)

@@ -145,8 +145,8 @@ def quota_forms(db: sqlite3.Connection, limited: Mapping[str, JobQuota], princip
                 yield QuotaForm(namespace, unit, used, limit)
 
 
-def survey_form(survey: Survey, principal: Principal, limit: int) -> SurveyForm:
-    """Describe the owner's last complete survey, with the `limit` calendars that end first."""
+def survey_form(survey: Survey, principal: Principal) -> SurveyForm:
+    """Describe the owner's last complete survey, with the calendars in order of their last date."""
     ready_ms: dict[str, int] = {}
     for (namespace, pool), since_ms in survey.ready_since_ms.items():
         if may_access(principal, namespace):
@@ -154,4 +154,4 @@ def survey_form(survey: Survey, principal: Principal, limit: int) -> SurveyForm:
     calendars = [
         CalendarEndForm(*key, count) for key, count in sorted(survey.calendars.items()) if may_access(principal, key[1])
     ]
-    return SurveyForm({pool: format_timestamp(at_ms) for pool, at_ms in sorted(ready_ms.items())}, calendars[:limit])
+    return SurveyForm({pool: format_timestamp(at_ms) for pool, at_ms in sorted(ready_ms.items())}, calendars)

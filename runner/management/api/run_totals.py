@@ -31,6 +31,7 @@ class RunTotals(NamedTuple):
     by_state: dict[str, int]
     waiting_pools: list[str]
     unresolved: int
+    is_capped: bool = False
 
 
 def run_totals(db: sqlite3.Connection, namespaces: Collection[str] | None) -> RunTotals:
@@ -44,7 +45,7 @@ def run_totals(db: sqlite3.Connection, namespaces: Collection[str] | None) -> Ru
     skipped = by_state[RunState.SKIPPED.value] + db.execute(_SKIPS, scope).fetchone()[0]
     by_state[RunState.SKIPPED.value] = min(skipped, MAX_COUNTED)
     pools = [name for (name,) in db.execute(_WAITING_POOLS, scope)]
-    return RunTotals(by_state, pools, db.execute(_UNRESOLVED, scope).fetchone()[0])
+    return RunTotals(by_state, pools, db.execute(_UNRESOLVED, scope).fetchone()[0], MAX_COUNTED in by_state.values())
 
 
 def pending_by_pool(db: sqlite3.Connection, namespaces: Collection[str] | None) -> dict[str, int]:

@@ -2,8 +2,9 @@
 
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from itertools import islice
-from typing import Final
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -47,9 +48,25 @@ from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.slots import Places, Taken
 
+T = TypeVar("T")
+
 MAX_LISTED: Final = 100
 DAY_MS: Final = 86_400_000
 MAX_CLOCK_AGE_S: Final = 10.0
+
+
+@dataclass(slots=True)
+class _ListCap:
+    """Shortens lists, and records the names of those that had more."""
+
+    limit: int
+    truncated: set[str] = field(default_factory=set)
+
+    def first(self, name: str, items: Iterable[T]) -> list[T]:
+        rest = iter(items)
+        found = list(islice(rest, self.limit))
+        self.truncated.update(name for _ in islice(rest, 1))
+        return found
 
 
 def workers_form(
@@ -68,16 +85,21 @@ def workers_form(
         {*valid_workers} - {_credential(each.name) for each in workers} - queries.drained_workers(db).keys()
     )
     groups = {key: group for key, group in owner.stranded(db).items() if may_access(principal, key.namespace)}
-    unserved_tasks = list(islice(_uncalled_forms(groups), limit))
-    waits_last = sorted(groups, key=lambda key: key.cause == "slots")
-    stranded = [_stranded_form(key, groups[key]) for key in waits_last[:limit]]
-    visible = (each for each in owner.overloaded().items() if may_access(principal, each[0]))
-    overloaded = {name: format_timestamp(since_ms // 1000 * 1000) for name, since_ms in islice(visible, limit)}
+    cap = _ListCap(limit)
+    unserved_tasks = cap.first("uncalled", _uncalled_forms(groups))
+    stranded = [
+        _stranded_form(key, groups[key])
+        for waits in (False, True)  # two conditions, of which neither may displace the other
+        for key in cap.first("stranded", [key for key in groups if (key.cause == "slots") == waits])
+    ]
+    visible = cap.first("overloaded", (each for each in owner.overloaded().items() if may_access(principal, each[0])))
+    overloaded = {name: format_timestamp(since_ms // 1000 * 1000) for name, since_ms in visible}
     reports = [
         RollbackForm(name, report.evidence.kind, format_timestamp(report.detected_ms))
-        for name, report in sorted(owner.rollback_reports().items())[:MAX_LISTED]
+        for name, report in cap.first("rollback_reports", sorted(owner.rollback_reports().items()))
     ]
     lost, survey = alerts.logged_subjects(db, "worker_out_of_contact"), owner.last_survey()
+    surveyed = None if survey is None else measurements.survey_form(survey, principal)
     return WorkersForm(
         workers=workers,
         unheard=unseen,
@@ -88,7 +110,8 @@ def workers_form(
         stranded=stranded,
         rollback_reports=reports,
         missing=[name for name in unseen if name in lost],
-        survey=None if survey is None else measurements.survey_form(survey, principal, limit),
+        survey=surveyed and replace(surveyed, calendars=cap.first("calendars", surveyed.calendars)),
+        truncated=sorted(cap.truncated),
     )
 
 
@@ -225,7 +248,9 @@ def status_form(
     """Return this voter's status, before `with_schedules` and `with_conditions`. Owner-only fields may be null."""
     head, freeze, backup_ms = queries.head(db), current_freeze(db), backups.latest_backup_ms(db)
     namespaces = None if principal.namespaces is None else sorted(principal.namespaces)
-    totals, untold = run_totals(db, namespaces), undelivered_notifications(db, principal)
+    untold = {f"{each.namespace}/{each.name}": each for each in undelivered_notifications(db, principal)}
+    totals = run_totals(db, namespaces)
+    cap = _ListCap(limit, {"runs"} if totals.is_capped else set())
     form = StatusForm(
         caller=CallerForm(principal.name, principal.role, namespaces),
         cluster_id=head.cluster_id,
@@ -256,12 +281,11 @@ def status_form(
         timing=deprecated.with_old_timing_keys(timing),
         unresolved=totals.unresolved,
         troubled=[],
-        held_up=list(islice(_blocked_endpoints(db, principal), limit)),
-        uncovered_namespaces=uncovered_namespaces(db, principal.namespaces, MAX_LISTED),
-        untold=[f"{each.namespace}/{each.name}: {each.says}" for each in untold],
-        rule_endpoints={
-            f"{each.namespace}/{each.name}": each.endpoint.rpartition("/")[2] for each in untold if each.endpoint
-        },
+        held_up=cap.first("held_up", _blocked_endpoints(db, principal)),
+        uncovered_namespaces=cap.first("uncovered_namespaces", uncovered_namespaces(db, namespaces, MAX_LISTED + 1)),
+        truncated=sorted(cap.truncated),
+        untold=[f"{name}: {each.says}" for name, each in untold.items()],
+        rule_endpoints={name: each.endpoint.rpartition("/")[2] for name, each in untold.items() if each.endpoint},
         trouble=status.trouble,
         certificates=dict(certificates),
     )
@@ -295,9 +319,8 @@ def with_conditions(
 
 def with_schedules(db: sqlite3.Connection, form: StatusForm, principal: Principal, wall_ms: int) -> StatusForm:
     """Add the first unhealthy and long-paused schedules."""
-    now_ms, namespaces, wanted = max(wall_ms, queries.head(db).now_ms), principal.namespaces, MAX_LISTED + 1
-    troubled = list(islice(troubled_forms(db, find_suspects(db, namespaces, now_ms, wanted), now_ms), wanted))
+    now_ms, namespaces = max(wall_ms, queries.head(db).now_ms), principal.namespaces
+    cap = _ListCap(MAX_LISTED, {*form.truncated})
+    troubled = cap.first("troubled", troubled_forms(db, find_suspects(db, namespaces, now_ms, MAX_LISTED + 1), now_ms))
     pauses = (each for first in (True, False) for each in paused_forms(db, namespaces, now_ms, has_expect=first))
-    paused = list(islice(pauses, wanted))
-    truncated = [name for name, found in (("troubled", troubled), ("paused", paused)) if len(found) == wanted]
-    return replace(form, troubled=troubled[:MAX_LISTED], paused=paused[:MAX_LISTED], truncated=truncated)
+    return replace(form, troubled=troubled, paused=cap.first("paused", pauses), truncated=sorted(cap.truncated))

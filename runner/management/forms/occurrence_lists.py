@@ -23,13 +23,16 @@ from fencepost.runner.calendar import (
 from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.local_clock import format_local_time
 from fencepost.runner.calendar.pinned_zone import decode_pin
+from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import LATENESS_MS, Cron, Every, ScheduleSpec, max_lateness_ms
 
-MAX_COUNTED: Final = 1_000
-"""How many runs are counted to project the remaining `max_runs`."""
+MAX_COUNTED: Final = 2_000
+"""How many runs or days are counted to project the remaining `max_runs`."""
+_MAY_HAVE_ENDED: Final = "only if `max_runs` is not reached by then, which is too far ahead to count"
+DAY_MS: Final = 86_400_000
 MINUTE_MS: Final = 60_000
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 
@@ -64,7 +67,8 @@ def occurrence_forms(
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     start_ms = partial(_start_ms, row, timing) if row.spec.jitter_ms else None
     remaining = _remaining_runs(row, timing, planned_ms, after_ms)
-    explain = explain or blocked is not None
+    may_have_ended = remaining is None and row.spec.max_runs is not None
+    explain = explain or blocked is not None or may_have_ended
     for occurrence in occurrences(timing, after_ms) if explain else _unskipped_occurrences(timing, after_ms):
         if occurrence.at_ms > planned_ms and remaining == 0:
             return
@@ -84,8 +88,12 @@ def occurrence_forms(
             elif blocked is not None:
                 form = replace(form, skipped=blocked.why, because=blocked.says, starts=UNSET)
             elif slot_note is not None and after_ms <= planned_ms:
-                form, slot_note = replace(form, because="; ".join(filter(None, (form.because, slot_note)))), None
-        yield occurrence.at_ms, form
+                form, slot_note = _with_note(form, slot_note), None
+        yield occurrence.at_ms, _with_note(form, _MAY_HAVE_ENDED) if may_have_ended and not form.skipped else form
+
+
+def _with_note(form: ExplainedForm, note: str) -> ExplainedForm:
+    return replace(form, because="; ".join(filter(None, (form.because, note))))
 
 
 def next_form(row: Schedule, planned_ms: int) -> PlannedForm | None:
@@ -157,15 +165,18 @@ def _remaining_runs(row: Schedule, timing: Timing, planned_ms: int, after_ms: in
     remaining = max(0, row.spec.max_runs - row.planned_runs)
     if after_ms <= planned_ms:
         return remaining
-    if remaining > MAX_COUNTED:
-        return None
-    return remaining - sum(
-        1
-        for _ in takewhile(
-            lambda occurrence: occurrence.at_ms <= after_ms,
-            islice(_unskipped_occurrences(timing, planned_ms), remaining),
-        )
-    )
+    if remaining <= MAX_COUNTED:  # a rare schedule has far fewer runs than days
+        runs = islice(_unskipped_occurrences(timing, planned_ms), remaining)
+        return remaining - sum(1 for _ in takewhile(lambda each: each.at_ms <= after_ms, runs))
+    is_plain = isinstance(row.spec.trigger, Every) and not row.spec.exclude  # counted in one step
+    until_ms = after_ms if is_plain else min(after_ms, planned_ms + MAX_COUNTED * DAY_MS)
+    for counted, tally in enumerate(unmerged_tallies(timing, planned_ms, until_ms)):
+        remaining -= tally.count if tally.skipped is None else 0
+        if remaining <= 0:
+            return 0
+        if counted == MAX_COUNTED:
+            return None
+    return remaining if until_ms == after_ms else None
 
 
 def _unskipped_occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:

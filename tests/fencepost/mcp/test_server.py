@@ -25,12 +25,13 @@ from fencepost.mcp.tools import READ_TOOLS, available_tools
 from fencepost.mcp.untrusted import MARK, mark_untrusted
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.ids import run_id
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.stdin.line_commands import LineCommands
 from fencepost.stdin.local_transport import LocalTransport
 from tests.support.inserted_rows import insert_attempt, insert_run, insert_schedule, spec
 from tests.support.live_management import TICK, change, live_cluster
-from tests.support.management import BEARERS, NOW_MS, Voter, cluster, write_configurations
+from tests.support.management import BEARERS, CLUSTER, NOW_MS, Voter, cluster, decoded, write_configurations
 from tests.support.processes import ENVIRON, ROOT
 
 READING = {"status", "unknown", "runs", "show", "logs", "why", "next", "schedules", "events"}
@@ -104,6 +105,23 @@ async def test_a_client_reads_and_cancels() -> None:
     (op,) = voter.owner.ops
     assert isinstance(op, CancelOp)
     assert (op.run_id, op.operation.principal) == ("r1", "olga")
+
+
+async def test_a_list_follows_empty_pages_until_its_limit_is_filled(monkeypatch):
+    monkeypatch.setattr("fencepost.runner.checkpoint.tables.selection.MAX_EXAMINED", 2)
+    monkeypatch.setattr("fencepost.runner.management.api.full_pages.MAX_SEARCHES", 1)
+    voter, _ = cluster()
+    insert_schedule(voter.db, spec())
+    ids = [run_id(CLUSTER, "s", str(n), NOW_MS + n) for n in range(20)]
+    for n, each in enumerate(ids):
+        insert_run(voter.db, each, spec(), NOW_MS + n)
+        insert_attempt(voter.db, each, 1, "Succeeded", host="web2" if n % 7 else "web1")
+    assert decoded(await voter.ask("GET", "/v1/runs", host="web1")) == [], "one request finds nothing"
+    async with agent(voter) as client:
+        first = await call_tool(client, "runs", host="web1", limit=2)
+        last = await call_tool(client, "runs", host="web1", limit=2, **first["more"])
+    assert [[run["run_id"] for run in each["answer"]] for each in (first, last)] == [[ids[14], ids[7]], [ids[0]]]
+    assert "more" not in last
 
 
 async def test_trigger_takes_parameters_whose_values_stay_untrusted():

@@ -44,4 +44,8 @@ def test_many_recent_skips_do_not_hide_earlier_ones(monkeypatch: pytest.MonkeyPa
         insert_row(
             db, "skips", **names, first_ms=at_ms, last_ms=at_ms, count=1, revision=1, line_revision=1, line_ordinal=0
         )
-    assert history.count_buckets(db, 0, 10, 3, None) == [{"Skipped": 1}, {}, {"Skipped": 3}]
+    assert history.count_buckets(db, 0, 10, 3, None) == [
+        ({"Skipped": 1}, ["Skipped"]),
+        ({}, []),
+        ({"Skipped": 3}, ["Skipped"]),
+    ]

@@ -6,10 +6,11 @@ import json
 import pytest
 from msgspec import structs
 
-from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import waiting
+from fencepost.runner.management.api.probes import status_query
 from fencepost.runner.management.api.status import workers_form
 from fencepost.runner.owner import stranded
 from fencepost.runner.schedule_spec import At, EndpointSpec, OnNews, PoolSpec, Retry
@@ -17,7 +18,7 @@ from fencepost.worker.protocol import CommandTarget, Endpoint, TaskTarget, Webho
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
 from tests.support.management import OPERATOR
-from tests.support.monitored import monitored
+from tests.support.monitored import monitored, status
 from tests.support.rows import NOON_MS, spec
 from tests.support.runner import FakeWorker, operation, tick, trigger_run, voter
 
@@ -127,18 +128,50 @@ def test_a_large_cluster_is_counted_exactly_and_no_read_exceeds_a_slice(monkeypa
     scenario(check)()
 
 
-def test_future_jobs_do_not_hold_up_the_count_of_runs(monkeypatch):
-    """One pass over these jobs takes two minutes."""
-    monkeypatch.setattr(stranded, "SLICE_ROWS", 1)
+def copy_job(db, copies):
+    """Insert copies of the only job, which are due one after another."""
+    changed = {"schedule_id": "'c' || n", "name": "'job:c' || n", "job_due_ms": "job_due_ms + n"}
+    columns = ", ".join(changed.get(row[1], row[1]) for row in db.execute("PRAGMA table_info(schedules)"))
+    numbers = "WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers LIMIT ?)"
+    db.execute(f"{numbers} INSERT INTO schedules SELECT {columns} FROM schedules, numbers", (copies,))
+
+
+@pytest.mark.parametrize(
+    ("jobs", "slice_rows"), [(3_000, 4), pytest.param(10**6, stranded.SLICE_ROWS, marks=pytest.mark.extended)]
+)
+def test_conditions_stay_current_beside_future_jobs(monkeypatch, jobs, slice_rows):
+    """One pass over these jobs takes minutes."""
+    monkeypatch.setattr(stranded, "SLICE_ROWS", slice_rows)
 
     async def check(one, worker):
-        await submit(one, [GOOD] * 600)
-        await serve(worker, 20)
-        await submit(one, [TaskTarget("post")] * 2, delay_ms=0, prefix="due")
+        async def subjects_soon():
+            await serve(worker, 8)
+            return {each.subject for each in status(one).conditions if each.name == "stranded"}
+
+        await submit(one, [GOOD])
+        copy_job(one.log.db, jobs)
+        await submit(one, [TaskTarget("first")], delay_ms=DAY_MS // 2, prefix="first")
         await serve(worker, 8)
-        assert counts(one) == {("task", "post"): (0, 0, 2)}
+        assert await subjects_soon() == {"task/first"}
+        await submit(one, [TaskTarget("due")] * 2, delay_ms=0, prefix="due")
+        await submit(one, [TaskTarget("last")], delay_ms=2 * DAY_MS, prefix="last")
+        await one.runner.submit(CancelJob(operation("cancel"), "demo", "job:first0"))
+        assert await subjects_soon() == {"task/due", "task/last"}
+        assert counts(one) == {("task", "due"): (0, 0, 2), ("task", "last"): (0, 1, 0)}
 
     scenario(check)()
+
+
+@scenario
+async def test_a_full_list_is_reported_and_hides_no_long_wait(one, worker):
+    await one.apply(pools=(PoolSpec("default", 1),))
+    await submit(one, [GOOD], delay_ms=0, prefix="running")
+    await worker.launched()
+    await submit(one, [GOOD, TaskTarget("a"), TaskTarget("b")], delay_ms=0)
+    await serve(worker, 70)
+    for limit in (1, 2):
+        names = [each.name for each in status_query(one.management, OPERATOR, limit)(one.log.db).conditions]
+        assert [names.count(each) for each in ("stranded", "long_wait", "more_problems")] == [limit, 1, 2 - limit]
 
 
 @scenario

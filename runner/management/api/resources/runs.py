@@ -213,7 +213,7 @@ def count_history(
     span_ms, last_ms = span_s * 1_000, queries.head(db).now_ms if until_ms is None else until_ms
     first_ms = max(0, last_ms // span_ms - spans + 1) * span_ms
     found = count_buckets(db, first_ms, span_ms, spans, principal.namespaces)
-    return [SpanForm(format_timestamp(first_ms + n * span_ms), counts) for n, counts in enumerate(found)]
+    return [SpanForm(format_timestamp(first_ms + n * span_ms), *bucket) for n, bucket in enumerate(found)]
 
 
 def show_run(
@@ -227,10 +227,12 @@ def show_run(
     run = visible_run(db, principal, run_id)
     events = [
         event_form(event, (run.namespace, run.schedule), with_evidence=may_read_output(principal, run))
-        for event in queries.events(db, run_id=run_id, limit=MAX_ROWS)
+        for event in queries.events(db, run_id=run_id, limit=MAX_ROWS + 1)
     ]
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose, version), zones[run.schedule_id])
+    if len(events) > MAX_ROWS:
+        form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
     return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form
 
