@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
-from fencepost.runner.checkpoint.ops.results import NotificationEvent
+from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
 from fencepost.runner.checkpoint.tables.notifications import SUBJECT_TYPES, Draft, subject_key
 from fencepost.runner.ids import format_timestamp, is_job
 from fencepost.runner.schedule_spec import CONDITION, STRANDED
@@ -91,6 +91,12 @@ _ENDINGS: Final = {
     "superseded": "Superseded: {}. A later alert covers it.",
 }
 """By `Ending`."""
+_CONSOLE_PAGES: Final = {
+    **dict.fromkeys(("missed", "overdue"), "schedules/{}"),
+    **dict.fromkeys(("endpoint_off", "endpoint_failing", "endpoint_recovered"), "deliveries"),
+    **dict.fromkeys(("no_worker", "voter_away"), "cluster"),
+}
+"""By the kind of an event without a run. The others link to the front page."""
 _NO_MENTIONS: Final = str.maketrans({"<": "(", ">": ")", "@": "@\N{ZERO WIDTH SPACE}"})
 _NAME_CHARS: Final = 600
 """A job's percent-encoded ID can be four times as long. This keeps a headline within PagerDuty's 1,024 characters, one
@@ -102,8 +108,10 @@ _CARD_SCHEMA: Final = "http://adaptivecards.io/schemas/adaptive-card.json"
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
-def render(draft: Draft) -> RenderedNotification:
+def render(draft: Draft, console_url: str | None = None) -> RenderedNotification:
     """Return the request body or, for a command, the environment variables that carry a notification."""
+    if console_url is not None:
+        draft = msgspec.structs.replace(draft, news=[_with_link(each, console_url) for each in draft.news])
     if draft.is_webhook:
         return RenderedNotification(draft.count, body=_encoder.encode(_webhook_body(draft)).decode())
     return RenderedNotification(draft.count, env=_command_env(draft))
@@ -113,6 +121,14 @@ def event_text(event: NotificationEvent) -> str:
     """Return an event's headline, followed by any advice."""
     headline, advice = _headline_and_advice(event)
     return " ".join(filter(None, (f"{headline}.", advice, event.detail.link if event.detail else None)))
+
+
+def _with_link(event: NotificationEvent, console_url: str) -> NotificationEvent:
+    """Add the console page of an event. A condition's was chosen when its alert opened."""
+    if event.kind == CONDITION:
+        return event
+    path = f"runs/{event.run_id}" if event.run_id else _CONSOLE_PAGES.get(event.kind, "").format(event.subject)
+    return msgspec.structs.replace(event, detail=ConditionDetail("", "", f"{console_url.rstrip('/')}/{path}"))
 
 
 def _webhook_body(draft: Draft) -> dict[str, object]:
@@ -173,13 +189,19 @@ def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, obje
     payload = {
         "summary": _headline_and_advice(event)[0],
         "source": _shortened(event.subject, _PAGERDUTY_KEY_CHARS),
-        "severity": (event.detail.severity or "info") if event.detail else "info" if event.kind == "test" else "error",
+        "severity": _severity(event),
         "timestamp": format_timestamp(event.at_ms),
         "class": _ALL_TYPES[event.kind],
         "custom_details": _event_json(event),
     }
     links = {"links": [{"href": event.detail.link, "text": "Console"}]} if event.detail and event.detail.link else {}
     return {"event_action": "resolve" if event.is_over else "trigger", "dedup_key": key, "payload": payload, **links}
+
+
+def _severity(event: NotificationEvent) -> str:
+    if event.kind == CONDITION and event.detail:
+        return event.detail.severity or "info"
+    return "info" if event.kind == "test" else "error"
 
 
 def _ending(event: NotificationEvent) -> str | None:

@@ -39,6 +39,7 @@ class Runner:
         timing: Timing,
         cpu_s: Callable[[], float] | None = None,
         trusts_any_outage: bool = False,
+        console_url: str | None = None,
     ) -> None:
         """Build the ticker, loop and ownership tracker, which `run` starts.
 
@@ -62,6 +63,7 @@ class Runner:
             wake_in=self._ticker.wake_in,
             cpu_s=cpu_s or clock.mono_s,
             trusts_any_outage=trusts_any_outage,
+            console_url=console_url,
         )
         self._ownership = Ownership(node=node, loop=self._loop, clock=clock, name=name, timing=timing)
 

@@ -195,6 +195,7 @@ def _build_runner(config: NodeConfig, node: Node, machine: Checkpoint, clock: Cl
         timing=config.timing,
         cpu_s=time.thread_time,
         trusts_any_outage=trust_clock,
+        console_url=config.console_url,
     )
 
 

@@ -58,6 +58,7 @@ class Loop:
         wake_in: Callable[[float | None], None],
         cpu_s: Callable[[], float],
         trusts_any_outage: bool = False,
+        console_url: str | None = None,
     ) -> None:
         """Create an idle loop.
 
@@ -74,6 +75,7 @@ class Loop:
         self._clock, self._cpu_s = clock, cpu_s
         self._voters, self._trusts_any_outage = voters, trusts_any_outage
         self._timing = timing
+        self._console_url = console_url
         self._proposer = Proposer(node=node, name=name, timing=timing, before_each=self._record_progress)
         self._queue = OpQueue()
         self._wake = asyncio.Event()
@@ -264,6 +266,7 @@ class Loop:
             check_deadlines=check_deadlines,
             can_transfer=can_transfer(status),
             has_disk_space=self._check_disk_space(status),
+            console_url=self._console_url,
         )
         return plan_turn(entries, view, owned, context, self._timing)
 

@@ -238,6 +238,7 @@ class TurnContext:
     can_transfer: bool
     check_deadlines: bool = True
     has_disk_space: bool = True
+    console_url: str | None = None
 
 
 def plan_turn(
@@ -283,7 +284,7 @@ def plan_turn(
         _unquarantined(deadlines, owned), context.budget
     )  # separate, so that they cannot starve launches
     batch.items += _unquarantined(_owner_ops(batch, view, owned, caught_up, context, timing), owned)
-    batch.items = with_notifications(batch.items, view.drafts)
+    batch.items = with_notifications(batch.items, view.drafts, context.console_url)
     return batch
 
 
@@ -301,14 +302,17 @@ def _rewind_alone(entries: Sequence[QueuedOp], owned: OwnedEpoch) -> TurnBatch |
     return TurnBatch([BatchItem(op, entry)], put_back=[each for each in entries if each is not entry])
 
 
-def with_notifications(items: list[BatchItem], drafts: Mapping[str, Draft]) -> list[BatchItem]:
+def with_notifications(
+    items: list[BatchItem], drafts: Mapping[str, Draft], console_url: str | None = None
+) -> list[BatchItem]:
     """Render the claimed drafts and move their claims to the front, before any operation can add an event to them."""
     if not drafts:
         return items
     first, rest = [], []
     for item in items:
         if isinstance(item.op, ClaimOp) and item.op.run_id in drafts:
-            first.append(BatchItem(structs.replace(item.op, notification=render(drafts[item.op.run_id]))))
+            notification = render(drafts[item.op.run_id], console_url)
+            first.append(BatchItem(structs.replace(item.op, notification=notification)))
         else:
             rest.append(item)
     return first + rest

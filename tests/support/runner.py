@@ -98,6 +98,7 @@ def voter(
     voters: int = 1,
     timing: Timing | None = None,
     cpu_s=None,
+    console_url=None,
     **timing_overrides: float,
 ) -> Voter:
     """Build a voter, not yet running, whose clock starts at `NOON_MS`. Voters of one cluster share `log`."""
@@ -105,7 +106,14 @@ def voter(
     clock = VirtualClock(NOON_MS)
     node = FakeNode(log or FakeLog(), clock, name)
     runner = Runner(
-        node=node, memory=node.log.machine, clock=clock, name=name, voters=voters, timing=timing, cpu_s=cpu_s
+        node=node,
+        memory=node.log.machine,
+        clock=clock,
+        name=name,
+        voters=voters,
+        timing=timing,
+        cpu_s=cpu_s,
+        console_url=console_url,
     )
     admission = Admission(runner=runner, node=node, memory=node.log.machine, clock=clock, urls=URLS, timing=timing)
     return Voter(node, clock, runner, admission)

@@ -208,9 +208,8 @@ def test_the_largest_notification_fits_and_carries_no_mention_or_header(service,
     trigger = rule_spec(body(**(PAGERDUTY if service == "pagerduty" else {"body": service}))).trigger
     for kind in TYPES:
         news = [NotificationEvent(kind, "n" * 64, name, 0, RULE_ID, 0, reason=hostile, output=hostile)] * 20
-        message = json.loads(
-            render(Draft("ops/all", trigger, True, news, 99, RULE_ID if service == "pagerduty" else None)).body
-        )
+        draft = Draft("ops/all", trigger, True, news, 99, RULE_ID if service == "pagerduty" else None)
+        message = json.loads(render(draft, "https://console.example/".ljust(200, "x")).body)
         assert is_valid_payload(service, message | {"routing_key": ROUTING_KEY})
         assert not {"@", "<"} & set(str(message.get("payload", {}).get("summary", message)))
         assert "\n" not in render(Draft("ops/all", trigger, False, news, 20)).env["FENCEPOST_SUBJECT"]

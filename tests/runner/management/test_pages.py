@@ -17,12 +17,13 @@ from tests.support.rows import spec
 from tests.support.runner import FakeWorker, cancel, operation, tick, trigger_run, voter
 
 pytestmark = pytest.mark.slow
+CONSOLE = "https://console.example/"
 
 
 def scenario(test):
     async def run():
-        one = voter(pulse_s=5, stalled_s=60)
-        async with monitored(one, console_url="https://console.example/"):
+        one = voter(pulse_s=5, stalled_s=60, console_url=CONSOLE)
+        async with monitored(one, console_url=CONSOLE):
             await one.apply(rule(), endpoints=(PAGER,), key="rule")
             worker = FakeWorker(one, tasks=[MAIL], slots=64, reserve=4)
             await worker.poll()
@@ -40,8 +41,8 @@ async def start(one, *schedules, key="a"):
     return await asyncio.gather(*(trigger_run(one, key + name, name) for name in schedules))
 
 
-async def next_day(one, worker):
-    one.clock.step_ms += 24 * HOUR_MS
+async def next_day(one, worker, hours=24):
+    one.clock.step_ms += hours * HOUR_MS
     pages = await serve(worker, 6)
     await one.runner.submit(AcceptClock(operation(f"accept {one.clock.step_ms}")))
     await one.apply(key=f"commit {one.clock.step_ms}")  # an idle owner would take up to an hour to record the new time
@@ -214,3 +215,13 @@ def test_a_run_that_is_proved_stopped_before_it_is_unknown_makes_its_schedule_un
         assert (one.states(), [each.problem for each in status(one).troubled]) == (["Quiesced"], problems)
 
     scenario(check)()
+
+
+@scenario
+async def test_other_events_link_to_their_run_or_schedule(one, worker):
+    await one.apply(rule(kinds=("failed", "overdue")), tick("backup", 86_400, expect_s=60), key="events")
+    (run_id,) = await start(one, "payout")
+    pages = await serve(worker, 130, failing(worker))
+    for page, path in zip(pages, (f"runs/{run_id}", "schedules/demo/backup"), strict=True):
+        assert page["links"][0]["href"] == text(page).split()[-1] == CONSOLE + path
+        assert page["payload"]["severity"] == "error"
