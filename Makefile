@@ -52,8 +52,10 @@ test: $(READY)
 	$(TEST_ENV) $(PYTEST) --dist load --maxschedchunk 1 --tier fast
 
 # Packages that only the host tests need, kept out of the main environment.
+# gevent is kept off their path too, because the task server preloads less where it is installed.
 $(VENV)/host: $(READY) tests/host.txt
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --upgrade --no-deps --target $@ -r tests/host.txt
+	@rm -rf $@/patchers && mkdir $@/patchers && mv $@/gevent $@/patchers
 	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.1
 	@touch $@
 

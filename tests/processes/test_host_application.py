@@ -13,6 +13,7 @@ from tests.support.processes import ENVIRON, HANG_S, ROOT, Cluster, events
 pytestmark = pytest.mark.processes
 
 PATH = [str(ROOT), *(str(Path(each).absolute()) for each in os.environ.get("PYTHONPATH", "").split(":") if each)]
+PATH += [f"{each}/patchers" for each in PATH[1:]]  # gevent; see the Makefile
 WITH_HOST_PACKAGES = {**ENVIRON, "PYTHONPATH": os.pathsep.join(PATH), "DJANGO_SETTINGS_MODULE": "settings"}
 
 
