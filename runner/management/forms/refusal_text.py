@@ -192,7 +192,8 @@ _ADVICE: Final = {
     "schedule_deleted": Advice("the schedule was deleted", "apply it again to restore it"),
     "stale_plan": Advice("the schedule changed while the request was being prepared", "try again"),
     "still_alive": Advice(
-        "the job may still be running", "stop it first, or explain with --despite-evidence TEXT why the report is wrong"
+        "the job may still be running",
+        "retry once it has stopped and its worker has reported, or explain with --despite-evidence TEXT why that is wrong",
     ),
     "still_open": Advice(
         "some attempts of the same incarnation may still be reported",
