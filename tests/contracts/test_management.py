@@ -57,11 +57,14 @@ def test_documented_paths_and_roles_match_the_routes() -> None:
 def refusal(method: str, path: str, query: dict[str, str], body: bytes = b"") -> str | None:
     """Return why a request is not understood, or None."""
     ids = dict.fromkeys(re.findall(r"\{(\w+)\}", path), "x")
-    request = Request(method, path, ids, query, {"authorization": "Bearer x"}, body, "application/json", OPERATOR)
+    headers = {"authorization": "Bearer x", "idempotency-key": "0190a0a0-0000-7000-8000-000000000001"}
+    request = Request(method, path, ids, query, headers, body, "application/json", OPERATOR)
     try:
-        PARSERS[method, path](request)
+        parsed = PARSERS[method, path](request)
     except Problem as problem:
         return problem.detail
+    if path == "/v1/jobs/batch":  # an invalid job fails alone
+        return next((each.detail for each in parsed.answer.keywords["items"] if isinstance(each, Problem)), None)
     return None
 
 

@@ -38,13 +38,14 @@ SUCCEEDED = State("Succeeded", "Succeeded", None)
 POSSIBLY_COMPLETE = State("Cancelled", "Cancelled", "possibly_complete", "succeeded")
 IN_FLIGHT = State("Cancelled", "Cancelled", "possibly_complete")
 GAVE_UP = State("Cancelled", "Cancelled", "stopped_early", "failed")
-INTERRUPTED = State("Quiesced", "Quiesced", "interrupted")
+INTERRUPTED = State("Quiesced", "Quiesced", "interrupted", "succeeded")
+INTERRUPTED_IN_FLIGHT = State("Quiesced", "Quiesced", "interrupted")
 TIMED_OUT = State("Pending", "Failed", "timeout")
 TASKS = {
     "finishes": {"cancel": SUCCEEDED, "timeout": SUCCEEDED, "shutdown": SUCCEEDED},
     "raises": {"cancel": GAVE_UP, "timeout": TIMED_OUT, "shutdown": State("Pending", "Failed", "raised")},
     "returns": {"cancel": POSSIBLY_COMPLETE, "timeout": INTERRUPTED, "shutdown": INTERRUPTED},
-    "abandons": {"cancel": IN_FLIGHT, "timeout": INTERRUPTED, "shutdown": INTERRUPTED},
+    "abandons": {"cancel": IN_FLIGHT, "timeout": INTERRUPTED_IN_FLIGHT, "shutdown": INTERRUPTED_IN_FLIGHT},
 }
 
 
@@ -145,7 +146,7 @@ def state_of(run):
 def assert_rerun_needs_override_only_after_success(cluster, runs):
     for run in runs.values():
         if run["state"] != "Pending":
-            needs_override = run["state"] == "Succeeded" or state_of(run) in {POSSIBLY_COMPLETE, IN_FLIGHT}
+            needs_override = state_of(run) != GAVE_UP
             plain = cluster.cli("rerun", run["run_id"])
             assert (plain.returncode != 0, "--succeeded" in plain.stderr) == (needs_override,) * 2, plain.stderr
 

@@ -85,6 +85,10 @@ VERSION_4_COMMANDS = (
     *("cancel --namespace ops --task charge --dry-run --json", "cancel --namespace ops --task charge"),
     *("schedules --allow-stale --json", "clock rewind", "voter invitations --json", "docs operate/tls"),
 )
+CORRECTED_DEFAULTS = {
+    "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced",
+}
+"""Options that select what a command did before the changelog's correction, so that its fields can be compared."""
 SPAN = {"from": "2026-01-03T00:00:00Z", "to": "2026-01-05T00:00:00Z"}
 COMMANDS = (
     *("status --json", "schedules --json", "runs --json", "events --json", "unknown --json", "show $a --json"),
@@ -202,7 +206,7 @@ def observed(build, folder):
 
 def _commands(cluster, lines, expand):
     for line in lines:
-        done = cluster.call(*shlex.split(expand(line)), program=cluster.build)
+        done = cluster.call(*shlex.split(expand(line) + CORRECTED_DEFAULTS.get(line, "")), program=cluster.build)
         if done.returncode == 0 and "--json" in line:
             yield from fields(json.loads(done.stdout), f"cli {line} -> ")
         elif done.returncode != 2 and "--json" not in line:  # otherwise this build lacks the command

@@ -89,7 +89,8 @@ def assert_version_2_features_kept(cluster, release, saved):
     assert cluster.json("show", "demo/pod")["schedules"][0]["pod"]["image"] == "registry.example.org/report:4"
 
     export = saved["export"]["run_id"]
-    assert cluster.cli("rerun", export, "--force").returncode == 0
+    # After a restore, the owner would first wait `contact_s` for any worker that still runs it.
+    assert cluster.cli("rerun", export, "--force", "--despite-evidence", "the only worker is new").returncode == 0
     wait_for("the rerun", lambda: [each["exit_code"] for each in cluster.json("show", export)["attempts"]] == [4, 4])
     assert cluster.json("show", export)["attempts"][-1]["tail"].strip() == "42 as csv"
 

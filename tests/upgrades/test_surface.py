@@ -26,6 +26,7 @@ def assert_complete(kind, current):
         for release in COMMITS
         for line in sorted(snapshot(release, kind) - current)
         if line.partition("=")[0] not in unrestricted
+        and not line.endswith(".refused.worker1")  # a worker's name, present only briefly after its restart
     ]
     assert not missing, "\n".join(missing)
 
