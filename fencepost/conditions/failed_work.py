@@ -31,8 +31,8 @@ catalog: Final = Catalog()
     "task_failing",
     "critical",
     subject="task, or `endpoint:NAME`",
-    cause="One-off jobs of a task failed or expired in the last 24 hours and were not rerun: 1,000 or more, or at least"
-    " 10 that made up a tenth of its jobs at the time.",
+    cause="One-off jobs of a task failed or expired in the last 24 hours and were not rerun: 1,000 or more, at least"
+    " 10 that made up a tenth of its jobs at the time, or 10 of 20 consecutive jobs.",
     next_step="Fix the cause, and run the `fencepost rerun` command that it prints, or `redeliver` for webhooks.",
     notify_after_s=SOON_S,
     is_failed_work=True,

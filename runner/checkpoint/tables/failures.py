@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
+from uuid import UUID
 
 from fencepost.runner.checkpoint.tables.failing_workers import MAX_SUCCESSES_PER_FAILURE, FailingWorker, WorkerSearch
 from fencepost.runner.checkpoint.tables.schema import JOB_TASK, RUN_TASK
@@ -29,6 +30,8 @@ MANY_FAILED_JOBS: Final = 1_000
 """This many count as a mass failure however many jobs succeeded."""
 MIN_SPELL_MS: Final = 900_000
 _FAILURE_SAMPLE: Final = 50
+_BURST_SUCCESSES_PER_FAILURE: Final = 1
+"""Stricter than for a sample, because the worst ten of many occasional failures are close together by chance."""
 _SUCCESS_SAMPLE: Final = 1_000
 _MAX_SAMPLE_ROWS: Final = 8_000
 """Per search. Further tasks keep their earlier verdict, and go first in the next search."""
@@ -133,7 +136,9 @@ def _relapse_ms(
     its number of jobs or by its length in time. A task that keeps failing at any rate therefore has none.
     """
     failures_ms, results, successes, old_rows = list[int](), 0, 0, 0
-    with closing(db.execute(_HISTORY, (*jobs.key.split("/", 1), jobs.run_id))) as rows:
+    # Jobs finish out of order, so the latest failure need not be the last in the history.
+    last_id, _ = max(latest(db, jobs.key, FAILURES, (0, jobs.ended_ms), _FAILURE_SAMPLE))
+    with closing(db.execute(_HISTORY, (*jobs.key.split("/", 1), last_id))) as rows:
         for run_id, state, ended_ms in rows:
             cost.rows_read, old_rows = cost.rows_read + 1, old_rows + (earlier is None or run_id < earlier.run_id)
             successes += state == "Succeeded"
@@ -152,18 +157,27 @@ def _relapse_ms(
 
 
 def _had_high_rate(db: sqlite3.Connection, key: str, now_ms: int, cost: Failures) -> bool:
-    """Return whether a task's failure rate was high around its latest or its median failure.
+    """Return whether a task's failure rate was high around its latest or its median failure, or in a burst.
 
     The median keeps an outage visible after the task has gone back to an occasional failure.
     """
     failed = [run_id for run_id, _ in latest(db, key, FAILURES, (now_ms - WINDOW_MS, now_ms), MANY_FAILED_JOBS)]
     offsets = sorted({0, max(0, len(failed) - _FAILURE_SAMPLE) // 2})
-    return any(_is_rate_high(db, key, sorted(failed[each : each + _FAILURE_SAMPLE]), cost) for each in offsets)
+    samples = [(sorted(failed[each : each + _FAILURE_SAMPLE]), MAX_SUCCESSES_PER_FAILURE) for each in offsets]
+    samples += [(each, _BURST_SUCCESSES_PER_FAILURE) for each in _bursts(sorted(failed))]
+    return any(_is_rate_high(db, key, sample, ratio, cost) for sample, ratio in samples)
 
 
-def _is_rate_high(db: sqlite3.Connection, key: str, failed: Sequence[str], cost: Failures) -> bool:
+def _bursts(failed: Sequence[str]) -> list[Sequence[str]]:
+    """Return the last `MIN_FAILED_JOBS` of some sorted run IDs, and those that were due closest together."""
+    due, last = [UUID(each).int for each in failed], len(failed) - MIN_FAILED_JOBS
+    densest = min(range(last + 1), key=lambda n: due[n + MIN_FAILED_JOBS - 1] - due[n])
+    return [failed[n : n + MIN_FAILED_JOBS] for n in sorted({densest, last})]
+
+
+def _is_rate_high(db: sqlite3.Connection, key: str, failed: Sequence[str], max_ratio: int, cost: Failures) -> bool:
     """Compare failed runs, sorted by ID and so by due time, with the task's successes that were due between them."""
     rows = db.execute(_SUCCEEDED_BETWEEN, (key.partition("/")[0], failed[0], failed[-1])).fetchall()
     cost.rows_read += len(failed) + len(rows)
     covered = bisect_right(failed, rows[-1][0]) if len(rows) == _SUCCESS_SAMPLE else len(failed)
-    return [task for _, task in rows].count(key) <= covered * MAX_SUCCESSES_PER_FAILURE
+    return [task for _, task in rows].count(key) <= covered * max_ratio

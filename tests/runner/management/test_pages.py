@@ -225,3 +225,42 @@ async def test_other_events_link_to_their_run_or_schedule(one, worker):
     for page, path in zip(pages, (f"runs/{run_id}", "schedules/demo/backup"), strict=True):
         assert page["links"][0]["href"] == text(page).split()[-1] == CONSOLE + path
         assert page["payload"]["severity"] == "error"
+
+
+@scenario
+async def test_a_day_old_alert_is_superseded_by_a_later_one_which_stays_open(one, worker):
+    await submit(one, 15)
+    (first,) = await serve(worker, 60, failing(worker))
+    await submit(one, 30, "good")
+    assert await serve(worker, 20) + await next_day(one, worker, hours=12) == []
+    await submit(one, 15, "again")
+    (second,) = await serve(worker, 60, failing(worker))
+    assert second["dedup_key"] == first["dedup_key"] + "#2"
+    (end,) = await next_day(one, worker, hours=13)
+    assert (end["event_action"], end["dedup_key"]) == ("resolve", first["dedup_key"])
+    assert (text(end).partition(":")[0], names(one)) == ("Superseded", ["task_failing"])
+    (last,) = await next_day(one, worker, hours=12)
+    assert (last["dedup_key"], text(last).partition(":")[0]) == (second["dedup_key"], "Expired")
+
+
+@scenario
+async def test_a_relapse_pages_however_many_jobs_succeeded_before_it(one, worker):
+    await submit(one, 10)
+    pages = await serve(worker, 60, failing(worker))
+    await submit(one, 200, "good")
+    pages += await serve(worker, 60)
+    await submit(one, 1, "stray")
+    pages += await serve(worker, 90, failing(worker))
+    await submit(one, 10, "again")
+    pages += await serve(worker, 90, failing(worker))
+    assert alerts(pages) == [("trigger", "demo/task_failing/mail"), ("trigger", "demo/task_failing/mail#2")]
+
+
+@scenario
+async def test_an_earlier_stray_failure_does_not_hide_an_outage(one, worker):
+    await submit(one, 1)
+    pages = await serve(worker, 5, failing(worker))
+    await submit(one, 120, "good")
+    assert pages + await serve(worker, 60) == []
+    await submit(one, 10, "bad")
+    assert alerts(await serve(worker, 60, failing(worker))) == [("trigger", "demo/task_failing/mail")]
