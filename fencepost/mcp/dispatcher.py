@@ -17,7 +17,9 @@ from fencepost.config.nearest import quoted, suggestion
 from fencepost.mcp.paging import REST, ResultPager, ToolResult
 from fencepost.mcp.tools import ATTEST_TOOL, PROPOSE, Tool
 from fencepost.mcp.untrusted import mark_untrusted
+from fencepost.models.facts import ValueChange
 from fencepost.models.runs import ShowForm
+from fencepost.runner.management.api.value_changes import redact_change
 from fencepost.stdin.line_commands import LineCommands
 from fencepost.stdin.line_splitter import Line
 
@@ -79,6 +81,8 @@ class Dispatcher:
         result = self._execute(tool.command, {**arguments, **credential})
         if name == "why" and len(result.get("answer", ())) > MAX_UNGROUPED_ROWS:
             result["answer"] = _group_occurrences(result["answer"])
+        if name == "events" and "answer" in result:
+            result["answer"] = [*map(_without_definition, result["answer"])]
         return self._pager.first_part(_with_untrusted_marked(result))
 
     def _execute(self, command: str, arguments: Mapping[str, Any]) -> ToolResult:
@@ -86,6 +90,14 @@ class Dispatcher:
         line = json.dumps({**arguments, "command": command}).encode()
         answer = msgspec.to_builtins(self._lines.execute(Line(1, line), accept_aliases=False))
         return {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
+
+
+def _without_definition(event: dict[str, Any]) -> dict[str, Any]:
+    """Hide an edit's arguments. An agent may not read definitions, even if its credential may."""
+    if not (changes := (event.get("fact") or {}).get("changes")):
+        return event
+    visible = dict.fromkeys(map(redact_change, msgspec.convert(changes, list[ValueChange])))
+    return event | {"fact": event["fact"] | {"changes": msgspec.to_builtins([*visible])}}
 
 
 def _group_occurrences(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:

@@ -15,15 +15,18 @@ _SECTIONS: Final = _TARGETS | {"", "retry", "catch_up"}
 
 
 def describe_changes(fact: Fact, *, with_targets: bool) -> tuple[ValueChange, ...] | None:
-    """Spell a fact's changes as in a schedule file, hiding those of targets and headers unless `with_targets`."""
+    """Spell a fact's changes as in a schedule file, and redact them unless `with_targets`."""
     if fact.changes is None:
         return None
-    return tuple(dict.fromkeys(_in_file_spelling(each if with_targets else _redact(each)) for each in fact.changes))
+    return tuple(
+        dict.fromkeys(_in_file_spelling(each if with_targets else redact_change(each)) for each in fact.changes)
+    )
 
 
-def _redact(change: ValueChange) -> ValueChange:
+def redact_change(change: ValueChange) -> ValueChange:
+    """Hide the values that only an exported definition has, and no list."""
     section, field, *_ = *change.key.split("."), ""
-    is_private = section == "headers" or (section in _TARGETS and field not in _LISTED)
+    is_private = section in {"headers", "calendar"} or (section in _TARGETS and field not in _LISTED)
     return ValueChange(f"{section}.{field}", hidden=True) if is_private else change
 
 

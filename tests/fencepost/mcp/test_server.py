@@ -275,6 +275,20 @@ async def test_a_read_without_an_owner_fails_unless_stale_data_is_allowed():
     assert (allowed["certainty"], allowed["stale_index"], allowed["answer"]["run_id"]) == ("done", 40, "r1")
 
 
+async def test_the_audit_log_does_not_reveal_the_arguments_of_a_definition() -> None:
+    voter, _, _ = live_cluster()
+    for n in (1, 2):
+        edit = {"every_s": 60 * n, "command": {"argv": ["login", f"hunter{n}"]}}
+        await change(voter, "/v1/apply", {"schedules": [TICK | edit]}, n)
+    async with agent(voter) as client:
+        events = (await call_tool(client, "events"))["answer"]
+    assert "hunter" not in str(events)
+    assert events[0]["fact"]["changes"] == [
+        {"key": "command.argv", "hidden": True},
+        {"key": "every", "old": {MARK: '"1m"'}, "new": {MARK: '"2m"'}},
+    ]
+
+
 async def test_a_definition_is_not_shown_since_it_may_hold_secrets() -> None:
     voter, _ = cluster()
     with_run(voter)

@@ -77,6 +77,13 @@ async def test_only_those_who_may_export_any_target_see_its_values():
         assert shown(db, reader) == ["call.args changed", 'every: "1m" -> "2m"']
 
 
+async def test_a_calendars_dates_need_the_same_permission():
+    schedules = {"schedules": [TICK | {"exclude": ["calendar:closed"]}]}
+    db = await applied(*(schedules | {"calendars": [{"name": "closed", "dates": [f"2027-01-0{n}"]}]} for n in (1, 2)))
+    assert shown(db) == ['calendar.closed: ["2027-01-01"] -> ["2027-01-02"]']
+    assert shown(db, VIEWER) == ["calendar.closed changed"]
+
+
 async def test_endpoints_pools_and_rules():
     moved = HOOK | {"url": "https://b.example/hunter2", "headers": {"x-key": "hunter2"}}
     assert shown(await applied({"endpoints": [HOOK]}, {"endpoints": [moved]})) == [
