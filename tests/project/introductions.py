@@ -16,14 +16,15 @@ Each takes effect once the [cluster version](../operate/upgrade.md#cluster-versi
 
 A condition is something that needs an operator. `status`, `top`, `doctor`, the console, \
 [notifications](../jobs/notifications.md#conditions) and the metric `fencepost_condition` all show the same list, \
-and `status` prints "No action needed" only if it has nothing but `info` entries. Programs read `conditions` in \
+and `status` prints "No action needed" only if it has nothing but `info` entries, and no failed jobs. \
+Programs read `conditions` in \
 `fencepost status --json`. In `GET /v1/status`, only the owner includes those of workers, clocks and waiting work.
 
 | Severity | Meaning | `doctor` |
 |---|---|---|
 | `critical` | Work is stopped, failing or at immediate risk. | Fails |
 | `warning` | Act before work is affected, or more of it. | Prints a note |
-| `info` | No action is needed. | Prints a note |
+| `info` | Nothing is urgent, and nobody is notified. | Prints a note |
 
 A condition that reports an application's failed work is a note in `doctor`, whatever its severity. \
 `doctor --strict` fails on it.

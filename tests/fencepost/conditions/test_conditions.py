@@ -1,5 +1,6 @@
 import pytest
 
+from fencepost.cli.status_text import headline
 from fencepost.cluster.storage import disk_space
 from fencepost.conditions import find_conditions, health, summarize
 from fencepost.conditions import voters as voter_conditions
@@ -181,3 +182,12 @@ def test_a_notification_cannot_mention_anyone():
         "condition", "", "x", 0, detail=ConditionDetail("warning", "<!channel> @here\nBcc: a. Next.")
     )
     assert event_text(event) == "Warning: (!channel) @\u200bhere Bcc: a. Next."
+
+
+def test_status_gives_no_all_clear_above_failed_jobs():
+    assert headline(status())[1] == "No action needed."
+    jobs = {"namespace": "shop", "task": "mail", "outcome": "failed", "count": 2, "run_id": "r1"}
+    assert headline(status(unsuccessful_jobs=[jobs]))[1:] == [
+        "Some jobs did not succeed, but too few for an alert.",
+        "2 jobs of task mail in shop failed in the last 24 hours. See `fencepost show r1`.",
+    ]

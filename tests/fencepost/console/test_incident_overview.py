@@ -67,6 +67,17 @@ async def test_frequent_failures_do_not_hide_a_rare_one(monkeypatch):
     assert "demo/charge 12 failed, 0 succeeded" in section(page, "failing")
 
 
+async def test_the_headline_counts_failed_jobs_below_the_alert_threshold():
+    driver = payouts.build_payouts(bad=False)
+    run_id = submit(driver).detail["run_id"]
+    driver.launch(run_id)
+    driver.finish(run_id, succeeded=False)
+    async with console(payouts.voters(bad=False, driver=driver)) as site:
+        page = await (await site.sign_in()).text()
+    assert "No action needed" not in page
+    assert "1 job did not succeed" in section(page, "verdict")
+
+
 async def test_one_interrupted_job_needs_action():
     driver = payouts.build_payouts(bad=False)
     async with console(payouts.voters(bad=False, driver=driver)) as site:
