@@ -29,7 +29,7 @@ from fencepost.worker.protocol import CannotTell, Held, RemoteTarget
 from fencepost.worker.protocol.kinds import required_capability
 from tests.explore.search.bounds import Bounds
 from tests.explore.search.canonical import NOW_MS, PAST_MS, canonical_row, rules_of
-from tests.explore.search.state import Incarnation, Interned
+from tests.explore.search.state import NONE, Incarnation, Interned
 from tests.support import rows
 from tests.support.in_memory import InMemory
 from tests.support.scans import ready_deliveries, ready_runs
@@ -56,7 +56,10 @@ Rows = tuple[tuple[tuple[object, ...], ...], ...]
 
 @dataclass(frozen=True)
 class Change:
-    """An operation's result. `wrong` is set on a violation or when the state exceeds the bounds."""
+    """An operation's result. `wrong` is set on a violation or when the state exceeds the bounds.
+
+    `checkpoint` is `NONE` if the operation failed an assertion.
+    """
 
     checkpoint: int
     result: OpResult
@@ -183,7 +186,12 @@ class MemoizedCheckpoint:
         op: ops.Op = self.numbered[number]
         self._load(checkpoint)
         self._db.execute("SAVEPOINT before")
-        result = self._send(op, epoch=epoch)
+        try:
+            result = self._send(op, epoch=epoch)
+        except AssertionError as failed:
+            self._machine.clear_caches()
+            self._capture_and_roll_back()
+            return Change(NONE, OpResult("refused"), f"the state machine failed an assertion: {failed}")
         after = self._capture_and_roll_back()
         return Change(after, result) if after == checkpoint else self._checked_change(checkpoint, after, result, op)
 

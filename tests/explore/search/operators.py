@@ -281,4 +281,7 @@ def _restores(world: World, s: State) -> Iterator[Step]:
     after = after._replace(in_contact=(NOBODY,) * len(s.in_contact), stale=NONE, flight=None)
     later = view.head.generation > world.checkpoint.view(s.image).head.generation
     wrong = change.wrong or ("" if later else "rule: a restore begins no later generation")
+    launched = {world.key(at)[0] for at, task in enumerate(s.tasks) if task.submissions}
+    if launched.intersection(view.claimable):
+        wrong = wrong or "promise 5: a run that was launched can be claimed after a restore"
     yield Step(("the backup is restored",), FAULT, after, wrong)

@@ -26,6 +26,7 @@ STATES = {
     "restore": 1_359,
     "rerun": 11_366,
     "webhook": 18_095,
+    "exhausted": 32,
     "adopt": 4_660,
     "sibling": 1_585,
     "power": 1_007,

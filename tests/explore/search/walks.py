@@ -45,6 +45,7 @@ SHORT: Final = (
     replace(_ONE, name="restore", lives=1, ends="S", late_messages=False, budget={"restore": 1}),
     Bounds("rerun", allowed=1, lives=1, ends="S", late_messages=False, budget={"rerun": 1, "attest": 1}),
     Bounds("webhook", webhook=True, ends="S", late_messages=False, budget={"crash": 1}),
+    Bounds("exhausted", allowed=1, lives=1, ends="F", late_messages=False, timeouts=False),
     replace(_REMOTE, name="adopt", workers=2, lives=1, budget={"adopt": 1, "attest": 1}),
     replace(_PLAIN, name="sibling", keeps=True, on_unknown="prove", budget={"crash": 1, "adopt_ledger": 1}),
     replace(_PLAIN, name="power", on_unknown="prove", budget={"power_loss": 1}),
