@@ -108,9 +108,11 @@ async def download(ctx: PageContext) -> AsyncIterator[bytes]:
             return
 
 
-async def fetch_failure_lines(ctx: PageContext, runs: Sequence[AnyRun | Cause]) -> dict[str, str]:
-    """Fetch the first few failed runs and return the last line of each one's stored output, by run ID."""
-    failed = [run.run_id for run in runs if run.state == "Failed" and run.run_id][:MAX_FAILURE_LINES]
+async def fetch_failure_lines(
+    ctx: PageContext, runs: Sequence[AnyRun | Cause], limit: int = MAX_FAILURE_LINES
+) -> dict[str, str]:
+    """Fetch the first `limit` failed runs and return the last line of each one's stored output, by run ID."""
+    failed = [run.run_id for run in runs if run.state == "Failed" and run.run_id][:limit]
     details = await asyncio.gather(*(ctx.read(api.run(run_id), fresh_s=FINISHED_REFRESH_S) for run_id in failed))
     return {run.run_id: last_line(run.attempts[-1].tail) for each in details if (run := each.value) and run.attempts}
 

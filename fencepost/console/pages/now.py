@@ -130,7 +130,7 @@ async def _load_failures(ctx: PageContext, since: str) -> PageData:
         "causes": causes,
         "max_causes": MAX_CAUSES,
         "recovered": await _find_recovered(ctx, causes[:MAX_CAUSES]),
-        "last_lines": await fetch_failure_lines(ctx, causes[:MAX_CASES]),
+        "last_lines": await fetch_failure_lines(ctx, causes, MAX_CAUSES),
         "intentional": count_intentional(skipped.rows),
     }
 

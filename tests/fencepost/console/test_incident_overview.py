@@ -11,13 +11,14 @@ from fencepost.conditions.definition import Condition, Finding
 from fencepost.console.problems import fold_conditions
 from fencepost.models.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
-from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.support import incident, payouts
+from tests.support.checkpoint import spec
 from tests.support.console import console
 from tests.support.jobs import submit
-from tests.support.management import VIEWER
+from tests.support.management import INSPECTOR, VIEWER
 
 pytestmark = pytest.mark.slow
 
@@ -76,6 +77,25 @@ async def test_the_headline_counts_failed_jobs_below_the_alert_threshold():
         page = await (await site.sign_in()).text()
     assert "No action needed" not in page
     assert "1 job did not succeed" in section(page, "verdict")
+
+
+async def test_every_listed_failure_has_its_error():
+    driver = incident.IncidentDriver()
+    driver.apply(*(spec(f"s{n}", schedule_id=f"s{n}") for n in range(8)))
+    driver.now_ms = incident.NOW_MS - 1_000
+    for n in range(8):
+        run_id = driver.do(Trigger(driver.operation(), "demo", f"s{n}")).detail["run_id"]
+        driver.finish(run_id, driver.launch(run_id), succeeded=False, tail="disk full")
+    async with console(incident.voters(driver.db)) as site:
+        assert section(await (await site.sign_in()).text(), "causes").count("disk full") == 8
+
+
+async def test_an_inspector_is_denied_only_the_arguments():
+    driver = incident.IncidentDriver()
+    run_id = submit(driver).detail["run_id"]
+    async with console(incident.voters(driver.db)) as site:
+        await site.sign_in(INSPECTOR)
+        assert "Arguments may contain secrets" in await site.get(f"runs/{run_id}")
 
 
 async def test_one_interrupted_job_needs_action():
