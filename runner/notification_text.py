@@ -120,7 +120,9 @@ def render(draft: Draft, console_url: str | None = None) -> RenderedNotification
 def event_text(event: NotificationEvent) -> str:
     """Return an event's headline, followed by any advice."""
     headline, advice = _headline_and_advice(event)
-    return " ".join(filter(None, (f"{headline}.", advice, event.detail.link if event.detail else None)))
+    # Retries can reorder chat messages, and a late "Resolved" must not pass for the present state.
+    as_of = f"As of {format_timestamp(event.at_ms // 1000 * 1000)}." if event.kind == CONDITION else ""
+    return " ".join(filter(None, (f"{headline}.", advice, as_of, event.detail.link if event.detail else None)))
 
 
 def _with_link(event: NotificationEvent, console_url: str) -> NotificationEvent:

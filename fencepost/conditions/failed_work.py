@@ -18,7 +18,7 @@ _RUNS: Final = {
     "interrupted": "was stopped before it had a result",
     "unknown": "has an unknown outcome",
     "missed": "did not start in time",
-    "overdue": "has not finished",
+    "overdue": "has not finished, and a success is overdue",
     "blocked": "has not finished, and no occurrence gets through",
     "behind": "is late, and later occurrences wait for it",
 }

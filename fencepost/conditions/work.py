@@ -61,6 +61,8 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
                 next_step="",
                 count=count,
                 explained_by=causes_in_pool(each.cause, each.pool or each.subject),
+                detail=f"List waiting runs with `fencepost runs --namespace {each.namespace} --state Pending`, and see"
+                f" {cite('docs/incidents/troubleshooting.md#work-that-cannot-start')}.",
                 example=each.example,
                 size=each.schedules,
             )

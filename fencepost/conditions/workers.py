@@ -241,7 +241,8 @@ def _pool_stalled(status: StatusForm) -> Iterator[Finding]:
             unserved = (each for each in status.stranded or () if (each.cause, each.subject) == ("pool", pool))
             causes += [ConditionKey("stranded", each.namespace, f"pool/{pool}") for each in unserved]
         cause = f"Runs are waiting, but {health.pool_problem(pool, status)}."
-        yield Finding(cause, pool, next_step=fix, explained_by=causes)
+        waiting = (each.example for each in status.stranded or () if each.runs and (each.pool or each.subject) == pool)
+        yield Finding(cause, pool, next_step=fix, explained_by=causes, example=next(waiting, ""))
 
 
 def _unseen_hint(status: StatusForm) -> str:

@@ -73,6 +73,22 @@ def _of_waiting_work(db: sqlite3.Connection, _subject: str, member: AlertMember,
     return "expired" if "Skipped" in states else "removed" if "Cancelled" in states else "resolved"
 
 
+def _of_waiting_runs(db: sqlite3.Connection, subject: str, member: AlertMember, now_ms: int) -> Ending | None:
+    """A queue also empties when its runs miss their window."""
+    namespace, _, name = member.example.partition("/")
+    row, ending = queries.schedule_named(db, namespace, name), _of_waiting_work(db, subject, member, now_ms)
+    return "expired" if ending == "resolved" and row is not None and row.troubled_by == "missed" else ending
+
+
+def _of_endpoint(db: sqlite3.Connection, subject: str, _member: AlertMember, _now_ms: int) -> Ending | None:
+    row = queries.endpoint(db, *subject.split("/", 1))
+    return "removed" if row is None else "expired" if row.off else "resolved"
+
+
+def _of_rule(db: sqlite3.Connection, subject: str, _member: AlertMember, _now_ms: int) -> Ending | None:
+    return _inactivity(queries.schedule_named(db, *subject.split("/", 1))) or "resolved"
+
+
 def _of_unknown_runs(db: sqlite3.Connection, _subject: str, member: AlertMember, _now_ms: int) -> Ending | None:
     run = queries.run(db, member.example)
     return "stopped" if run is not None and run.state is RunState.QUIESCED else "resolved"
@@ -84,7 +100,10 @@ _READERS: Final[dict[str, Callable[[sqlite3.Connection, str, AlertMember, int], 
     "task_failing": partial(_of_jobs, unsuccessful_jobs.FAILURES),
     "jobs_interrupted": partial(_of_jobs, ("interrupted",)),
     "stranded": _of_waiting_work,
-    "long_wait": _of_waiting_work,
+    "long_wait": _of_waiting_runs,
+    "pool_stalled": _of_waiting_runs,
+    "endpoint": _of_endpoint,
+    "notification": _of_rule,
     "unresolved": _of_unknown_runs,
     "past_timeout": _of_unknown_runs,
 }

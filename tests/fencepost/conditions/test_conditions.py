@@ -181,7 +181,7 @@ def test_a_notification_cannot_mention_anyone():
     event = NotificationEvent(
         "condition", "", "x", 0, detail=ConditionDetail("warning", "<!channel> @here\nBcc: a. Next.")
     )
-    assert event_text(event) == "Warning: (!channel) @\u200bhere Bcc: a. Next."
+    assert event_text(event) == "Warning: (!channel) @\u200bhere Bcc: a. Next. As of 1970-01-01T00:00:00Z."
 
 
 def test_status_gives_no_all_clear_above_failed_jobs():

@@ -6,10 +6,10 @@ import pytest
 from msgspec import structs
 
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetDrained
-from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint, SetEnabled
 from fencepost.runner.management.api.resources.schedules import Filters, count_schedules, list_schedules
-from fencepost.runner.schedule_spec import Manual, Retry
-from fencepost.worker.protocol import Interruption, Quiet
+from fencepost.runner.schedule_spec import At, CatchUp, Manual, OnNews, Retry
+from fencepost.worker.protocol import Interruption, Quiet, WebhookTarget
 from tests.runner.management.test_condition_monitor import HOUR_MS, MAIL, failing, submit
 from tests.support.clock import simulate
 from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, rule, serve, status
@@ -64,6 +64,8 @@ async def test_a_page_is_enough_to_start_work_and_is_repeated_daily_until_a_paus
     await one.runner.submit(SetEnabled(operation("pause"), "demo", "payout", enabled=False))
     (end,) = await serve(worker, 90)
     assert (end["event_action"], text(end).partition(":")[0]) == ("resolve", "Paused")
+    for each in (page, reminder, end):
+        assert f"As of {each['payload']['timestamp'][:19]}Z." in text(each)
     assert one.log.db.execute("SELECT COUNT(*) FROM alert_members").fetchone() == (0,)
 
 
@@ -264,3 +266,53 @@ async def test_an_earlier_stray_failure_does_not_hide_an_outage(one, worker):
     assert pages + await serve(worker, 60) == []
     await submit(one, 10, "bad")
     assert alerts(await serve(worker, 60, failing(worker))) == [("trigger", "demo/task_failing/mail")]
+
+
+@pytest.mark.parametrize("ending", ["Resolved", "Removed", "Expired"])
+def test_a_stalled_pool_is_not_resolved_by_losing_its_work(ending):
+    async def check(one, worker):
+        await one.runner.submit(SetDrained(operation("drain"), "w1", drained=True))
+        if ending == "Expired":
+            await one.apply(spec("once", At((one.clock.wall_ms() + 5_000,)), catch_up=CatchUp(window_s=360)))
+        else:
+            (run_id,) = await submit(one, 1)
+        (page,) = await serve(worker, 350)
+        assert alerts([page]) == [("trigger", "pool_stalled/default")]
+        if ending == "Resolved":
+            await one.runner.submit(SetDrained(operation("undrain"), "w1", drained=False))
+        elif ending == "Removed":
+            await cancel(one, run_id)
+        (end,) = [each for each in await serve(worker, 120) if each["dedup_key"] == page["dedup_key"]]
+        assert (text(end) if "payload" in end else "Resolved").startswith(ending)
+
+    scenario(check)()
+
+
+@scenario
+async def test_a_page_about_work_that_cannot_start_has_a_next_step(one, worker):
+    await submit(one, 1, task="renamed")
+    (page,) = await serve(worker, 350)
+    assert "`fencepost runs --namespace demo --state Pending`" in text(page)
+
+
+@scenario
+async def test_deleting_a_failing_endpoint_does_not_resolve_it(one, worker):
+    hook = spec("hook", Manual(), target=WebhookTarget("shop", "{}"), retry=Retry(6))
+    await one.apply(hook, endpoints=(structs.replace(PAGER, name="shop"),))
+    await trigger_run(one, name="hook")
+    await serve(worker, 60, http_status=500)
+    await one.runner.submit(Delete(operation("schedule"), "demo", "hook"))
+    assert ("trigger", "demo/endpoint/shop") in alerts(await serve(worker, 320))
+    await one.runner.submit(DeleteEndpoint(operation("endpoint"), "demo", "shop"))
+    (end,) = await serve(worker, 90)
+    assert text(end).startswith("Removed: endpoint (demo/shop).")
+
+
+@scenario
+async def test_deleting_a_rule_that_cannot_deliver_does_not_resolve_it(one, worker):
+    await one.apply(spec("email", OnNews(("failed",)), overlap="allow", retry=Retry(1)))
+    await submit(one, 1)
+    assert alerts(await serve(worker, 330, failing(worker))) == [("trigger", "demo/notification/email")]
+    await one.runner.submit(Delete(operation("delete"), "demo", "email"))
+    (end,) = await serve(worker, 90)
+    assert text(end).startswith("Removed: notification (demo/email).")
