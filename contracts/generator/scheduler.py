@@ -75,7 +75,6 @@ EVENT: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     "reason": ("Reason code, in snake_case.", {"type": "string"}),
     "exit_code": ("The command's exit code.", {"type": "integer"}),
     "http_status": ("Status of the endpoint's last response.", {"type": "integer"}),
-    "url": ("The event's page in the console, if the voters have `console_url`.", {"type": "string"}),
     "text": ("Human-readable description with a suggested command.", {"type": "string"}),
 }
 OPTIONAL: Final = ("webhook-signature", "X-Signature")

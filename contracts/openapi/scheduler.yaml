@@ -257,9 +257,6 @@ webhooks:
                       http_status:
                         type: integer
                         description: Status of the endpoint's last response.
-                      url:
-                        type: string
-                        description: The event's page in the console, if the voters have `console_url`.
                       text:
                         type: string
                         description: Human-readable description with a suggested command.
