@@ -168,7 +168,7 @@ def _had_high_rate(db: sqlite3.Connection, key: str, now_ms: int, cost: Failures
     return any(_is_rate_high(db, key, sample, ratio, cost) for sample, ratio in samples)
 
 
-def _bursts(failed: Sequence[str]) -> list[Sequence[str]]:
+def _bursts(failed: list[str]) -> list[list[str]]:
     """Return the last `MIN_FAILED_JOBS` of some sorted run IDs, and those that were due closest together."""
     due, last = [UUID(each).int for each in failed], len(failed) - MIN_FAILED_JOBS
     densest = min(range(last + 1), key=lambda n: due[n + MIN_FAILED_JOBS - 1] - due[n])
