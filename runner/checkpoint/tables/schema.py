@@ -243,7 +243,7 @@ NEXT_IN_LINE: Final = (
 """SQL: the ID of the run that has a schedule's overlap slot, or gets it next."""
 
 FAILED_JOB: Final = f"state = 'Failed' AND schedule GLOB '{JOB_PREFIX}*'"
-_NO_RESULT: Final = "(state = 'Quiesced' OR state = 'Skipped' OR state = 'Unknown') AND ended_ms IS NOT NULL"
+_NO_RESULT: Final = "ended_ms IS NOT NULL AND (state = 'Quiesced' OR state = 'Skipped' OR state = 'Unknown')"
 ABANDONED_JOB: Final = f"{_NO_RESULT} AND cancelled = 0 AND schedule GLOB '{JOB_PREFIX}*'"
 HAS_EXPIRED: Final = f"(reason IS 'missed_window' OR {IS_DELIVERY})"
 JOB_TASK: Final = "(namespace || '/' || IFNULL('endpoint:' || endpoint, needs))"

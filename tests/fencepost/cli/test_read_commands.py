@@ -60,12 +60,12 @@ def test_runs_accepts_time_and_exclusion_filters(tmp_path: Path) -> None:
 
 def test_a_truncated_list_shows_how_to_get_more(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(
-        responds_json(200, [], Fencepost_Next="7.1.r1"), responds_json(200, []), responds_json(200, [])
+        responds_json(200, [1], Fencepost_Next="7.1.r1"), responds_json(200, []), responds_json(200, [])
     ) as voter:
         config = ["--json", "--config", write_operator_config(tmp_path, voter.url)]
         assert main(["runs", "--limit", "1", *config]) == 0
         captured = capsys.readouterr()
-        assert (captured.out, captured.err.count("\n")) == ("[]\n", 1)
+        assert (json.loads(captured.out), captured.err.count("\n")) == ([1], 1)
         assert "--before 7.1.r1" in captured.err
         assert main(["runs", "--before", "7.1.r1", *config]) == 0
         assert main(["events", "--before", "7.0", *config]) == 0

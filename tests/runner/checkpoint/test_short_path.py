@@ -33,6 +33,7 @@ TOO_LATE_MS = MAX_TIMESTAMP_MS + 1
 class ComparingDriver(CheckpointDriver):
     """Tries each command on both paths before it applies it."""
 
+    version: int = ops.VERSION
     short: Checkpoint = field(default_factory=lambda: Checkpoint(CLUSTER))
     general: Checkpoint = field(default_factory=lambda: Checkpoint(CLUSTER, use_short_path=False))
 
