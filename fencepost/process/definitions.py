@@ -43,7 +43,10 @@ def load_definitions(files: Sequence[Path], modules: Sequence[str], *, allow_emp
     tasks = _import_tasks(modules)
     declared = declared_entries()
     if not (declared or files or allow_empty):
-        raise InputError("no schedules are declared; call fencepost.schedule(...) at the top level of a task module")
+        raise InputError(
+            "no schedules are declared; call fencepost.schedule(...) at the top level of a task module,"
+            " or delete the last one with `apply --prune --namespace NS`"
+        )
     body = load_schedule_files(files, declared, allow_empty=allow_empty)
     return msgspec.structs.replace(body, checked_tasks=checked_tasks(body, tasks) or msgspec.UNSET)
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from fencepost.runner.checkpoint.apply import renames
+from fencepost.runner.checkpoint.apply.moved_work import find_move
 from fencepost.runner.checkpoint.apply.restraints import restraint_of
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -25,6 +26,7 @@ DELETIONS_PER_STEP: Final = 500
 """A larger apply first prunes in steps of this size, so that no old schedule runs beside a new one."""
 
 HAS_DEPENDANTS: Final = "has_dependants"
+MOVED_TARGET: Final = "moved_target"
 PROBABLE_RENAME: Final = "probable_rename"
 POSSIBLE_DUPLICATE: Final = "possible_duplicate"
 TOO_MANY_DELETIONS: Final = "too_many_deletions"
@@ -110,6 +112,9 @@ def _select_removals(db: sqlite3.Connection, op: Apply, pruning: Pruning, found:
         for digest, specs in arrivals.items()
         if (unmatched := [spec for spec in specs if not _continues_live_row(spec, found.rows)])
     }
+    if move := find_move(db, op.schedules, found.rows, found.removed):
+        reason = MOVED_TARGET if move.is_edit else PROBABLE_RENAME
+        return _refusal(reason, move.new, move.old.spec.full_name, restraint=move.restraint)
     return _find_lost_restraint(db, found.removed, created) or _find_copy(db, others, created)
 
 

@@ -19,6 +19,8 @@ from fencepost.runner.schedule_spec import After, FullName, Owner, ScheduleSpec
 from fencepost.worker.protocol.unset_fields import equivalent_digests
 
 RENAME_CONFLICT: Final = "rename_conflict"
+FORMER_NAME: Final = "former_name"
+OTHER_SET: Final = "other_set"
 MAX_FORMER_NAMES: Final = 16
 
 
@@ -76,6 +78,8 @@ def find_renamed(
         is_live = row is not None and row.deleted_ms is None
         if live and (is_live or len(live) > 1 or live[0].spec.full_name in declared):
             return conflict(spec, live[-1].spec.name)
+        if live and _is_unrelated(spec, owner_of(op, index), live[0]):
+            return conflict(spec, live[0].spec.name, OTHER_SET)
         remembered = [each for name in full_names for each in former.get(name, ())]
         stated += [each for each in remembered if _is_rollback(spec, owner_of(op, index), each, declared)]
         usable = [each for each in stated if each.deleted_ms is None] or _usable_tombstones(db, stated, row)
@@ -83,7 +87,26 @@ def find_renamed(
             if usable[0].schedule_id in taken:
                 return conflict(spec, taken[usable[0].schedule_id])
             renamed[spec.full_name], taken[usable[0].schedule_id] = usable[0], spec.name
+        elif not (is_live or op.origin) and (refusal := _find_unclear_rollback(db, spec, remembered, declared)):
+            return refusal
     return renamed
+
+
+def _is_unrelated(spec: ScheduleSpec, owner: Owner | None, row: Schedule) -> bool:
+    """Return whether a row has both another named set and another target, as when two services chose one name."""
+    if owner is None or owner.set_name is None or row.set_name in {None, owner.set_name}:
+        return False
+    return row.digest not in equivalent_digests(default_target(spec))
+
+
+def _find_unclear_rollback(
+    db: sqlite3.Connection, spec: ScheduleSpec, remembered: Iterable[Schedule], declared: Container[FullName]
+) -> OpResult | None:
+    """Refuse a restrained schedule's former name to a caller that names no owner, such as a rolled-back package."""
+    for row in remembered:
+        if row.spec.full_name not in declared and (restraint := restraint_of(db, row)):
+            return conflict(spec, row.spec.name, FORMER_NAME, restraint=restraint)
+    return None
 
 
 def _usable_tombstones(db: sqlite3.Connection, stated: list[Schedule], namesake: Schedule | None) -> list[Schedule]:
@@ -112,10 +135,10 @@ def _is_rollback(spec: ScheduleSpec, owner: Owner | None, row: Schedule, declare
     return is_owner or row.digest in equivalent_digests(default_target(spec))
 
 
-def conflict(spec: ScheduleSpec, other: str) -> OpResult:
-    """Return the refusal of a rename to `spec` that would merge it with another schedule of its namespace."""
+def conflict(spec: ScheduleSpec, other: str, reason: str = RENAME_CONFLICT, **facts: str) -> OpResult:
+    """Return the refusal of `spec` because of another schedule of its namespace; by default, of merging the two."""
     detail = {"schedule": f"{spec.namespace}/{spec.name}", "conflicts_with": f"{spec.namespace}/{other}"}
-    return OpResult("refused", RENAME_CONFLICT, detail=detail)
+    return OpResult("refused", reason, detail=detail | facts)
 
 
 def with_current_upstreams(

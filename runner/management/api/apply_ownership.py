@@ -93,6 +93,12 @@ def ownership_warnings(op: Apply, found: Deployment, now_ms: int) -> Iterator[st
         if row.owner and row.source != "file":
             message = f"pruned although it came from {_describe(row.owner)}; with --set, files prune only their own"
             affected[message].append("/".join(row.spec.full_name))
+    growing = {spec.namespace for spec in op.schedules if spec.full_name not in found.rows and not spec.is_rule}
+    for row in found.removed:
+        if row.spec.namespace in growing and not row.spec.is_rule and (not row.enabled or row.slot_run_id):
+            state = "a run is unfinished or Unknown" if row.enabled else "disabled"
+            message = f"pruned while {state}; a new schedule that replaces it without renamed_from runs regardless"
+            affected[message].append("/".join(row.spec.full_name))
     for each in found.unowned:
         message = "not pruned, because an earlier release recorded no source; apply it again, or use `fencepost delete`"
         affected[message].append("/".join(each.full_name))

@@ -164,6 +164,19 @@ _ADVICE: Final = {
         "add renamed_from to the new schedule, or if they are unrelated first run {}",
         "fencepost delete",
     ),
+    "moved_target": Advice(
+        "a schedule would take over the target of another, and escape what restrains it",
+        "rename the old schedule with renamed_from in an apply of its own; if the name is taken, first free it with {}",
+        "fencepost delete",
+    ),
+    "former_name": Advice(
+        "this is the former name of a schedule, and a new one would escape what restrains that",
+        "to roll back, apply with Fencepost 0.5 or later; if they are unrelated, choose another name",
+    ),
+    "other_set": Advice(
+        "renamed_from names a schedule that belongs to another set and has another target",
+        "remove renamed_from if they are unrelated; otherwise first apply it to this set under its old name",
+    ),
     "rename_conflict": Advice(
         "the rename would merge two schedules, or reuse the old name at once",
         "keep one name for each schedule, and remove the other with {}",

@@ -245,3 +245,46 @@ def test_a_rename_in_a_watched_file_keeps_the_pause(site, renamed):
 def test_an_invalid_former_name_is_rejected_with_its_line(site, value, message):
     with pytest.raises(InputError, match=rf"schedules\.toml:\d+: .*{message}"):
         site.deploy(file=[NEW | {"renamed_from": value}])
+
+
+@pytest.mark.parametrize(
+    ("after", "message"),
+    [
+        ([hourly("other"), hourly("new", command={"argv": ["pay"], "timeout": "5m"})], "add renamed_from"),
+        ([hourly("other", "pay")], "in an apply of its own"),
+        ([hourly("old", "other"), hourly("new", "pay")], "in an apply of its own"),
+    ],
+    ids=["new timeout", "to an existing name", "old name reused"],
+)
+def test_paused_work_cannot_move_to_another_schedule(site, after, message):
+    site.deploy(code=[OLD, hourly("other")])
+    site.cli("disable demo/old")
+    for mode in ("--dry-run", "--yes"):
+        assert message in site.deploy(code=after, options=f"--prune {mode}", status=1)
+    site.cli("enable demo/old")
+    site.deploy(code=after)
+    assert site.names() == {each["name"] for each in after}
+
+
+def test_replacing_a_paused_schedule_with_other_work_gives_a_warning(site):
+    site.deploy(code=[OLD])
+    site.cli("disable demo/old")
+    for mode, status in (("--dry-run", 10), ("--yes", 0)):
+        output = site.deploy(code=[hourly("new", "pay-v2")], options=f"--prune {mode}", status=status)
+        assert "demo/old: pruned while disabled" in output
+
+
+def test_a_rollback_by_an_older_client_cannot_escape_a_pause(site):
+    site.send(OLD)
+    site.deploy(code=[NEW])
+    site.cli("disable demo/new")
+    assert "former name" in site.send(OLD)["detail"]
+    site.deploy(code=[OLD])
+    assert (site.names(), site.row("old").enabled) == ({"old"}, False)
+
+
+def test_renamed_from_does_not_take_the_unrelated_schedule_of_another_set(site):
+    site.deploy(code=[hourly("old", "theirs")], options="--set a")
+    assert "belongs to another set" in site.deploy(code=[NEW], options="--set b", status=1)
+    site.deploy(code=[hourly("new", "theirs", renamed_from="old")], options="--set b")
+    assert site.names() == {"new"}
