@@ -90,16 +90,21 @@ def restore_revision(db: sqlite3.Connection) -> int:
 def is_from_backup(db: sqlite3.Connection, head: Head, run: Run) -> bool:
     """Return whether a run's result comes from a backup, so that a later rerun may be missing from it.
 
-    A run returns to such a result if its forced rerun never launches.
+    A run returns to such a result if its forced rerun never launches. An attestation does not make it current: the work
+    may have succeeded after the backup, and a worker does not promptly repeat a report that was acknowledged.
     """
     if head.restored_ms is None or run.ended_ms is None:
         return False
     revision = restore_revision(db)
     if run.revision <= revision if revision else occurrence.predates_restore(head, run):
         return True
-    if RESTORED not in (run.overrides or "").split(","):
+    is_forced = RESTORED in (run.overrides or "").split(",")
+    if not is_forced and (run.is_delivery or run.state not in {RunState.QUIESCED, RunState.CANCELLED}):
         return False
-    return not any(each.n > run.reopened_after and was_launched(each) for each in queries.attempts(db, run.run_id))
+    launched = [each for each in queries.attempts(db, run.run_id) if was_launched(each)]
+    if is_forced and not any(each.n > run.reopened_after for each in launched):
+        return True
+    return bool(launched) and launched[-1].generation < head.generation
 
 
 def upstream_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule | None:

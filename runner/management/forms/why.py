@@ -139,9 +139,7 @@ def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyFor
         return replace(form, what=verdict.reason, says=message), None
     if isinstance(record, Run) and record.state is not RunState.SKIPPED:
         if record.state is not RunState.SUCCEEDED and verdict.from_backup:
-            form = replace(
-                form, says=f"it may have run again before the cluster was restored; in the backup {form.says}"
-            )
+            form = replace(form, says=f"it may have run again before the cluster was restored; on record, {form.says}")
         return replace(form, launch=None) if record.state is RunState.PENDING else form, None
     if form.what in DELIBERATE:
         return replace(form, launch=Launch.DECLINED), None

@@ -92,6 +92,7 @@ SAMPLE = [
     ("unknown, but complete", "cancel", REPORT, "rerun"),
     ("awaiting a retry", "pause --hold", "restore"),
     ("restored while running", "attest", "rerun"),
+    ("restored without its success", "attest", "rerun all --state Quiesced"),
     ("restored without its rerun", "rename", "rerun all"),
     ("failed, rewound", "rerun all", "cancel --schedule"),
     ("cancelled before its launch", "rerun", "restore", REPORT, "rerun --force"),

@@ -272,7 +272,8 @@ def test_restore_never_launches_a_task_that_may_have_run(driver):
     assert queries.pool(driver.db, "default").held == 0
     run_id = job(driver).run_id
     driver.attest(run_id)
-    assert driver.do(Rerun(driver.operation(), run_id, succeeded=False, despite=None)).kind == "done"
+    assert driver.do(Rerun(driver.operation(), run_id, succeeded=False, despite=None)).reason == "may_have_run"
+    assert driver.do(Rerun(driver.operation(), run_id, succeeded=False, despite=None, force=True)).kind == "done"
     assert job(driver).state == "Pending"
 
 

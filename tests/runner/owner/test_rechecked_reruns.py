@@ -94,7 +94,7 @@ def test_any_worker_that_lists_a_restored_run_blocks_its_attestation_and_rerun()
         assert (await cluster.post("/v1/rerun", {"run_id": run_id}))[1]["reason"] == "still_alive"
         worker.held.clear()
         await worker.poll()
-        assert (await cluster.post("/v1/rerun", {"run_id": run_id}))[1]["state"] == "Pending"
+        assert (await cluster.post("/v1/rerun", {"run_id": run_id, "force": True}))[1]["state"] == "Pending"
 
     in_cluster(scenario)
 

@@ -191,7 +191,7 @@ class Oracle:
         for launch in self._launches:
             launch.reported = reported.get(launch, UNKNOWN)
             launch.holds_slot &= launch.work in unfinished
-            if launch.work not in unfinished and launch.reported != SUCCEEDED:
+            if launch.reported != SUCCEEDED:
                 launch.reported = RESTORED
 
     # Checks.

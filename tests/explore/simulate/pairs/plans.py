@@ -41,6 +41,7 @@ _BASIC = {
     "attested, but complete": ({"script": ["finishes"]}, (*_LOSE, ("operator", "attest"))),
     "attested, but running": ({"script": ["overruns"]}, (*_LOSE, ("operator", "attest"))),
     "restored while running": ({"script": ["overruns"]}, (*_WAIT, *_BACK_UP, *_START, *_RESTORE)),
+    "restored without its success": ({}, (*_WAIT, *_BACK_UP, *_LAUNCH, *_RESTORE)),
     "restored without its rerun": (
         {"script": ["fails late"]},
         (*_FINISH, *_BACK_UP, ("operator", "rerun"), *_WAIT, *_RESTORE),
