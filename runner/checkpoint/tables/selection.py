@@ -28,6 +28,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     RUN_TASK,
     SPEC_TASK,
 )
+from fencepost.runner.checkpoint.tables.time_jumps import sql_happened_since
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, job_name
 
 MAX_EXAMINED: Final = 2_000
@@ -47,7 +48,7 @@ _FILTERS: Final[Mapping[str, str]] = {
     " IN (SELECT value FROM json_each(:states))",
     "since_ms": f"IIF({IS_JOB}, watermark_ms, IFNULL(scheduled_for_ms, triggered_ms)) >= :since_ms",
     "until_ms": f"IIF({IS_JOB}, watermark_ms, IFNULL(scheduled_for_ms, triggered_ms)) <= :until_ms",
-    "ended_since_ms": "IFNULL(runs.ended_ms, job_cancelled_ms) >= :ended_since_ms",
+    "ended_since_ms": sql_happened_since("IFNULL(runs.ended_ms, job_cancelled_ms)", ":ended_since_ms"),
     "host": "(SELECT host FROM attempts WHERE attempts.run_id = runs.run_id ORDER BY n DESC LIMIT 1) = :host",
     "worker": "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id"
     " AND :worker IN (worker, substr(worker, 1, instr(worker, '/') - 1)))",

@@ -31,6 +31,16 @@ _IS_EARLY: Final = (
 _TRIM: Final = "DELETE FROM time_jumps WHERE from_ms <= (SELECT from_ms FROM time_jumps WHERE from_ms > 0 ORDER BY 1 DESC LIMIT 1 OFFSET ?)"
 
 
+def sql_happened_since(at: str, since: str) -> str:
+    """Return SQL for `at >= since`, in which a time that a rewind left in the future counts as that of the rewind.
+
+    A bound that is nearer to that future than to the present was read from the wrong clock, and is compared as it is.
+    """
+    rewound = f"SELECT MAX(to_ms) FROM time_jumps WHERE to_ms < from_ms AND from_ms >= {at}"
+    is_comparable = f"{at} <= {PRESENT_MS} OR {at} - {since} < {since} - {PRESENT_MS}"
+    return f"{at} >= {since} AND ({is_comparable} OR IFNULL(({rewound}), {at}) >= {since})"
+
+
 def record(db: sqlite3.Connection, from_ms: int, to_ms: int) -> None:
     """Record the times of two consecutive commands. After a rewind, the second is the earlier one."""
     db.execute("INSERT OR REPLACE INTO time_jumps (from_ms, to_ms) VALUES (?, ?)", (from_ms, to_ms))

@@ -122,3 +122,12 @@ def test_a_selection_takes_what_existed_at_its_revision_whatever_its_date():
     driver.create_run(RIGHT_MS + 1_000)
     driver.lose(early)
     assert page_of_runs(driver.db, as_of, None, 9) == ([early], None)
+
+
+@pytest.mark.parametrize(("since_ms", "matches"), [(RIGHT_MS - 1, True), (RIGHT_MS + 1, False), (WRONG_MS, True)])
+def test_an_early_run_did_not_end_after_the_rewind(since_ms, matches):
+    """The rerun that an attestation prints selects by `--ended-since`, and must leave out earlier incidents."""
+    driver = owned_checkpoint()
+    driver.finish(run_id := driver.admitted(WRONG_MS), succeeded=False)
+    rewind(driver)
+    assert page_of_runs(driver.db, Selection(ended_since_ms=since_ms), None, 10)[0] == [run_id] * matches
