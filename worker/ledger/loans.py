@@ -44,6 +44,7 @@ def recall(folder: Path) -> Iterator[None]:
 async def run_until_recalled(folder: Path, work: Awaitable[_T]) -> _T | None:
     """Return the result of work on a borrowed ledger, or cancel it and return None once a start recalls the ledger."""
     loop, scope = asyncio.get_running_loop(), asyncio.timeout(None)
+    timer: asyncio.TimerHandle
 
     def check() -> None:
         nonlocal timer
