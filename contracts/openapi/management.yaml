@@ -4660,6 +4660,10 @@ components:
             definition).
           type: boolean
           default: false
+        succeeded:
+          description: like `force`, and even if a worker reported after a restore that their work succeeded.
+          type: boolean
+          default: false
     BackfillForm:
       description: The result of a backfill dry run, which changes nothing.
       type: object
@@ -6054,6 +6058,9 @@ components:
         again:
           description: an earlier request with the same Idempotency-Key decided this.
           type: boolean
+        warning:
+          description: why no connected worker can start its rerun; omitted otherwise.
+          type: string
       required:
       - run_id
       - job
@@ -7727,6 +7734,11 @@ components:
           type: string
         state:
           type: string
+        warnings:
+          description: why no connected worker can start a rerun; omitted if there are none.
+          type: array
+          items:
+            type: string
     ScheduleBody:
       description: 'One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after` and `manual`, and exactly
         one target.'

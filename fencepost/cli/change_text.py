@@ -41,6 +41,8 @@ _OMITTED: Final = {
     "pruned": "its history was pruned, and it may have run",
     "earlier_definition": "an earlier definition covered this period, and it may have run",
     "restored": "it was due before a restore, and may have run",
+    "has_succeeded": "a worker reported that its work succeeded",
+    "still_alive": "a worker is still running it",
 }
 _UNLISTED: Final = ("again", "before_creation", "created")
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})

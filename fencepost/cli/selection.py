@@ -150,6 +150,8 @@ def _send_batches(
 def print_changes(result: BulkResult, action: BulkAction, arguments: Namespace, shell: Shell) -> None:
     """Print each changed run and the totals. A failure to print only warns, because the changes are made."""
     _warn_of_refusals(result, shell)
+    for warning, count in Counter(each.warning for each in result.changed if each.warning).items():
+        shell.warn(f"{plural(count, 'rerun')} cannot start: {warning}")
     summary = _summarize(result, action)
     # A repeated request returns its first result, so the run may have moved on since.
     lines = [

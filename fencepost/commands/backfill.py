@@ -28,6 +28,8 @@ def register(commands: Commands) -> None:
         "also run occurrences that MAY ALREADY HAVE RUN: pruned, before a restore, or served by an earlier trigger"
     )
     backfill.add_argument("--force", action="store_true", help=description)
+    description = "like --force, and even if a worker reported after a restore that their work succeeded"
+    backfill.add_argument("--succeeded", action="store_true", help=description)
     backfill.add_argument(
         "--dry-run", action="store_true", help="show the effect on each occurrence without changing anything"
     )
@@ -43,6 +45,7 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
         last=time_argument(arguments.last, "--to"),
         include_skipped=arguments.include_skipped,
         force=arguments.force,
+        succeeded=arguments.succeeded,
     )
     if not arguments.dry_run:
         return shell.change(arguments, BACKFILL_SCHEDULE.call(body))

@@ -240,6 +240,10 @@ def _describe_cancel(result: RunMoved | JobChanged) -> str:
     return describe_cancel_reply(result.state) + (" Its page shows whether it had started." if has_run else "")
 
 
+def _describe_rerun(result: RunMoved) -> str:
+    return " ".join(f"Warning: {each}." for each in result.warnings or ())
+
+
 def _is_cancelling(result: RunMoved | JobChanged) -> bool:
     return result.state == "Cancelling"
 
@@ -278,7 +282,7 @@ ACTIONS: Final[Sequence[AnyAction]] = (
     Action("cancel-job", CANCEL_JOB, _job_name, None, _describe_cancel, awaits_stop=_is_cancelling),
     Action("attest", ATTEST, attestation.attempt_body, attestation.load_attempt, attestation.describe_attempt),
     Action("attest-host", ATTEST_HOST, attestation.host_body, attestation.load_host, attestation.describe_host),
-    Action("rerun", RERUN, _rerun_body, _load_run),
+    Action("rerun", RERUN, _rerun_body, _load_run, _describe_rerun),
     SelectionAction("rerun-all", "rerun"),
     Action("redeliver", REDELIVER, lambda form: RedeliverBody(form["run_id"]), _load_run),
     Action("redeliver-all", REDELIVER, _redeliver_all_body, _load_redelivery, _describe_redelivery),

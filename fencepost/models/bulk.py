@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final, Literal, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation
 from fencepost.models.common import JobStateName, RunId
@@ -117,6 +117,7 @@ class ItemResult(Struct, frozen=True, kw_only=True):
         job: NAMESPACE/ID, if it was named as a job.
         state: its state after the change; null if it was refused.
         again: an earlier request with the same Idempotency-Key decided this.
+        warning: why no connected worker can start its rerun; omitted otherwise.
     """
 
     run_id: str | None = None
@@ -124,6 +125,7 @@ class ItemResult(Struct, frozen=True, kw_only=True):
     state: JobStateName | None = None
     refusal: RefusalForm | None = None
     again: bool = False
+    warning: str | UnsetType = UNSET
 
 
 class BatchResult(Struct, frozen=True):

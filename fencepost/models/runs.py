@@ -321,10 +321,15 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
 
 
 class RunMoved(Decided):
-    """The run's new state."""
+    """The run's new state.
+
+    Attributes:
+        warnings: why no connected worker can start a rerun; omitted if there are none.
+    """
 
     run_id: str
     state: RunStateName
+    warnings: list[str] | UnsetType = UNSET
 
 
 CANCEL_RUN: Final = Mutation("/v1/cancel", CancelBody, RunMoved, Subject.RUN)

@@ -303,6 +303,7 @@ class BackfillBody(
         dry_run: report the effect on each occurrence without changing anything.
         include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
         force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).
+        succeeded: like `force`, and even if a worker reported after a restore that their work succeeded.
     """
 
     first: str
@@ -310,6 +311,7 @@ class BackfillBody(
     dry_run: bool = False
     include_skipped: bool = False
     force: bool = False
+    succeeded: bool = False
 
 
 class LeftForm(Struct, frozen=True):

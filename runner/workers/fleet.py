@@ -49,6 +49,15 @@ class Fleet:
         problem = None if names_task else self._diagnose_pool(pool, namespace, serving)
         return self._diagnose_target(target, serving) if problem is None and target is not None else problem
 
+    def running_run_ids(self) -> set[str]:
+        """Return the runs whose work a worker observes, including those that the cluster has no record of."""
+        rows = (row for each in self._connected for row in each.held.values())
+        return {row.run_id for row in rows if row.observable and row.phase != "ended"}
+
+    def has_listed_all(self) -> bool:
+        """Return whether every running worker has had time to poll, and has listed all of its attempts."""
+        return self.complete and all(each.complete for each in self._connected)
+
     def task_forms(self, task: str, pool: str, namespace: str) -> set[TaskForm]:
         """Return the versions of a task that the workers of a pool and namespace have."""
         return {

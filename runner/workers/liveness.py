@@ -52,7 +52,7 @@ def with_signs_of_life(
     match op:
         case AdmitOp(binding=binding) if binding.attempt > 1:
             rows = _earlier_rows(workers, head, binding.run_id, attempts_of[binding.run_id])
-            return replace(op, earlier=_status_of_earlier(rows, served_s, timing))
+            return replace(op, earlier=_status_of_earlier(rows, op.worker, served_s, timing))
         case AttestOp():
             attempts = [each for each in attempts_of[op.run_id] if each.n == op.attempt]
         case Rerun():
@@ -143,10 +143,15 @@ def _earlier_rows(
 
 
 def _status_of_earlier(
-    rows: Iterable[_ListedRow], served_s: float, timing: Timing
+    rows: Iterable[_ListedRow], requester: str, served_s: float, timing: Timing
 ) -> Literal["running", "unreported"] | UnsetType:
-    """Return `AdmitOp.earlier`. A worker lists a finished job until its report is recorded."""
-    current = [each for each in rows if served_s - each.contact.served_s < timing.contact_s]
+    """Return `AdmitOp.earlier`. A worker lists a finished job until its report is recorded.
+
+    The worker that requests the permit is in contact, however old its last poll is.
+    """
+    current = [
+        each for each in rows if each.contact.worker == requester or served_s - each.contact.served_s < timing.contact_s
+    ]
     if any(each.is_running for each in current):
         return "running"
     is_awaited = any(

@@ -354,7 +354,7 @@ class Operations:
     ) -> Steps[RunMoved]:
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
         body = RerunBody(run_id, succeeded=succeeded, force=force, timeout_ms=timeout_ms)
-        return self.retrier.change(RERUN.call(body), key)
+        return _logging_rerun_warnings(self.retrier.change(RERUN.call(body), key))
 
     def rerun_many(
         self, options: BulkOptions, *, succeeded: bool, force: bool, permanent: bool, run_timeout: Duration | None
@@ -439,6 +439,13 @@ def _logging_warnings(submission: Steps[JobChanged]) -> Steps[JobChanged]:
     for warning in job.warnings or ():
         _log_once("a job submitted to namespace %s: %s", job.namespace, warning)
     return job
+
+
+def _logging_rerun_warnings(rerun: Steps[RunMoved]) -> Steps[RunMoved]:
+    run = yield from rerun
+    for warning in run.warnings or ():
+        _log_once("the rerun of %s: %s", run.run_id, warning)
+    return run
 
 
 @lru_cache(maxsize=128)  # a batch of jobs has the same warning for each

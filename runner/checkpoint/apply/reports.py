@@ -37,6 +37,8 @@ from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, report_fact
 from fencepost.runner.checkpoint.states.former_holders import former_workers
 from fencepost.runner.checkpoint.states.retry_backoff import RequestedDelay
 from fencepost.runner.checkpoint.states.run import RunHistory
+from fencepost.runner.checkpoint.tables import lost_successes
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol import (
@@ -105,6 +107,7 @@ def _apply_reports(
     found = run_with_history(commit, run_id)
     first = None if found is None else find_attempt(found[1].attempts, n)
     if found is None or first is None:
+        _record_success_for_backfill(commit, run_id, reports[-1])
         if found is not None and worker is not None:
             _keep_report_of_lost_attempt(commit, *found, worker, reports[-1])
         return OpResult("no_such_run")
@@ -139,6 +142,21 @@ def _apply_reports(
     return _result_of(decision, before, attempt)
 
 
+def _is_lost_success(commit: Commit, report: AttemptReport) -> bool:
+    """Return whether a report on a missing attempt is a success, under a number that an earlier generation could use."""
+    if commit.head.restored_ms is None or not isinstance(report, Report):
+        return False
+    return report.attempt <= (commit.head.generation - 1) * PER_GENERATION and result_in(report) == SUCCEEDED
+
+
+def _record_success_for_backfill(commit: Commit, run_id: str, report: AttemptReport) -> None:
+    """Remember that an occurrence from before a restore succeeded, whether or not it has a run."""
+    if commit.has(Feature.BACKFILL_EVIDENCE) and _is_lost_success(commit, report):
+        first_later_id = RunCursor((commit.head.restored_ms or 0) + 1, 0, "").first_run_id
+        if run_id < first_later_id:
+            lost_successes.record(commit.tables, run_id)
+
+
 def _keep_report_of_lost_attempt(
     commit: Commit, run: Run, history: RunHistory, worker: str, report: AttemptReport
 ) -> None:
@@ -157,15 +175,12 @@ def _keep_report_of_lost_attempt(
 
 
 def _keep_lost_success(commit: Commit, run: Run, history: RunHistory, report: AnyReport) -> None:
-    """Record the success of a lost rerun, of a run that the backup has as skipped or cancelled without an attempt."""
-    is_restored = (
-        commit.head.restored_ms is not None and report.attempt <= (commit.head.generation - 1) * PER_GENERATION
-    )
-    if is_restored and run.lost_result is None and result_in(report) == SUCCEEDED:
+    """Record the success of a lost attempt, of a run that has no attempt in the backup."""
+    if run.lost_result is None and _is_lost_success(commit, report):
         # The revision stays, because it shows that the run's state comes from the backup.
         commit.db.execute("UPDATE runs SET lost_result = ? WHERE run_id = ?", (SUCCEEDED, run.run_id))
         commit.mark_changed(f"run:{run.run_id}")
-        if run.reopened_after:
+        if run.reopened_after or run.backlog == "forced":
             withdraw_if_refused(commit, run.run_id, history.attempts)
 
 

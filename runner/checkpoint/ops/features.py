@@ -149,6 +149,8 @@ class Feature(Enum):
     """A rerun records its overrides, and is withdrawn if evidence that would have refused it arrives before its permit."""
     RESTORED_EVIDENCE = 5
     """Every worker's report counts for a restored run, also one on an attempt that the backup lacks."""
+    BACKFILL_EVIDENCE = 5
+    """A forced backfill omits work that a worker lists as running, or whose success was reported after a restore."""
     DUE_AFTER_REWIND = 5
     """Reruns, retries, dependants and immediate jobs stay due after a rewind, and revisions show what predates a restore."""
     RERUN_TIMEOUTS = 5

@@ -165,6 +165,8 @@ class Backfill(Struct, frozen=True, tag="backfill"):
         force: also run occurrences that may have run but have no recorded launch.
         shifted: those of `instants` whose period may have been served at another time.
         slices: where `instants` lie in skip ranges.
+        succeeded: `force` also applies to occurrences whose work reported success.
+        running: those of `instants` whose work a connected worker lists as running.
     """
 
     operation: Operation
@@ -177,6 +179,8 @@ class Backfill(Struct, frozen=True, tag="backfill"):
     force: bool | UnsetType = UNSET
     shifted: tuple[int, ...] | UnsetType = UNSET
     slices: tuple[SkipSlice, ...] | UnsetType = UNSET
+    succeeded: bool | UnsetType = UNSET
+    running: tuple[int, ...] | UnsetType = UNSET
 
 
 class Materialise(Struct, frozen=True, gc=False, tag="materialise"):

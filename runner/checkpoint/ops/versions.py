@@ -85,6 +85,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Backfill, "force"): Feature.COVERAGE,
     (Backfill, "shifted"): Feature.COVERAGE,
     (Backfill, "slices"): Feature.COVERAGE,
+    (Backfill, "succeeded"): Feature.BACKFILL_EVIDENCE,
+    (Backfill, "running"): Feature.BACKFILL_EVIDENCE,
     (Rerun, "force"): Feature.RERUN_CHECKS_RESTORE,
     (Rerun, "timeout_ms"): Feature.RERUN_TIMEOUTS,
     (AdmitOp, "earlier"): Feature.RERUN_RECHECKS,

@@ -84,6 +84,8 @@ CREATE TABLE rollbacks (
 _TIME_JUMPS: Final = """
 CREATE TABLE time_jumps (from_ms INTEGER PRIMARY KEY, to_ms INTEGER NOT NULL) STRICT, WITHOUT ROWID"""
 
+_LOST_SUCCESSES: Final = "CREATE TABLE lost_successes (run_id TEXT PRIMARY KEY) STRICT, WITHOUT ROWID"
+
 _PAYLOADS: Final = """
 CREATE TABLE payloads (
     digest TEXT PRIMARY KEY, target BLOB NOT NULL
@@ -431,6 +433,7 @@ STATEMENTS: Final = (
     _TALLIES,
     _STORED,
     _TIME_JUMPS,
+    _LOST_SUCCESSES,
     *_INDEXES,
     *_TRIGGERS,
 )
@@ -482,8 +485,8 @@ def _columns(db: sqlite3.Connection, table: str) -> Iterator[tuple[str, str]]:
 
 
 TABLES: Final[tuple[str, ...]] = (
-    *("alert_members", "attempts", "credentials", "drained", "endpoints", "events", "head", "notices", "operations"),
-    *("payloads", "pools", "retired", "rollbacks", "routine_events", "runs", "schedules", "skips", "stored"),
-    *("tallies", "time_jumps", "troubles"),
+    *("alert_members", "attempts", "credentials", "drained", "endpoints", "events", "head", "lost_successes"),
+    *("notices", "operations", "payloads", "pools", "retired", "rollbacks", "routine_events", "runs", "schedules"),
+    *("skips", "stored", "tallies", "time_jumps", "troubles"),
 )
 """Names that the cluster listener may read rows of."""

@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     backfill_unsupported_reason,
     backfillable_until_ms,
     check_backfill,
+    occurrence_run_id,
     select_occurrences,
     select_occurrences_v1,
 )
@@ -25,7 +26,8 @@ from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Unplanned
-from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Head, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import RESTORED
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -35,6 +37,7 @@ from fencepost.runner.management.api.dry_run import UNSENT, dry_run
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
+from fencepost.runner.workers.fleet import Fleet
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +76,7 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
     Raises:
         Problem: 400 for an invalid timestamp or a reversed range.
     """
+    body = replace(body, force=body.force or body.succeeded)
     span = parse_range(body.namespace, body.name, body.first, body.last)
     query = partial(_read_recorded_times, body=body, span=span, principal=principal)
     if body.dry_run:
@@ -132,8 +136,10 @@ def _build_op(
         include_skipped=body.include_skipped or UNSET,
         force=body.force or UNSET,
         slices=slices or UNSET,
+        succeeded=body.succeeded or UNSET,
     )
-    return Read(partial(_change_or_preview, op=op, planned=planned, body=body, principal=principal), needs_commit=True)
+    query = partial(_change_or_preview, op=op, planned=planned, body=body, principal=principal)
+    return Read(query, needs_commit=True, needs_fleet=True)
 
 
 def _change_or_preview(
@@ -143,6 +149,7 @@ def _change_or_preview(
     body: BackfillBody,
     principal: Principal,
     commit: Commit,
+    fleet: Fleet,
 ) -> BackfillForm | Change:
     """Return the backfill's change or dry-run result; raise `Problem` if the schedule changed since `op` was built.
 
@@ -152,6 +159,10 @@ def _change_or_preview(
     if schedule.definition_revision != op.schedule_revision:
         raise refusal_problem("stale_plan")
     op = replace(op, shifted=tuple(sorted(calendar_evidence.shifted_occurrences(db, schedule, planned))))
+    if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
+        op = _with_running(op, commit.head, schedule, fleet)
+        if not (body.dry_run or fleet.has_listed_all()) and _runs_restored(commit, op):
+            raise refusal_problem("awaits_workers")
     warnings: Mapping[str, object] = {}
     if not commit.has(Feature.COVERAGE):
         selection = select_occurrences(db, commit.head, schedule, op)
@@ -169,6 +180,18 @@ def _change_or_preview(
     _, selection = dry_run(commit, op, principal, check_backfill)
     fields = {**selection.report, **warnings, **_before_creation_warnings(selection.report)}
     return convert({"creates": list(map(format_timestamp, selection.chosen)), **fields}, BackfillForm)
+
+
+def _with_running(op: Backfill, head: Head, schedule: Schedule, fleet: Fleet) -> Backfill:
+    listed = fleet.running_run_ids()
+    running = tuple(at_ms for at_ms in op.instants if at_ms >= 0 and occurrence_run_id(head, schedule, at_ms) in listed)
+    return replace(op, running=running or UNSET)
+
+
+def _runs_restored(commit: Commit, op: Backfill) -> bool:
+    """Return whether a backfill would run an occurrence whose run a restore may have lost."""
+    checked = check_backfill(commit, op)
+    return isinstance(checked, tuple) and any(each.reason == RESTORED for each in checked[1].chosen.values())
 
 
 def _before_creation_warnings(report: Mapping[str, Any]) -> Mapping[str, object]:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TypeAlias
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
@@ -38,6 +39,7 @@ from fencepost.runner.management.api.replies import (
     refusal_problem,
     unavailable,
 )
+from fencepost.runner.management.api.rerun_warning import rerun_warning
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 
@@ -96,11 +98,17 @@ async def submit_batch(voter: Voter, request: Request, items: Sequence[Item], *,
             raise unavailable("This voter could not confirm that it still leads")
         check = partial(_known_results, request=operation, ops=ops, principal=principal, permanent=permanent)
         known = await voter.node.read(partial(check, version=voter.node.status().cluster_version))
+        warnings = await voter.node.read(partial(_warnings, voter=voter, ops=ops))
         submitted = iter(await submit_all(voter, [op for op, result in zip(ops, known, strict=True) if result is None]))
     results = [result or next(submitted) for result in known]
     if lost := next((each.reason for each in results if each.reason in LOST_RESULT_CODES), None):
         raise refusal_problem(lost)
-    return json_reply(BatchResult(list(map(_item_result, ops, results))))
+    return json_reply(BatchResult(list(map(_item_result, ops, results, warnings))))
+
+
+def _warnings(db: sqlite3.Connection, *, voter: Voter, ops: Sequence[Item]) -> list[str | None]:
+    diagnose = voter.owner.fleet(queries.drained_workers(db)).diagnose
+    return [rerun_warning(db, op.run_id, diagnose) if isinstance(op, Rerun) else None for op in ops]
 
 
 def _known_results(
@@ -134,7 +142,7 @@ async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[
         raise outcome_unknown(f"Part of the batch may have been applied ({error})") from error
 
 
-def _item_result(op: Item, result: OpResult) -> ItemResult:
+def _item_result(op: Item, result: OpResult, warning: str | None) -> ItemResult:
     refusal = refusal_form(result)
     return ItemResult(
         run_id=result.detail.get("run_id") if isinstance(op, CancelJob) else op.run_id,
@@ -142,4 +150,5 @@ def _item_result(op: Item, result: OpResult) -> ItemResult:
         state=None if refusal else result.detail["state"],
         refusal=refusal,
         again=result.again,
+        warning=UNSET if refusal or warning is None else warning,
     )

@@ -27,6 +27,10 @@ _ADVICE: Final = {
         "every `at` time is older than the catch-up window (1 h by default), precedes a restore or was already planned",
         "remove the schedule if the job has run, or use a later time",
     ),
+    "awaits_workers": Advice(
+        "a worker may still be running an occurrence from before the restore, and not all have polled the new owner",
+        "retry in 30 s",
+    ),
     "before_restore": Advice(
         "the run predates a restore, so a later attempt may be running on any host",
         "check all hosts, and attest it separately",

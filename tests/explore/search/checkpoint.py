@@ -50,7 +50,7 @@ TABLES = {
 }
 TOO_LARGE = "beyond the bounds"
 REPORTS = (ReportOp, LoseOp)
-IGNORED_TABLES = ("events", "routine_events", "operations")
+IGNORED_TABLES = ("events", "routine_events", "operations", "lost_successes")
 Rows = tuple[tuple[tuple[object, ...], ...], ...]
 
 

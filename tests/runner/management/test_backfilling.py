@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api import backfill
 from fencepost.runner.management.api.request_kinds import Read, Steps
 from fencepost.runner.schedule_spec import Missed
+from fencepost.runner.workers.fleet import Fleet
 from tests.support.live_management import NAME, TICK, LiveOwner, change, live_cluster
 from tests.support.management import NOW_MS, OPERATOR, RECOVERY, TENANT, Voter, decoded
 
@@ -127,10 +128,10 @@ async def test_a_dry_run_fails_if_the_definition_changes_midway() -> None:
     verdicts = _worked_out(rehearsal.query(owner.db))
     assert isinstance(verdicts, Read)
     commit = partial(Commit.read_only, owner.db, NOW_MS, VERSION)
-    assert verdicts.query(owner.db, commit=commit())
+    assert verdicts.query(owner.db, commit=commit(), fleet=Fleet(()))
     await change(owner, "/v1/apply", {"schedules": [HOURLY | {"cron": "30 * * * *"}]}, 2)
     with pytest.raises(Problem, match="schedule changed while"):
-        verdicts.query(owner.db, commit=commit())
+        verdicts.query(owner.db, commit=commit(), fleet=Fleet(()))
 
 
 async def test_backfill_rejects_a_deleted_schedule_and_stops_where_one_was_disabled() -> None:

@@ -206,6 +206,7 @@ async def test_a_restored_skip_may_have_run(site):
     assert omitted_hours(await site.backfill(2, 4, include_skipped=True)) == dict.fromkeys((2, 3, 4), "restored")
     for row in [*await site.why(2, 4), *await site.why(2, 4, "report")]:
         assert (row["launch"], row["says"]) == ("may_have_run", "it may have run before the cluster was restored")
+    site.live.contacts = []  # workers have had time to poll
     await site.backfill(2, 4, force=True)
     assert (site.drain(), site.launched["report"]) == ([1, 2, 3, 4], [1])
     await site.backfill(2, 4, name="report", force=True)

@@ -4,12 +4,14 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+from operator import itemgetter
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
+from fencepost.runner import ids
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import (
@@ -27,10 +29,13 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.records import Backlog, Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt_numbers import forced_backfill_base_number
+from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE, objections
+from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
 from fencepost.runner.checkpoint.states.occurrence import (
     BEFORE_CREATION,
     EARLIER_DEFINITION,
     HAS_RUN,
+    RESTORED,
     UNPLANNED,
     Verdict,
     is_pruned,
@@ -38,7 +43,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     may_backfill,
 )
 from fencepost.runner.checkpoint.states.run import Reopen
-from fencepost.runner.checkpoint.tables import coverage, queries, slot_queue
+from fencepost.runner.checkpoint.tables import coverage, lost_successes, queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
 from fencepost.runner.schedule_spec import After, Manual
@@ -47,6 +52,7 @@ DELETED: Final = "schedule_deleted"
 IN_SHADOW: Final = "in_shadow"
 
 _COUNT_FORCED: Final = "UPDATE schedules SET forced_backfills = IFNULL(forced_backfills, 0) + 1 WHERE schedule_id = ?"
+_SET_OVERRIDES: Final = "UPDATE runs SET overrides = ?, lost_result = IFNULL(lost_result, ?) WHERE run_id = ?"
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,16 +79,27 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
     created: list[str] = []
     for at_ms, verdict in chosen.items():
         if op.force and verdict.launch is Launch.POSSIBLE:
-            created.append(
-                enqueue_past_run(commit, schedule, at_ms, "forced", replace(cause, fact=Fact("forced", verdict.reason)))
-            )
+            forced = replace(cause, fact=Fact("forced", verdict.reason))
+            created.append(enqueue_past_run(commit, schedule, at_ms, "forced", forced))
         else:
             created.append(enqueue_past_run(commit, schedule, at_ms, "backfill" if has_coverage else None, cause))
+    if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
+        for run_id, verdict in zip(created, chosen.values(), strict=True):
+            _record_overrides(commit, run_id, op, verdict)
     if created:
         commit.mark_changed(f"schedule:{schedule.schedule_id}")
         if is_pruned(schedule, min(chosen)):
             commit.db.execute(_COUNT_FORCED, (schedule.schedule_id,))
     return OpResult("done", detail={"schedule_id": schedule.schedule_id, "runs": created, **selection.report})
+
+
+def _record_overrides(commit: Commit, run_id: str, op: Backfill, verdict: Verdict) -> None:
+    """Store what a forced run overrides and what is known against it, so that it is checked again as a rerun is."""
+    if verdict.launch is Launch.POSSIBLE:
+        overrides = {HAS_SUCCEEDED: op.succeeded, RESTORED: verdict.reason == RESTORED}
+        names = ",".join(name for name, applies in overrides.items() if applies)
+        lost_result = SUCCEEDED if lost_successes.contains(commit.tables, run_id) else None
+        commit.db.execute(_SET_OVERRIDES, (names, lost_result, run_id))
 
 
 def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] | OpResult:
@@ -92,7 +109,31 @@ def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] |
     if schedule is None or reason is not None:
         return OpResult("refused", reason)
     select = select_occurrences if commit.has(Feature.COVERAGE) else select_occurrences_v1
-    return schedule, select(commit.tables, commit.head, schedule, op)
+    selection = select(commit.tables, commit.head, schedule, op)
+    if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
+        selection = _without_known_work(commit, schedule, op, selection)
+    return schedule, selection
+
+
+def _without_known_work(commit: Commit, schedule: Schedule, op: Backfill, selection: Selection) -> Selection:
+    """Omit the occurrences whose work is running or reported success: `force` overrides only a missing record."""
+    running, chosen, omitted = frozenset(op.running or ()), dict(selection.chosen), list(selection.report["left"])
+    for at_ms, verdict in selection.chosen.items():
+        run_id, record = occurrence_run_id(commit.head, schedule, at_ms), verdict.record
+        known = objections(commit.cache.attempts(run_id), record.lost_result) if isinstance(record, Run) else []
+        is_alive = at_ms in running or STILL_ALIVE in known
+        has_succeeded = HAS_SUCCEEDED in known or lost_successes.contains(commit.tables, run_id)
+        if is_alive or (has_succeeded and not op.succeeded):
+            del chosen[at_ms]
+            omitted.append(
+                {"scheduled_for": format_timestamp(at_ms), "why": STILL_ALIVE if is_alive else HAS_SUCCEEDED}
+            )
+    return Selection(chosen, selection.report | {"left": sorted(omitted, key=itemgetter("scheduled_for"))})
+
+
+def occurrence_run_id(head: Head, schedule: Schedule, at_ms: int) -> str:
+    """Return the ID that an occurrence's run has in every generation."""
+    return ids.run_id(head.cluster_id, schedule.schedule_id, format_timestamp(at_ms), at_ms)
 
 
 def select_occurrences(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:

@@ -71,13 +71,16 @@ from fencepost.runner.management.api.permissions import (
 )
 from fencepost.runner.management.api.request_kinds import (
     Change,
+    DeferredChange,
     DiagnoseTarget,
     OwnerRequest,
     Page,
     ParsedRequest,
     Read,
     Steps,
+    after_yield,
 )
+from fencepost.runner.management.api.rerun_warning import rerun_warning
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_name, resolve_run
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
@@ -144,7 +147,7 @@ def post_rerun(request: Request) -> ParsedRequest:
     """Parse a request to run a finished run again; `despite_evidence` must be one plain line."""
     body = body_without_query(request, RerunBody)
     check_statement(body)
-    return Change(
+    change = Change(
         lambda operation, _: Rerun(
             operation,
             body.run_id,
@@ -154,6 +157,13 @@ def post_rerun(request: Request) -> ParsedRequest:
             timeout_ms=body.timeout_ms or UNSET,
         )
     )
+    read = Read(partial(_warn_if_stranded, change=change, run_id=body.run_id), needs_diagnosis=True)
+    return DeferredChange(lambda _: read, retry=lambda _: after_yield(read))
+
+
+def _warn_if_stranded(db: sqlite3.Connection, change: Change, run_id: str, diagnose: DiagnoseTarget) -> Change:
+    warning = rerun_warning(db, run_id, diagnose)
+    return change if warning is None else dataclasses.replace(change, extra_fields={"warnings": [warning]})
 
 
 def _filter_id(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> str:

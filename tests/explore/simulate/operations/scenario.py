@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 from fencepost.runner.calendar import zones
 from fencepost.runner.workers import liveness
+from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.liveness import why_lost_attempt_may_be_running
 from tests.explore.simulate.idle_slots import watch_idle_slots
 from tests.explore.simulate.loop import Loop, Task
@@ -214,7 +215,9 @@ class Scenario:
         self.oracle.backfilled(name, span_s, options, map(seconds, preview["creates"]))
         repeat = () if options.get("force") else (0,)  # a second --force may rerun history pruned in between
         for expected in (len(preview["creates"]), *repeat):
-            reply = await self._change("backfill", name, body)
+            # The long polls of these plans would stretch a new owner's wait for workers to 20 minutes. Pair plans have it.
+            with patch.object(Fleet, "has_listed_all", return_value=True):
+                reply = await self._change("backfill", name, body)
             if reply and len(reply["runs"]) != expected:
                 self._report(f"rule 1: backfill created {len(reply['runs'])} runs instead of {expected}")
 

@@ -10,6 +10,7 @@ from tests.explore.simulate.operations.scenario import STATEMENT
 from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.pairs import interfaces
 from tests.explore.simulate.pairs.oracle import (
+    ALIVE,
     RESTORED,
     SCHEDULE,
     SUCCEEDED,
@@ -162,14 +163,20 @@ class Operator:
         if outcome.succeeded and (run := interfaces.as_json(outcome.value))["state"] != "Skipped":
             self._oracle.requested("trigger", f"{SCHEDULE} {run['run_id']}")
 
-    async def backfill(self, *options):
+    async def backfill(self, override=None):
         """Backfill the plan's occurrences, or the last few if the clock has jumped."""
         now_s = self._cluster.now_s()
         span = ("--from", timestamp(max(self._scenario.began_s, now_s - 3 * PERIOD_S)), "--to", timestamp(now_s))
+        options = [f"--{override}"] if override else []
+        alive = {each.work for each in self._oracle.launches() if each.known == ALIVE}
         outcome = await self._command("backfill --include-skipped", self._schedule, *span, *options)
         runs = {each["run_id"]: each for each in await list_runs(self._cluster)}
         for run_id in outcome.value["runs"] if outcome.succeeded else ():
-            self._oracle.requested("backfill", work_of(runs[run_id]), {RESTORED, SUCCEEDED} if options else ())
+            work = work_of(runs[run_id])
+            self._oracle.require(work not in alive, f"rule 3: `backfill` queued a job that is known to be live: {work}")
+            self._oracle.requested("backfill", work, _OVERRIDES.get(override, ()))
+            if override:
+                self._oracle.waive_pruned_successes(work)
 
     # One-off jobs.
 
@@ -332,7 +339,8 @@ ACTIONS = {
     "resume --catch-up": partial(Operator.resume, catch_up=True),
     "trigger": Operator.trigger,
     "backfill": Operator.backfill,
-    "backfill --force": lambda operator: operator.backfill("--force"),
+    "backfill --force": partial(Operator.backfill, override="force"),
+    "backfill --succeeded": partial(Operator.backfill, override="succeeded"),
     "submit": Operator.submit,
     "submit again": partial(Operator.submit, job_id=JOB),
     "submit_many": Operator.submit_many,

@@ -37,6 +37,7 @@ class Launch:
     Attributes:
         is_listed: a poll of its worker, which is still connected, has shown it to the current owner.
         holds_slot: no attestation or restore has let the schedule's next run start beside it.
+        is_lost: a restore left the cluster without a run for it.
         waived: the overrides under which it has been repeated.
     """
 
@@ -47,6 +48,7 @@ class Launch:
     reported: str = UNKNOWN
     is_listed: bool = False
     holds_slot: bool = True
+    is_lost: bool = False
     waived: set = field(default_factory=set)
 
     @property
@@ -162,6 +164,12 @@ class Oracle:
         self.owed[work], self._overrides[work] = command, set(overrides)
         self.ask(cancelled=self.intent.cancelled - {work})
 
+    def waive_pruned_successes(self, work):
+        """Record a forced backfill. It may repeat a success that was pruned, but none that is reported without a run."""
+        for launch in self._launches:
+            if launch.work == work and not launch.is_lost:
+                launch.waived.add(SUCCEEDED)
+
     def cancelled(self, works):
         self.ask(cancelled=self.intent.cancelled | set(works))
         for work in works:
@@ -191,6 +199,7 @@ class Oracle:
         for launch in self._launches:
             launch.reported = reported.get(launch, UNKNOWN)
             launch.holds_slot &= launch.work in unfinished
+            launch.is_lost |= launch not in reported and launch.work not in unfinished
             if launch.reported != SUCCEEDED:
                 launch.reported = RESTORED
 

@@ -37,7 +37,8 @@ class PairScenario(Deployment):
         last_step: what the plan's last step did; None if it crashed before.
     """
 
-    timing = replace(TIMING, pulse_s=30, poll_s=27, contact_s=30, sweep_s=160)
+    # A poll is dated by the turn before it, so a pulse plus a held poll (10 s) must be shorter than `contact_s`.
+    timing = replace(TIMING, pulse_s=18, poll_s=15, contact_s=30, sweep_s=160)
     cluster_type, last_step = PartitionedCluster, None
 
     async def _run(self):
