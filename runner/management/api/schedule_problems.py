@@ -16,7 +16,7 @@ from fencepost.runner.calendar.timing import next_run
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries, schedule_lists, stalls
-from fencepost.runner.checkpoint.tables.schema import PAUSED
+from fencepost.runner.checkpoint.tables.schema import FACT_NAME, PAUSED
 from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.runner.ids import format_timestamp
@@ -33,9 +33,14 @@ _PROBLEMS: Final = {
     RunState.SKIPPED: "missed",
 }
 LONG_PAUSE_MS: Final = 86_400_000
+_LAST_UNDATED_PAUSE: Final = (
+    f"SELECT at_ms FROM events INDEXED BY events_of_pauses WHERE op = 'disable' AND {FACT_NAME} IS NULL"
+    " ORDER BY revision DESC LIMIT 1"
+)
+"""Cluster version 1 stored no `paused_ms`, but no such pause is later than the last one that it audited."""
 _PAUSED: Final = (
     f"SELECT namespace, name, schedule_id, paused_ms FROM schedules INDEXED BY schedules_paused WHERE {PAUSED}"
-    " AND (well_ms IS NOT NULL) = ? AND IFNULL(paused_ms, 0) <= ? ORDER BY namespace, name"
+    f" AND (well_ms IS NOT NULL) = ? AND COALESCE(paused_ms, ({_LAST_UNDATED_PAUSE}), 0) <= ? ORDER BY namespace, name"
 )
 _RUNS: Final = f"FROM runs WHERE schedule_id = :id AND run_id < {BEFORE_NOW} AND state ="
 _LAST_SUCCESS: Final = (
