@@ -19,7 +19,7 @@ from tests.support.receiver import delivery_claim, receiver, run_delivery, webho
 HERE = Path(__file__).parent
 YAML = HERE.parents[1] / "contracts" / "openapi" / "scheduler.yaml"
 VECTORS: dict[str, Any] = json.loads((HERE / "webhook_vectors.json").read_text())
-FROZEN = "e87bae76a87bcc2fb859f3be162cdee655b9570142c565839546058653341463"
+FROZEN = "cebea85916cc4ed2281f9ac0e838e72d23144d8fa830785b7c952b4b982b91a7"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}
 
 
@@ -29,7 +29,7 @@ def test_the_yaml_file_matches_the_generated_document() -> None:
 
 def test_the_contract_has_not_changed() -> None:
     assert hashlib.sha256(YAML.read_bytes()).hexdigest() == FROZEN, (
-        "tenants depend on this frozen contract: update FROZEN only for wording or a notification's new optional field"
+        "tenants depend on this frozen contract: revert the change, or update FROZEN if only the wording changed"
     )
 
 

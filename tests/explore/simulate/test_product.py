@@ -15,11 +15,13 @@ from tests.explore.simulate.backlog.oracle import Oracle as BacklogOracle
 from tests.explore.simulate.edits.oracle import Oracle as EditOracle
 from tests.explore.simulate.jobs.oracle import Oracle as JobOracle
 from tests.explore.simulate.operations.oracle import Oracle as OperationsOracle
+from tests.explore.simulate.pairs.oracle import Oracle as PairOracle
 from tests.explore.simulate.plan import Plan, draw
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.reverts.oracle import Oracle as RevertOracle
 from tests.explore.simulate.scenario import DRAW, run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
+from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
 SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (10, 49)))
 PLANTED_IN = {
@@ -29,6 +31,8 @@ PLANTED_IN = {
     "alerts": AlertOracle,
     "edits": EditOracle,
     "reverts": RevertOracle,
+    "pairs": PairOracle,
+    "volumes": VolumeOracle,
 }
 ROOT = Path(__file__).parents[3]
 
@@ -62,7 +66,9 @@ def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_pat
         monkeypatch.setattr(overload, "LOAD_S", 2)
         monkeypatch.setattr(promises, "check_occurrences", lambda *_: ["planted"])
     else:
-        monkeypatch.setattr(PLANTED_IN[kind], "launched", lambda oracle, *args: oracle._report(f"planted at {args}"))
+        monkeypatch.setattr(
+            PLANTED_IN[kind], "launched", lambda oracle, *args, **_: oracle._report(f"planted at {args}")
+        )
     assert simulate.main(["1", "2", f"--kind={kind}", "--jobs=1", f"--save={tmp_path}"]) == 1
     (saved,) = tmp_path.iterdir()
     printed = capsys.readouterr().out
