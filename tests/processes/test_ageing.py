@@ -289,4 +289,5 @@ def test_the_memory_of_a_lasting_owner_levels_off(tmp_path):
     assert len(events(cluster, "node1", "owner")) == 1
     assert count_launches(tmp_path)["job"] == len(history) * (JOBS + 1)
     retained = ("RunCounts._committed", "OutputRetention._finished", "Usage")  # no history expires in this test
+    retained += ("failing_workers._Result",)  # the failures of the last 15 minutes
     assert {name: series for name, series in find_growth(history[1:]).items() if not name.endswith(retained)} == {}

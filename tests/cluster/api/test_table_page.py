@@ -24,6 +24,7 @@ KEYS = st.lists(
 
 
 @given(KEYS, st.integers(1, 5))
+@pytest.mark.slow
 def test_every_row_of_a_composite_key_comes_once_in_order(keys: list[tuple[str, bytes, int]], limit: int) -> None:
     keys = [key for key in keys if "\x00" not in key[0] and key[0].isprintable()]
     db = sqlite3.connect(":memory:")

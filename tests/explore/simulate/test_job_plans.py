@@ -37,6 +37,7 @@ def test_fixed_seeds():
 
 
 @pytest.mark.parametrize("cause", ["cancellation", "timeout", "shutdown"])
+@pytest.mark.slow
 def test_every_behaviour_gets_its_documented_outcome(cause):
     (submit,) = saved_plan("task_gives_up_at_its_timeout").actions
     settings = submit.args[1] | {"timeout_s": 12 if cause == "timeout" else None}

@@ -202,6 +202,7 @@ def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
         name for name in loaded if not name.startswith(("public", "client", "models", "config", "worker.protocol"))
     }
     tasks = {"worker", "worker.task", "worker.task_policy", "worker.run_parameter", "worker.unpatched_dates"}
+    tasks |= {"worker.task_registrations", "worker.task_warnings"}
     assert others == {"errors", "manual", "cluster", "cluster.errors", "cluster.token_file", *tasks}
 
 
