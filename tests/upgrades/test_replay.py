@@ -37,7 +37,7 @@ each_release = pytest.mark.parametrize("release", CLUSTER_VERSIONS)
 
 
 def with_slow_large_logs():
-    return [pytest.param(name, marks=[pytest.mark.slow] * (version >= 3)) for name, version in CLUSTER_VERSIONS.items()]
+    return [pytest.param(name, marks=[pytest.mark.slow] * (version >= 2)) for name, version in CLUSTER_VERSIONS.items()]
 
 
 @cache
