@@ -417,6 +417,8 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         "Redelivered.more_from",
         "Redelivered.cursor",
     }  # they take thousands of rows
+    # These need a polling worker: see test_a_rerun_that_fits_no_worker_warns_alone_and_in_a_batch.
+    documented_fields -= {"ItemResult.warning", "RunMoved.warnings"}
     assert not (missing := sorted(documented_fields - at.members)), " ".join(missing)
 
 

@@ -65,7 +65,11 @@ def tables(folder):
     with open_unmodified(folder / "checkpoint.db") as db:
         db.row_factory = sqlite3.Row
         names = [name for (name,) in db.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")]
-        return {name: [dict(row) for row in db.execute(f"SELECT * FROM {name} ORDER BY 1, 2")] for name in names}
+        rows = {}
+        for name in names:
+            order = "1, 2" if len(db.execute(f"PRAGMA table_info({name})").fetchall()) > 1 else "1"
+            rows[name] = [dict(row) for row in db.execute(f"SELECT * FROM {name} ORDER BY {order}")]
+        return rows
 
 
 def files(folder):
