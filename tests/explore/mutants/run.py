@@ -3,19 +3,20 @@
 import argparse
 import os
 import re
-import subprocess
 import sys
-import tempfile
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import dataclass
-from functools import partial
-from pathlib import Path
 
-from tests.explore.mutants.faults import Fault, copy_checkout, misfits, mutated, read_faults
+from tests.explore.mutants.checkout import Checkout, temporary_checkout
+from tests.explore.mutants.faults import Fault, misfits, mutated, read_faults
 
-MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
-PYTEST = ("pytest", "-qx", "-m", "", "-p", "no:cacheprovider", "--tb=line", "--timeout-method=signal")
+PYTEST = (
+    *("pytest", "-qx", "-m", "", "--assert=plain", "--tb=no", "--timeout-method=signal"),
+    *("-p", "pytest_asyncio.plugin", "-p", "pytest_timeout", "-p", "no:cacheprovider"),
+)
 FAILED_TEST = r"^(?:FAILED|ERROR) (\S+::\w+(?:\[[\w.-]+\])?)"
 SEEDS = 2_000
 SIMULATOR_CPU_S = os.environ.get("LONGEST_S", "300")
@@ -50,40 +51,29 @@ def checks(package: str, fault: Fault) -> Iterator[Check]:
         )
 
 
-def run_mutant(package: str, fault: Fault, *, every_check: bool = False) -> Verdict:
+def run_mutant(package: str, fault: Fault, checkout: Checkout, *, every_check: bool = False) -> Verdict:
     """Run a mutant's first check, or all of them. Every check that runs must kill it."""
     if outdated := misfits(fault):
         return Verdict(False, f"OUT OF DATE: {outdated[0]}")
     selected = list(checks(package, fault))[: None if every_check else 1]
     if not selected:
         return Verdict(False, "NO CHECK: give it a `test`")
-    with tempfile.TemporaryDirectory(dir=MEMORY) as home:
-        copy_checkout(Path(home))
-        verdicts = [_run_check(check, fault, Path(home)) for check in selected]
+    verdicts = [_run_check(check, fault, checkout) for check in selected]
     return Verdict(all(each.killed for each in verdicts), "; ".join(each.detail for each in verdicts))
 
 
-def _run_check(check: Check, fault: Fault, home: Path) -> Verdict:
+def _run_check(check: Check, fault: Fault, checkout: Checkout) -> Verdict:
     """Run a check against the mutated copy. A failing test kills the mutant only if it passes without it."""
-    with mutated(fault, home):
-        done = _run_module(check.command, home)
-    if done.returncode == 0:
+    with mutated(fault, checkout.home):
+        exit_code, output = checkout.run(check.command)
+    if exit_code == 0:
         return Verdict(False, f"SURVIVED the {check.name}")
-    finding = re.search(check.finding, done.stdout, re.MULTILINE)
-    if done.returncode != 1 or finding is None:
-        return Verdict(False, f"BROKEN {check.name}: {(done.stdout + done.stderr)[-300:]}")
-    if check.name == "test" and _run_module((*PYTEST, finding[1]), home).returncode != 0:
+    finding = re.search(check.finding, output, re.MULTILINE)
+    if exit_code != 1 or finding is None:
+        return Verdict(False, f"BROKEN {check.name}: {output[-300:]}")
+    if check.name == "test" and not checkout.passes_unmutated((*PYTEST, finding[1])):
         return Verdict(False, f"BROKEN test: {finding[1]} also fails without the mutant")
     return Verdict(True, f"{check.name}: {finding[1][:200]}")
-
-
-def _run_module(command: tuple[str, ...], home: Path) -> subprocess.CompletedProcess[str]:
-    """Run `python -m` on the copy at `home`, with a fixed hash seed, and capture its output."""
-    path = os.pathsep.join([str(home), *filter(None, [os.environ.get("PYTHONPATH")])])
-    env = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "", "PYTHONPATH": path}
-    return subprocess.run(
-        [sys.executable, "-m", *command], cwd=home, env=env, capture_output=True, text=True, check=False
-    )
 
 
 def _matches(word: str, fault: Fault) -> bool:
@@ -102,9 +92,15 @@ def main() -> int:
     if not faults:
         parser.error("no mutant matches")
     killed = 0
-    with ThreadPoolExecutor(options.jobs) as pool:
-        verdicts = pool.map(partial(run_mutant, options.package, every_check=options.every_check), faults)
-        for fault, verdict in zip(faults, verdicts, strict=True):
+    per_thread = threading.local()
+
+    def run(fault: Fault) -> Verdict:
+        if not hasattr(per_thread, "checkout"):
+            per_thread.checkout = checkouts.enter_context(temporary_checkout())
+        return run_mutant(options.package, fault, per_thread.checkout, every_check=options.every_check)
+
+    with ExitStack() as checkouts, ThreadPoolExecutor(options.jobs) as pool:
+        for fault, verdict in zip(faults, pool.map(run, faults), strict=True):
             killed += verdict.killed
             print(f"{fault.hazard:<11} {fault.name:<60} {verdict.detail}", flush=True)
     print(f"{killed} of {len(faults)} mutants killed")

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.explore.mutants.checkout import temporary_checkout
 from tests.explore.mutants.faults import Edit, Fault, read_faults
 from tests.explore.mutants.run import run_mutant
 
@@ -23,20 +24,37 @@ HARMLESS = Fault(
 )
 
 
-@pytest.mark.parametrize("row", range(0, len(MUTANTS), 1 if SLICE == "all" else SLICES))
-def test_a_sampled_mutant_is_killed(row):
+@pytest.fixture(scope="module")
+def checkout():
+    with temporary_checkout() as copy:
+        yield copy
+
+
+@pytest.mark.parametrize(
+    "row",
+    range(0, len(MUTANTS), 1 if SLICE == "all" else SLICES),
+    ids=[fault.name for _, fault in MUTANTS] if SLICE == "all" else None,
+)
+def test_a_sampled_mutant_is_killed(row, checkout):
     offset = 0 if SLICE == "all" else int(SLICE or time.time() // 86_400) % SLICES
     package, fault = MUTANTS[(row + offset) % len(MUTANTS)]
-    verdict = run_mutant(package, fault)
-    assert verdict.killed, f"MUTANT_SLICE={offset}: {fault.name}: {verdict.detail}"
+    verdict = run_mutant(package, fault, checkout)
+    assert verdict.killed, f"MUTANT_SLICE={SLICE or offset}: {fault.name}: {verdict.detail}"
 
 
-def test_a_harmless_mutant_is_reported_as_surviving():
-    verdict = run_mutant("cluster", HARMLESS)
+def test_a_harmless_mutant_is_reported_as_surviving(checkout):
+    verdict = run_mutant("cluster", HARMLESS, checkout)
     assert (verdict.killed, verdict.detail) == (False, "SURVIVED the test")
 
 
-def test_a_check_that_cannot_run_does_not_count_as_a_kill():
-    verdict = run_mutant("cluster", replace(HARMLESS, test="cluster/raft/test_outbox.py::test_missing"))
+def test_a_check_that_cannot_run_does_not_count_as_a_kill(checkout):
+    verdict = run_mutant("cluster", replace(HARMLESS, test="cluster/raft/test_outbox.py::test_missing"), checkout)
     assert not verdict.killed
     assert verdict.detail.startswith("BROKEN")
+
+
+def test_a_test_that_fails_without_the_mutant_does_not_count_as_a_kill(checkout):
+    (checkout.home / "tests/test_failing.py").write_text("def test_fails():\n    raise RuntimeError\n")
+    verdict = run_mutant("cluster", replace(HARMLESS, test="test_failing.py"), checkout)
+    assert not verdict.killed
+    assert verdict.detail.endswith("also fails without the mutant")

@@ -1,0 +1,52 @@
+"""A temporary copy of the checkout, in which one mutant at a time is applied and checked."""
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.explore.mutants.faults import copy_checkout
+
+MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
+VARIABLES = {"PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+
+
+class Checkout:
+    def __init__(self, home: Path, server: subprocess.Popen[str]) -> None:
+        self.home = home
+        self._server = server
+        self._passed: set[tuple[str, ...]] = set()
+
+    def run(self, command: tuple[str, ...]) -> tuple[int, str]:
+        """Run `python -m` on the copy, with a fixed hash seed. Return its exit code and output."""
+        print(json.dumps(command), file=self._server.stdin, flush=True)
+        try:
+            exit_code, output = json.loads(self._server.stdout.readline())
+        except BaseException:
+            self._server.kill()  # after a timeout, the next command would receive this one's reply
+            raise
+        return exit_code, output
+
+    def passes_unmutated(self, command: tuple[str, ...]) -> bool:
+        """Run a command unless it has already passed. No mutant may be applied."""
+        if command not in self._passed and self.run(command)[0] == 0:
+            self._passed.add(command)
+        return command in self._passed
+
+
+@contextmanager
+def temporary_checkout() -> Iterator[Checkout]:
+    with tempfile.TemporaryDirectory(dir=MEMORY) as home:
+        copy_checkout(Path(home))
+        inherited = filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))
+        path = os.pathsep.join([home, *map(os.path.abspath, inherited)])
+        env = {**os.environ, **VARIABLES, "PYTHONPATH": path}
+        command = [sys.executable, "-m", "tests.explore.mutants.fork_server"]
+        with subprocess.Popen(
+            command, cwd=home, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        ) as server:
+            yield Checkout(Path(home), server)
