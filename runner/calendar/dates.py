@@ -59,7 +59,7 @@ def parse_days_of_week(text: str) -> DateField:
     return _parse_field(text, WEEKDAY.name, _parse_weekday_item)
 
 
-@lru_cache(maxsize=256)  # most of the cost of parsing, and most expressions differ only in the time of day
+@lru_cache(maxsize=256)  # this dominates the cost of parsing, and most expressions share their day fields
 def matching_days(days: DateField, weekdays: DateField) -> tuple[tuple[int, ...], ...]:
     """Return the sorted matching days for each of `MONTH_KINDS`, the combinations of length and first weekday.
 

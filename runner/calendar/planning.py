@@ -23,7 +23,7 @@ ForcedSkip = Literal["restored", "frozen"]
 """Reasons to skip occurrences regardless of the catch-up policy."""
 
 
-@dataclass(slots=True)  # a frozen one takes three times as long to build
+@dataclass(slots=True)  # not frozen, which would triple the cost of construction
 class Plan:
     """The result of one planning step for one schedule.
 
@@ -51,8 +51,8 @@ def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int, behi
     Work limits may stop the plan before `now_ms`.
 
     Args:
-        behind_ms: since when only the owner's backlog has delayed this plan. That time counts toward the window, but
-            makes no occurrence a misfire.
+        behind_ms: the time since which this plan has been delayed only by the owner's backlog. That delay counts
+            toward the catch-up window, but not toward the 60 s after which an occurrence is a misfire.
     """
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
@@ -71,7 +71,7 @@ def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int, behi
                 until_ms, next_ms = (now_ms if each.at_ms > now_ms else recent[-1].at_ms), each.at_ms
                 break
             recent.append(each)
-    if late_ms == watermark_ms and len(recent) == 1 and recent[0].skipped is None:  # nearly always
+    if late_ms == watermark_ms and len(recent) == 1 and recent[0].skipped is None:  # fast path: one punctual occurrence
         return Plan(until_ms, (), (recent[0].at_ms,), 0, next_ms)
     missed, caught_up = list[Tally](), tuple[int, ...]()
     if late:

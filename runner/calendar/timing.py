@@ -37,7 +37,7 @@ class Timing(Struct, frozen=True):
         anchor_ms: the time from which `every` counts; other triggers ignore it.
         start_ms: earliest scheduled time, inclusive.
         end_ms: latest scheduled time, inclusive.
-        defined_ms: with multiple triggers, only `at` produces occurrences up to this time.
+        defined_ms: when the definition took effect. If it has multiple triggers, the recurring ones start after this.
         pin: the UTC offsets stored with the schedule; None to use the installed tzdata.
     """
 
@@ -87,7 +87,7 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
     excluding = bool(timing.exclusions.dates or timing.exclusions.week)
     if timing.start_ms is not None:
         after_ms = max(after_ms, timing.start_ms - 1)
-    if isinstance(timing.trigger, Every) and not excluding:  # an overloaded owner enumerates these for every run
+    if isinstance(timing.trigger, Every) and not excluding:  # fast path: an overloaded owner calls this per run
         times = _interval_times(timing.trigger, timing.anchor_ms, after_ms)
         end_ms = times.stop if timing.end_ms is None else min(times.stop, timing.end_ms + 1)
         yield from map(Occurrence, range(times.start, end_ms, times.step))
@@ -193,7 +193,7 @@ def _trigger_occurrences(timing: Timing, trigger: TriggerSpec, tz: tzinfo, after
         froms = ((part, after_ms if isinstance(part, At) else later_ms) for part in trigger.triggers)
         parts = (_trigger_occurrences(timing, part, tz, from_ms) for part, from_ms in froms)
         for _, same in groupby(merge(*parts, key=_at_ms), key=_at_ms):
-            yield min(same, key=lambda each: each.skipped is not None)  # it runs if any of them runs it
+            yield min(same, key=lambda each: each.skipped is not None)  # skipped only if every trigger skips it
         return
     if isinstance(trigger, Cron):
         stable_until_s = checked_until_s = after_ms // 1000

@@ -68,7 +68,8 @@ def _past_only_under(one: _Periods, other: _Periods, expressions: Sequence[Expre
 def _cutover_s(expressions: Sequence[Expression], old: _Periods, new: _Periods, from_s: int) -> int:
     """Return the first time from `from_s` at which switching offsets neither skips nor repeats a cron match.
 
-    A schedule that fires around the clock, at least once per jump, has none. It takes the jump like a DST change.
+    There is no such time if the matches are never further apart than the two offsets, as with an hourly schedule and a
+    shift of one hour. The switch then affects the schedule as a DST change would.
     """
     first_s = at_s = _avoid_transitions(old, new, from_s)
     for _ in range(MAX_CANDIDATES):

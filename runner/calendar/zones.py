@@ -61,7 +61,7 @@ def zone(name: str) -> ZoneInfo:
         raise BadExpression("timezone", _unknown_zone_message(name))
     if (host := _host_zones()) and name in host.files:
         with suppress(OSError, ValueError, AssertionError, struct.error):
-            if (content := host.files[name].read_bytes()).endswith(b"\n"):  # zoneinfo would never finish the last line
+            if (content := host.files[name].read_bytes()).endswith(b"\n"):  # zoneinfo hangs on a truncated last line
                 return ZoneInfo.from_file(BytesIO(content + b"\n"), key=name)
     try:
         with files("tzdata").joinpath("zoneinfo", *name.split("/")).open("rb") as rules:

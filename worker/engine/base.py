@@ -212,7 +212,7 @@ class HostEngine(Engine, Protocol):
         ...
 
     def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
-        """Say what confirms that every process of an earlier incarnation of this boot has exited; None if nothing."""
+        """Describe the proof that every process of an earlier incarnation of this boot has exited, if there is one."""
         ...
 
     def is_cgroup_empty(self, cgroup: str) -> bool:

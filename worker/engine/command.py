@@ -91,7 +91,7 @@ class CommandEngine:
 
     def __enter__(self) -> Self:
         """Start the pool of supervisor processes (keepers), logging a warning if the kernel lacks pidfds."""
-        if not host.IS_LINUX:  # the worker serves no commands there
+        if not host.IS_LINUX:  # commands run only on Linux
             return self
         if not host.has_pidfd():
             _log.warning("pidfd_unavailable", effect="commands are signalled by PID", needs="Linux 5.3 or later")
@@ -226,7 +226,7 @@ class CommandEngine:
         return _attribute_stop(record, is_cancelled=ref.stop_requested)
 
     def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
-        """Say what confirms that an earlier incarnation's container has ended; None if nothing does."""
+        """Describe the proof that an earlier incarnation's container has exited, if there is one."""
         return proof_of_end(earlier, current)
 
     def is_cgroup_empty(self, cgroup: str) -> bool:

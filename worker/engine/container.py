@@ -9,7 +9,8 @@ class Container:
 
     Attributes:
         namespace: its inode number, which the kernel reuses once the namespace is destroyed.
-        init_ticks: when its PID 1 started; `worker_ticks` likewise.
+        init_ticks: when its PID 1 started, in clock ticks since boot.
+        worker_ticks: when the worker started, in clock ticks since boot.
         name: the pod UID and container name, if the namespace belongs to one Kubernetes container.
         instance: distinguishes the starts of that container.
     """

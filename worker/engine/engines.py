@@ -85,7 +85,7 @@ class Engines:
         self._host.delete_files(run_id, attempt)
 
     def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
-        """Say what confirms that an earlier incarnation's container has ended; None if nothing does."""
+        """Describe the proof that an earlier incarnation's container has exited, if there is one."""
         return self._host.proof_of_container_end(earlier, current)
 
     def is_cgroup_empty(self, cgroup: str) -> bool:

@@ -46,7 +46,8 @@ class ForkServer:
             return self._running[1]
         ours, theirs = socket_pair()
         ours.setblocking(False)  # noqa: FBT003 - positional-only
-        passed = theirs.detach()  # or a `Popen` that runs the fork hooks, as gevent's does, would close it in the child
+        # gevent's `Popen` runs the fork hooks, which would close the socket in the child unless it is detached.
+        passed = theirs.detach()
         try:
             process = subprocess.Popen(  # noqa: S603 - fixed interpreter and module
                 [*self._argv, str(passed), json.dumps(astuple(self._limits)), str(_OPEN_FILES)],

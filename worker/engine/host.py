@@ -18,7 +18,7 @@ Key = tuple[int, int]
 """A PID and its start time in clock ticks since boot, which together are unique within a boot."""
 
 IS_LINUX: Final[bool] = sys.platform == "linux"
-"""Elsewhere there is no /proc, so no process is found, and workers run only what needs none."""
+"""Other systems lack /proc, so scans find nothing there, and workers run only work that needs no process supervision."""
 _PROC: Final = Path("/proc")
 _DEAD: Final = frozenset("ZXx")
 _EXHAUSTED: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})

@@ -58,7 +58,7 @@ def install() -> None:
     _patch_with_tracking(threading.Thread, "start", _start_thread)
     _patch_with_tracking(ApplyResult, "__init__", _submit_to_pool)
     _patch_with_tracking(IMapIterator, "__init__", _submit_to_pool)
-    if sys.platform != "win32":  # `fencepost.testing` also runs there
+    if sys.platform != "win32":  # `fencepost.testing` also runs on Windows
         _install_for_processes()
     with suppress(ImportError):  # imported now, because a task may import anyio only when it runs
         backend = import_module("anyio._backends._asyncio")
@@ -160,7 +160,7 @@ def _run_unless_cancelled(gate: Future[None], job: Original, /, *args: Any, **kw
     try:
         result = job(*args, **kwargs)
     except BaseException:
-        gate.set_exception(RuntimeError("the job raised"))  # its own exception would keep its frames alive
+        gate.set_exception(RuntimeError("the job raised"))  # the original would keep the job's frames alive
         raise
     gate.set_result(None)
     return result

@@ -100,7 +100,7 @@ VERDICTS: Final[Mapping[tuple[Kind, Ending, StopCause | None], Verdict]] = Mappi
 RESULTS: Final[Mapping[Ending, WorkResult]] = {
     Ending.COMPLETED: "succeeded",
     Ending.SUCCESS_AFTER_STOP: "succeeded",
-    Ending.WORK_IN_FLIGHT: "succeeded",  # the result by which every release requires an override for a rerun
+    Ending.WORK_IN_FLIGHT: "succeeded",  # so that voters of every release require an override for a rerun
     Ending.FAILED: "failed",
     Ending.PERMANENT: "failed",
     Ending.NO_RESULT: "unknown",

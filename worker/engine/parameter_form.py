@@ -30,7 +30,7 @@ def describe_parameter(name: str, schema: Schema, *, required: bool, coerces: bo
     table.index(schema)
     nested = replace(plain, types=tuple(table.types), coerces=coerces)
     try:
-        return msgspec.convert(msgspec.to_builtins(nested), Parameter)  # as the owner will
+        return msgspec.convert(msgspec.to_builtins(nested), Parameter)  # apply the owner's validation
     except msgspec.ValidationError:
         return plain
 

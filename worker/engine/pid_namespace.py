@@ -40,7 +40,7 @@ def _inode(kind: str) -> int:
 
 
 def proof_of_end(earlier: Container, current: Container) -> str | None:
-    """Say how the kernel or the runtime confirms that an earlier worker of this boot and all its descendants are gone."""
+    """Describe any proof that an earlier worker of this boot and all its descendants are gone."""
     if earlier.shares_namespace_with(current):
         is_clear = earlier.worker_ticks < current.worker_ticks and _has_no_process_since(earlier.worker_ticks)
         return "no process that the previous worker could have started is left in its container" if is_clear else None

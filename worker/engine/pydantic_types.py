@@ -19,7 +19,7 @@ class _Schemas(GenerateJsonSchema):
 
     def default_schema(self, schema: Any) -> dict[str, Any]:  # noqa: ANN401 - a core schema
         described, factory = super().default_schema(schema), schema.get("default_factory")
-        is_empty = factory in (list, dict, set, frozenset, tuple)  # pydantic describes no factory's result
+        is_empty = factory in (list, dict, set, frozenset, tuple)  # pydantic omits the result of a default factory
         return {**described, "default": {} if factory is dict else []} if is_empty else described
 
     def model_schema(self, schema: Any) -> dict[str, Any]:  # noqa: ANN401 - a core schema

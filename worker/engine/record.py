@@ -13,7 +13,7 @@ from zlib import crc32
 MAX_JOB_BYTES: Final = 160 * 1024  # one message of a local socket; a claim's target has at most 64 KiB
 RECORD_BYTES: Final = 8192  # fits a fully escaped 1 KiB tail and the other fields
 MAX_MESSAGE_CHARS: Final = 500
-STOP: Final = getattr(signal, "SIGRTMIN", 0) + 7  # macOS lacks it, and starts no keeper
+STOP: Final = getattr(signal, "SIGRTMIN", 0) + 7  # macOS lacks SIGRTMIN, but never starts a keeper
 """Asks a keeper to terminate its command. It is a signal because later incarnations have no socket to the keeper.
 
 A signalled keeper is never reused, since a delayed signal could stop the wrong command.

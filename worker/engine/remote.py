@@ -95,7 +95,7 @@ class RemoteEngine:
         self._proxy = proxy
         self._rechecks: dict[tuple[str, int], tuple[float, asyncio.Task[Outcome | None]]] = {}
         self._rechecks_in_flight = 0  # polls of lost jobs in flight
-        self._not_found_s: dict[tuple[str, int], float] = {}  # when an orphan was last looked for in vain
+        self._not_found_s: dict[tuple[str, int], float] = {}  # the time of each orphan's last failed lookup
         self._next_reattached_s = float("-inf")
         self.polled_jobs = 0
 
@@ -276,7 +276,7 @@ class RemoteEngine:
         is_secret = isinstance(claim.endpoint.url, SecretName)  # then no part of the URL may be stored or shown
         location = None if is_secret else parse_location(response.headers.get("Location"), request.url)
         if location is not None and any(each in location or each in unquote(location) for each in request.secrets):
-            location = None  # it would be stored as the execution ID; the submission key works instead
+            location = None  # keep the secret out of the execution ID, and poll by submission key instead
         wait_ms = retry_after_ms(
             response.headers.get("Retry-After"), response.headers.get("Date"), now_ms=self.clock.wall_ms()
         )
@@ -409,7 +409,8 @@ class RemoteJob:
         succeeded, cause = job.state == "succeeded", self._stop_reason
         by_us = " on request" if job.state == "stopped" and cause is not None else ""
         if job.state == "stopped" and cause is None:
-            cause = StopCause.CANCEL  # an earlier incarnation may have asked; without a cancellation it is a failure
+            # An earlier incarnation may have requested the stop. If the run was not cancelled, the attempt fails.
+            cause = StopCause.CANCEL
         summary = f"the remote engine reports that the job {_PAST[job.state]}{by_us}"
         observed = Outcome(
             succeeded=False,

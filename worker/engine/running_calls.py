@@ -16,7 +16,7 @@ T = TypeVar("T", bound=_Labelled)
 
 
 class RunningCalls(set[T]):
-    """Changed only on the event loop. A task that froze the process may finish before another thread can name it."""
+    """Changed only on the event loop. Finished calls are kept so that another thread can report which one stalled."""
 
     def __init__(self, clock: Clock) -> None:
         super().__init__()

@@ -26,10 +26,10 @@ class _Frame(NamedTuple):
 
 
 def short_traceback(fault: BaseException, trace: TracebackType | None, package: str, max_bytes: int) -> str:
-    """Format an exception as Python does if that fits, and otherwise with the frames that tell the most.
+    """Format an exception as Python does if that fits, and otherwise with the most informative frames.
 
-    These are the application's innermost frame, its outermost one, its others, and then the libraries' from the inside.
-    A group stands for its first exception.
+    In order of priority: the application's innermost frame, its outermost frame, its other frames, and library frames,
+    innermost first. An exception group is represented by its first exception.
 
     Args:
         package: counts as application code even if it is installed.

@@ -181,7 +181,7 @@ def _build_signature(name: str, function: Function) -> Signature:
         described.append(describe_parameter(each.name, decoder.schema, required=required, coerces=decoder.is_pydantic))
     form = TaskForm(name, tuple(described), policy_of(name).defaults or msgspec.UNSET)
     try:
-        form = msgspec.convert(msgspec.to_builtins(form), TaskForm)  # as the owner will
+        form = msgspec.convert(msgspec.to_builtins(form), TaskForm)  # apply the owner's validation
     except msgspec.ValidationError as fault:
         raise Unfit(f"task {name}: too many parameters, or a name or choice is too long: {fault}") from fault
     is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
@@ -212,7 +212,7 @@ def _nested_annotations(kind: object, seen: dict[int, object]) -> Iterator[objec
     """Yield a type and everything in it: arguments, metadata, fields and their defaults. Models are not entered."""
     if id(kind) in seen:
         return
-    seen[id(kind)] = kind  # keeps the ID in use
+    seen[id(kind)] = kind  # the reference prevents reuse of its `id`
     yield kind
     inner = [*get_args(kind), get_origin(kind)]
     with suppress(Exception):  # the converter reports an annotation that cannot be evaluated

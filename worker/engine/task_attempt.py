@@ -88,6 +88,6 @@ def task_outcome(result: Result, ending: Ending, cause: StopCause | None, ended_
     if result.retry_excluded:
         observed = replace(observed, retry_excluded=True)
     if ending is Ending.FAILED and result.retry_in_ms is not None:
-        at_least_ms = min(result.retry_in_ms, MAX_RETRY_AFTER_MS)  # all that older voters understand
+        at_least_ms = min(result.retry_in_ms, MAX_RETRY_AFTER_MS)  # older voters read only `retry_after_ms`
         observed = replace(observed, retry_in_ms=result.retry_in_ms, retry_after_ms=at_least_ms)
     return apply_verdict(observed, "task", ending, cause)

@@ -27,9 +27,9 @@ RETURNED: Final = "returned"
 EXIT_SAW_STOP: Final = 117
 """The exit status of a task that was asked to stop and may be complete. It counts only if `RESULT` cannot be written."""
 EXIT_PERMANENT: Final = 118
-"""Likewise, for a task that raised `PermanentError`."""
+"""The fallback exit status of a task that raised `PermanentError`."""
 EXIT_EXCLUDED: Final = 119
-"""Likewise, for an exception that `retry_on` does not list."""
+"""The fallback exit status after an exception that `retry_on` does not list."""
 _LEFTOVER_GRACE_S: Final = 5.0
 """Less than the keeper's grace period, so that a process that was asked to stop can still exit normally."""
 _POLL_S: Final = 0.01

@@ -129,7 +129,7 @@ def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool)
     if gave_up:
         tracker.mark_in_flight(and_new_work=True)
         if tracker.possibly_completed():
-            request.fails_for = ""  # not known yet, so the engine logs it
+            request.fails_for = ""  # the outcome is still open, so the engine logs any failure later
     result = task_result.from_exception(fault, run, called=called)
     result = result._replace(gave_up=gave_up and not result.succeeded)
     if not called:

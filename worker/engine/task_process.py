@@ -49,8 +49,9 @@ class Request(TypedDict):
     """One call. The run's identity is in the same environment variables that a command receives.
 
     Attributes:
-        module: importing it registers the task.
-        setups: `module:name` of each `process_setup` function; `hooks` likewise.
+        module: the module whose import registers the task.
+        setups: `module:name` of each `process_setup` function.
+        hooks: `module:name` of each hook.
         lock: a file to hold a shared lock on while the task runs (see `ledger.file`).
         job_id: for the worker's log, also after a restart.
         dropped: the worker's note on the argument fields that the task does not declare.

@@ -31,7 +31,7 @@ _MAX_TAIL_BYTES: Final = 1024  # `protocol.MAX_TAIL_BYTES`; importing that would
 _CONTROLS: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
 _MAX_PARTS: Final = _MAX_LINE // 2
 _NEEDS_MAIN_THREAD: Final = ("only works in main thread", "There is no current event loop in thread")
-"""Only its message identifies such an error of `signal` or `asyncio`."""
+"""The errors of `signal` and `asyncio` outside the main thread. They have no exception type of their own."""
 
 
 class _ShortRepr(reprlib.Repr):

@@ -40,7 +40,7 @@ except Exception:
 task_server.main()"""
 """A server that cannot preload becomes an ordinary one, whose keepers start a new interpreter for each task."""
 _SPARE: Final = "RESERVED_FOR_FENCEPOST"
-"""A variable that makes room for the attempt's variables in the initial environment."""
+"""Padding in /proc/PID/environ, which a task's process overwrites with the attempt's variables."""
 _SPARE_BYTES: Final = 4096
 _TITLE: Final = "fencepost-task-server".ljust(256)
 """An argument that a task's process overwrites with its name, for ps."""
@@ -157,8 +157,8 @@ class _Interpreter:
             os.dup2(handle, number)
         for handle in _open_handles() - self._handles - {ready}:
             os.close(handle)
-        sys.stdout = sys.__stdout__ = _reopen(sys.__stdout__)  # type: ignore[misc]  # final only for applications
-        sys.stderr = sys.__stderr__ = _reopen(sys.__stderr__)  # type: ignore[misc]  # the same
+        sys.stdout = sys.__stdout__ = _reopen(sys.__stdout__)  # type: ignore[misc]  # typed as Final
+        sys.stderr = sys.__stderr__ = _reopen(sys.__stderr__)  # type: ignore[misc]  # typed as Final
         for name in self._env.keys() - job.env.keys():
             del os.environ[name]
         os.environ.update(job.env.items() - self._env.items())

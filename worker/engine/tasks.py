@@ -156,7 +156,7 @@ class TaskEngine:
         """Do nothing: in-process tasks leave no files (see `base.HostEngine`)."""
 
     def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
-        """Say what confirms that an earlier incarnation's container has ended (see `base.HostEngine`)."""
+        """Describe any proof that an earlier incarnation's container has exited (see `base.HostEngine`)."""
         return proof_of_end(earlier, current)
 
     def is_cgroup_empty(self, cgroup: str) -> bool:
@@ -308,7 +308,7 @@ class Call:
         return self._cause is None and self._clock.mono_s() <= self._expires_at_s
 
     def _labelled(self, method: "Callable[[Call], T]") -> Callable[[], T]:
-        """Bind a copy of a method whose frame has this call's name. A crash dump shows nothing but frames."""
+        """Bind a copy of a method that is named after this call, so that a crash dump's stack identifies the run."""
         return partial(FunctionType(method.__code__.replace(co_name=self.label), method.__globals__), self)
 
     async def _run_async(self) -> None:

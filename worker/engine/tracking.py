@@ -19,7 +19,7 @@ _MAX_NAMED: Final = 5
 
 @dataclass(slots=True)
 class _Item:
-    """`has_failed` is asked once the work has finished. It includes giving up and never starting."""
+    """Tracked work. `has_failed` is called after it finishes, and is also true if it was cancelled or never started."""
 
     name: str
     is_running: Callable[[], bool]

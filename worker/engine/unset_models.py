@@ -1,4 +1,4 @@
-"""Gives a task's pydantic models the submitter's values, with the fields unset that the submitter had not set."""
+"""Rebuilds a task's pydantic arguments with the submitter's values and the submitter's `model_fields_set`."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -17,7 +17,7 @@ def hide_arguments(fault: BaseException) -> BaseException:
 
 
 def _hide(fault: BaseException, seen: dict[int, tuple[BaseException, BaseException]]) -> BaseException:
-    """`seen` has each visited exception, which keeps its ID in use, and its replacement."""
+    """`seen` maps an `id` to the visited exception, held so that the `id` is not reused, and its replacement."""
     if id(fault) in seen:
         return seen[id(fault)][1]
     seen[id(fault)] = fault, fault  # a member of a group may have that group as its context

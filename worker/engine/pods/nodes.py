@@ -17,7 +17,7 @@ _log = get_logger("worker.pods")
 
 
 class NodeMonitor:
-    """Sets `is_node_out_of_service` on cached pods. It reads no node while all pods are in order."""
+    """Sets `is_node_out_of_service` on cached pods. It reads a node only if a pod on it is `Unproven`."""
 
     def __init__(self, api: PodApi, cache: PodCache) -> None:
         self._api, self._cache = api, cache
