@@ -28,7 +28,7 @@ def check_rejections(checkpoint: MemoizedCheckpoint, number: int) -> Iterator[st
                     if _answer(checkpoint, number, op) == "granted":
                         yield f"invariant 1: a permit of {attempt.state.value} is granted {why}"
             if attempt.state in WATCHED and _answer(checkpoint, number, _cannot_tell(attempt)) == "recorded":
-                yield f"rule: {attempt.state.value} is lost on the word of another ledger"
+                yield f"rule: {attempt.state.value} becomes Unknown on another ledger's report"
             if (
                 attempt.state in ATTESTABLE
                 and _answer(checkpoint, number, _attest(attempt, attempt.revision + 1)) == "done"
