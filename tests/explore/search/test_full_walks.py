@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.explore.mutants.checkout import temporary_checkout
 from tests.explore.mutants.faults import read_faults
 from tests.explore.mutants.run import run_mutant
 from tests.explore.search.walk import walk
@@ -22,6 +23,7 @@ def test_no_interleaving_breaks_an_invariant(bounds, record_property):
 
 @pytest.mark.parametrize("fault", [each for each in read_faults("product") if each.walk], ids=lambda fault: fault.name)
 def test_a_planted_bug_is_found_by_its_walk(fault):
-    verdict = run_mutant("product", replace(fault, test=None))
+    with temporary_checkout() as checkout:
+        verdict = run_mutant("product", replace(fault, test=None), checkout)
     assert verdict.killed, verdict.detail
     assert "vacuous" not in verdict.detail
