@@ -67,6 +67,17 @@ def test_a_majority_commits_and_the_proposer_is_notified_once(harness: ReplicaHa
     assert outcomes == [Applied(3, term, [1, "work"])]
 
 
+def test_an_entry_of_an_earlier_term_commits_only_with_one_of_this_term(harness: ReplicaHarness) -> None:
+    """Until then, a voter that lacks it can still win an election and overwrite it."""
+    become_follower(harness)
+    inherited = harness.log.last_index
+    term = elect(harness)
+    harness.receive("node2", term, Matched(inherited))
+    assert harness.replica.status().commit_index < inherited
+    harness.receive("node2", term, Matched(inherited + 1))
+    assert harness.replica.status().commit_index == inherited + 1
+
+
 def test_acknowledgements_of_an_earlier_leadership_count_for_nothing(harness: ReplicaHarness) -> None:
     term = elect(harness)
     harness.replica.propose(b"work", lambda _: None)
