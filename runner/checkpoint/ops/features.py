@@ -173,3 +173,5 @@ class Feature(Enum):
     """A run that is proved stopped before it becomes Unknown raises the event `failed`."""
     ENDED_EDITS = 5
     """An edit that only removes past times from `at` is accepted."""
+    ADOPTED_CANCELLATIONS = 5
+    """Adopted work that fails after a cancellation is Cancelled, whichever of its workers reports first."""

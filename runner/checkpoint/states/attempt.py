@@ -41,9 +41,9 @@ from fencepost.runner.checkpoint.states.attempt_guards import (
     is_from_its_ledger,
     resolves_unknown,
 )
-from fencepost.runner.checkpoint.states.completion import with_result
+from fencepost.runner.checkpoint.states.completion import result_in, with_result
 from fencepost.runner.checkpoint.states.evidence import GONE, is_trusted, with_evidence, with_reported_liveness
-from fencepost.runner.checkpoint.states.former_holders import with_adopter
+from fencepost.runner.checkpoint.states.former_holders import may_be_stopped_by_another, with_adopter
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED, claimed_attempt, restore_placeholder
 from fencepost.runner.checkpoint.states.stop_result import cancelled_reason
 from fencepost.worker.protocol import (
@@ -204,7 +204,8 @@ MOVES: Final = MappingProxyType[Pair, Rule](
         (_CANCELLING, Accept): Transition((_CANCELLING,), _SAME_LEDGER_AND_EXECUTION),
         (_ADMITTED, Finish): Transition(_RESULT, _SAME_LEDGER),
         (_ACCEPTED, Finish): Transition(_RESULT, _SAME_LEDGER),
-        (_CANCELLING, Finish): Transition(_RESULT, _SAME_LEDGER),  # the work finished before the stop
+        # The work finished before the stop, unless another of its holders may have stopped it.
+        (_CANCELLING, Finish): Transition((*_RESULT, _CANCELLED), _SAME_LEDGER),
         (_UNKNOWN, Finish): Transition(_RESULT, _SAME_LEDGER),
         (_ADMITTED, Forfeit): Transition((_FAILED,), _SAME_INCARNATION),
         (_UNKNOWN, Forfeit): Transition((_FAILED,), _SAME_INCARNATION),
@@ -330,7 +331,8 @@ def _next_state(rule: Transition, attempt: Attempt, command: Command, facts: Fac
     if len(rule.to) == 1:
         return rule.to[0]
     if isinstance(command, Finish):
-        return rule.to[not command.succeeded]
+        is_stop = not command.succeeded and may_be_stopped_by_another(attempt, facts.version)
+        return _CANCELLED if is_stop else rule.to[not command.succeeded]
     if isinstance(command, Resume):
         return rule.to[attempt.execution_id is not None]
     if isinstance(command, Adopt):
@@ -420,11 +422,11 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
             return replace(
                 attempt,
                 state=state,
-                reason=_failure_reason(command),
+                reason=cancelled_reason(result_in(command)) if state is _CANCELLED else _failure_reason(command),
                 exit_code=command.exit_code,
                 http_status=command.http_status,
                 ended_ms=command.ended_ms,
-                won=attempt.state is _CANCELLING,
+                won=attempt.state is _CANCELLING and state is not _CANCELLED,
                 retry_excluded=(command.permanent is True and command.retry_excluded is True) or None,
                 unresolved=False,
                 tail="" if command.succeeded else command.tail.encode()[-MAX_TAIL_BYTES:].decode(errors="ignore"),

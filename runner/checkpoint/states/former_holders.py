@@ -5,7 +5,8 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.records import Attempt
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_commands import Adopt
 
 MAX_FORMER_HOLDERS: Final = 32
@@ -38,6 +39,15 @@ def former_holders(attempt: Attempt) -> tuple[Holder, ...]:
 def former_workers(attempt: Attempt) -> list[str]:
     """Return the names of an attempt's earlier holders, without that of its current one."""
     return [worker for worker, _ in former_holders(attempt) if worker != attempt.worker]
+
+
+def may_be_stopped_by_another(attempt: Attempt, version: int) -> bool:
+    """Return whether a holder that has not received the cancellation may mistake its effect for a failure.
+
+    That includes the current holder, which may have taken the attempt back from the one that stopped the work.
+    """
+    is_shared = attempt.state is AttemptState.CANCELLING and attempt.adopted_from is not None
+    return is_shared and Feature.ADOPTED_CANCELLATIONS.is_in(version)
 
 
 def with_adopter(attempt: Attempt, adopt: Adopt) -> Attempt:

@@ -11,7 +11,7 @@ from fencepost.worker.protocol import POSSIBLY_COMPLETE, WorkResult
 
 STOPPED_EARLY: Final = "stopped_early"
 
-_REASONS: Final[Mapping[str | UnsetType, str]] = {
+_REASONS: Final[Mapping[str | UnsetType | None, str]] = {
     "succeeded": POSSIBLY_COMPLETE,
     "failed": STOPPED_EARLY,
     "not_started": NOT_STARTED,
@@ -25,7 +25,7 @@ _RELEASED_RESULTS: Final[Mapping[str, WorkResult]] = {
 }
 
 
-def cancelled_reason(result: str | UnsetType) -> str | None:
+def cancelled_reason(result: str | UnsetType | None) -> str | None:
     """Return the reason of an attempt that was cancelled with this `WorkResult`; None if its result is unknown."""
     return _REASONS.get(result)
 

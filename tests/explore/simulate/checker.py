@@ -16,6 +16,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import CommandResult
+from fencepost.worker.engine.outcome_table import StopCause
 from fencepost.worker.protocol import Claim
 from tests import promises
 from tests.explore.simulate.attestations import AttestationChecker
@@ -295,6 +296,8 @@ class Checker:
             self.expect(fits, f"{key} is Failed with {row['exit_code']}, its work {work}")
         elif state == "Failed" and reason in {"refused", "not_started"}:
             self.expect(work is None, f"{key} is refused and yet ran: {work}")
+        if state == "Failed" and work and row["adopted_from"] and Feature.ADOPTED_CANCELLATIONS.is_in(self.version):
+            self.expect(work.cause is not StopCause.CANCEL, f"{key} is Failed, but a cancellation stopped it")
         if work is not None and Feature.STOP_RESULTS.is_in(self.version):
             warns = reason not in {"stopped_early", "not_started", "not_consumed"}
             is_done = work.completed and work.behaviour.reception is None  # a response may be lost or late

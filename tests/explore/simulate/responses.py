@@ -114,7 +114,8 @@ class ResponseChecker:
         state = row.get("state")
         is_lost = row.get("reason") == "no_answer"  # a delivery attempt, which is then Failed or Cancelled
         fits = {
-            "finish": state in {"Succeeded", "Failed"},
+            "finish": state in {"Succeeded", "Failed"}
+            or (state == "Cancelled" and row["adopted_from"] and not item.get("succeeded")),
             "confirm_stopped": state == "Cancelled",
             "forfeit": state == "Cancelled" or row.get("reason") == "not_consumed",
             "accept": row.get("execution_id") == item.get("execution_id"),

@@ -90,6 +90,25 @@ def test_an_orphan_is_adopted_before_it_becomes_unknown_and_can_be_cancelled():
     simulate(scenario)
 
 
+@pytest.mark.parametrize("takes_back", [False, True])
+@pytest.mark.parametrize(("succeeded", "state"), [(False, "Cancelled"), (True, "Succeeded")])
+def test_a_holder_that_missed_the_cancellation_does_not_make_it_a_failure(succeeded, state, takes_back):
+    async def scenario():
+        async with launched() as s:
+            second = s.worker()
+            await s.adopt(second)
+            await cancel(s.voter, s.run_id)
+            if takes_back:
+                await asyncio.sleep(16)
+                await s.offers(s.first, 5)
+            assert (s.attempt.worker == s.first.name) == takes_back
+            await s.first.report(s.first.finish(s.claim, succeeded=succeeded))
+            await second.report(second.stopped_of(s.run_id, 1))
+            assert (s.voter.states(), s.attempt.result) == ([state], "succeeded" if succeeded else "failed")
+
+    simulate(scenario)
+
+
 def test_an_offer_does_not_reveal_the_ledger_id():
     async def scenario():
         async with launched() as s:
