@@ -4695,6 +4695,9 @@ components:
           type: array
           items:
             type: string
+        may_have_run:
+          description: how many of them need `force`, because they may already have run; from cluster version 5.
+          type: integer
     Backfilled:
       description: The created runs and the omitted occurrences.
       type: object
@@ -4727,6 +4730,8 @@ components:
           type: array
           items:
             type: string
+        may_have_run:
+          type: integer
     BackupBody:
       description: Body of POST /v1/backup.
       type: object

@@ -336,6 +336,7 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
     Attributes:
         creates: the occurrences that would get a run, oldest first.
         before_creation: how many of them predate the schedule.
+        may_have_run: how many of them need `force`, because they may already have run; from cluster version 5.
     """
 
     dry_run: Literal[True] = True
@@ -344,6 +345,7 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
     before_creation: int | UnsetType = UNSET
     unresolved: list[UnresolvedForm] | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET
+    may_have_run: int | UnsetType = UNSET
 
 
 class Backfilled(Decided):
@@ -355,6 +357,7 @@ class Backfilled(Decided):
     before_creation: int | UnsetType = UNSET
     unresolved: list[UnresolvedForm] | UnsetType = UNSET
     warnings: list[str] | UnsetType = UNSET
+    may_have_run: int | UnsetType = UNSET
 
 
 TRIGGER_SCHEDULE: Final = Mutation("/v1/trigger", ManualBody, Triggered, Subject.SCHEDULE)

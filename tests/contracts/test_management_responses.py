@@ -374,6 +374,7 @@ async def replays(attestation):
         for path, body in (
             (attestation, statement | covered[attestation]),
             ("backfill", name | span),
+            ("backfill", name | span | {"force": True}),
             ("disable", name | {"until": occurrences.at(9), "hold": True}),
         ):
             await at.ask(200, f"POST /v1/{path}", body, key=site.key())

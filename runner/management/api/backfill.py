@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     backfill_unsupported_reason,
     backfillable_until_ms,
     check_backfill,
+    count_possible_repeats,
     occurrence_run_id,
     select_occurrences,
     select_occurrences_v1,
@@ -83,7 +84,7 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
         return Read(query)
     empty_change = Change(
         lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()),
-        result_fields=_before_creation_warnings,
+        result_fields=_warnings,
     )
     return DeferredChange(query, retry=lambda _: empty_change)
 
@@ -161,12 +162,14 @@ def _change_or_preview(
     op = replace(op, shifted=tuple(sorted(calendar_evidence.shifted_occurrences(db, schedule, planned))))
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         op = _with_running(op, commit.head, schedule, fleet)
-        if not (body.dry_run or fleet.has_listed_all()) and _runs_restored(commit, op):
+        if not fleet.has_listed_all() and _runs_restored(commit, op):
             raise refusal_problem("awaits_workers")
-    warnings: Mapping[str, object] = {}
+    unstored: Mapping[str, object] = {}  # the counts that results of older cluster versions lack
+    if op.force and not commit.has(Feature.BACKFILL_EVIDENCE):
+        unstored = count_possible_repeats(select_occurrences(db, commit.head, schedule, op))
     if not commit.has(Feature.COVERAGE):
         selection = select_occurrences(db, commit.head, schedule, op)
-        warnings = _before_creation_warnings(selection.report)
+        unstored = selection.report
         # A set field needs cluster version 2, so an older cluster refuses exactly the backfills that it would get wrong.
         if (
             not op.shifted
@@ -175,10 +178,11 @@ def _change_or_preview(
             op = replace(op, shifted=UNSET)
     if not body.dry_run:
         return Change(
-            lambda operation, _: replace(op, operation=operation), warnings, result_fields=_before_creation_warnings
+            lambda operation, _: replace(op, operation=operation),
+            result_fields=lambda result: _warnings({**unstored, **result}),
         )
     _, selection = dry_run(commit, op, principal, check_backfill)
-    fields = {**selection.report, **warnings, **_before_creation_warnings(selection.report)}
+    fields = {**selection.report, **_warnings({**unstored, **selection.report})}
     return convert({"creates": list(map(format_timestamp, selection.chosen)), **fields}, BackfillForm)
 
 
@@ -194,17 +198,21 @@ def _runs_restored(commit: Commit, op: Backfill) -> bool:
     return isinstance(checked, tuple) and any(each.reason == RESTORED for each in checked[1].chosen.values())
 
 
-def _before_creation_warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
-    """Return a `warnings` field if any occurrence predates the schedule, otherwise an empty mapping."""
-    count = report.get("before_creation")
-    if not count:
-        return {}
-    subject, them = ("1 occurrence predates", "it") if count == 1 else (f"{count} occurrences predate", "them")
-    return {
-        "warnings": [
+def _warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
+    """Return a `warnings` field if any occurrence predates the schedule or may have run, otherwise an empty mapping."""
+    warnings = []
+    if count := report.get("before_creation"):
+        subject, them = ("1 occurrence predates", "it") if count == 1 else (f"{count} occurrences predate", "them")
+        warnings.append(
             f"{subject} this schedule; another scheduler, or a schedule with another name, may have run {them}"
-        ]
-    }
+        )
+    if count := report.get("may_have_run"):
+        subject = "1 occurrence" if count == 1 else f"{count} occurrences"
+        warnings.append(
+            f"{subject} may already have run and succeeded; an outcome that the cluster has no record of is unknown,"
+            " so only the job's effects show whether this repeats work"
+        )
+    return {"warnings": warnings} if warnings else {}
 
 
 def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, now_ms: int) -> Steps[Occurrences]:

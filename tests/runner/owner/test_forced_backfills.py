@@ -58,9 +58,23 @@ async def finish(worker, claim, *, succeeded=True):
 
 def test_it_is_refused_until_workers_have_had_time_to_poll():
     async def scenario(cluster, _, claim):
-        assert (await backfill(cluster, claim, force=True))["code"] == "awaits_workers"
+        for dry_run in (True, False):
+            assert (await backfill(cluster, claim, force=True, dry_run=dry_run))["code"] == "awaits_workers"
 
     after_restore(scenario, wait_s=1)
+
+
+def test_the_dry_run_the_command_and_its_retry_warn_of_an_unknown_outcome():
+    async def scenario(cluster, _, claim):
+        body, key = NAME | {"from": claim.scheduled_for, "to": claim.scheduled_for, "force": True}, cluster.new_key()
+        for dry_run in (True, False, False):
+            _, reply = await cluster.post("/v1/backfill", body | {"dry_run": dry_run}, key)
+            (warning,) = reply["warnings"]
+            assert warning.startswith("1 occurrence may already have run and succeeded")
+            assert ("is unknown" in warning, reply["may_have_run"]) == (True, 1)
+        assert "warnings" not in await backfill(cluster, claim, force=True), "it has a run now"
+
+    after_restore(scenario)
 
 
 @pytest.mark.parametrize("option", ["force", "succeeded"])

@@ -112,7 +112,15 @@ def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] |
     selection = select(commit.tables, commit.head, schedule, op)
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         selection = _without_known_work(commit, schedule, op, selection)
+    if op.force and commit.has(Feature.BACKFILL_EVIDENCE):
+        selection.report.update(count_possible_repeats(selection))
     return schedule, selection
+
+
+def count_possible_repeats(selection: Selection) -> dict[str, int]:
+    """Return the reply's `may_have_run` field, unless no chosen occurrence can have launched."""
+    count = sum(each.launch is Launch.POSSIBLE for each in selection.chosen.values())
+    return {"may_have_run": count} if count else {}
 
 
 def _without_known_work(commit: Commit, schedule: Schedule, op: Backfill, selection: Selection) -> Selection:
