@@ -63,6 +63,7 @@ class BulkRun:
     Attributes:
         states: the number of changed runs in each resulting state.
         left: the number of refused runs by reason.
+        warnings: the number of reruns that no worker can start, by reason.
     """
 
     def __init__(self, action: BulkAction, form: Mapping[str, str]) -> None:
@@ -70,12 +71,14 @@ class BulkRun:
         self._action, self._form, self._timeout_ms = action, form, run_timeout_ms(form)
         self._after, self._batch = form.get("after") or None, form.get("batch", "").encode()
         self.states, self.left = _counts(form.get("states", "{}")), _counts(form.get("left", "{}"))
+        self.warnings = _counts(form.get("warnings", "{}"))
 
     @property
     def fields(self) -> dict[str, str]:
         """The form of the next request. It includes an unconfirmed batch, whose runs may no longer match."""
         position = {"after": self._after or "", "batch": self._batch.decode()}
-        return {**self._form, **position, "states": json.dumps(self.states), "left": json.dumps(self.left)}
+        counts = {"states": self.states, "left": self.left, "warnings": self.warnings}
+        return {**self._form, **position, **{name: json.dumps(each) for name, each in counts.items()}}
 
     async def advance(self, key: str, account: Account) -> bool:
         """Send the unconfirmed batch or the next page, and return whether more follow. Raises Failure or Uncertain."""
@@ -94,5 +97,6 @@ class BulkRun:
             results = (await account.change(Change(path, BatchResult, body=self._batch), key, because)).value.results
             self.states.update(str(each.state) for each in results if each.refusal is None)
             self.left.update(each.refusal.message for each in results if each.refusal is not None)
+            self.warnings.update(each.warning for each in results if each.warning)
             self._batch = b""
         return self._after is not None

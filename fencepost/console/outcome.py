@@ -84,7 +84,8 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
         return Outcome("unknown", title, str(error), is_final=error.is_final, fields=run.fields)
     if has_more:
         return Outcome("running", f"{progress()} …", "Keep this dialog open until it finishes.", fields=run.fields)
-    detail = " ".join(f"{count} left: {reason}." for reason, count in run.left.most_common())
+    warnings = [f"Warning: {count} cannot start: {reason}." for reason, count in run.warnings.most_common()]
+    detail = " ".join([*warnings, *(f"{count} left: {reason}." for reason, count in run.left.most_common())])
     if run.left and not run.states:
         return Outcome("not_done", f"Nothing was {'rerun' if action.verb == 'rerun' else 'cancelled'}.", detail)
     return Outcome("done", f"{progress()}.", detail, awaits_stop="Cancelling" in run.states)

@@ -176,10 +176,13 @@ async def one_off_jobs(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(404, "GET /v1/job?namespace=ops&id=Order-43")
     await at.ask(404, "POST /v1/jobs/cancel", name)
     await at.ask(422, "POST /v1/jobs", name)
-    await at.ask(200, "POST /v1/jobs", name | {"call": {"task": "charge"}})
+    run_id = (await at.ask(200, "POST /v1/jobs", name | {"call": {"task": "charge"}}))["run_id"]
     await at.ask(409, "POST /v1/jobs", name | {"call": {"task": "refund"}})
     await at.ask(200, "GET /v1/tasks")
     await at.ask(200, "POST /v1/jobs/cancel", name)
+    for path, body in (("rerun", {"run_id": run_id}), ("rerun/batch", {"run_ids": [run_id]})):
+        await at.ask(200, f"POST /v1/{path}", body)  # it warns that no worker has the task
+        await at.ask(200, "POST /v1/jobs/cancel", name)
     await at.ask(200, "GET /v1/job?namespace=ops&id=Order-43")
     await at.ask(200, "GET /v1/jobs?limit=1")
     name["id"] = "Order-45"
@@ -418,8 +421,6 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         "Redelivered.more_from",
         "Redelivered.cursor",
     }  # they take thousands of rows
-    # These need a polling worker: see test_a_rerun_that_fits_no_worker_warns_alone_and_in_a_batch.
-    documented_fields -= {"ItemResult.warning", "RunMoved.warnings"}
     assert not (missing := sorted(documented_fields - at.members)), " ".join(missing)
 
 

@@ -13,6 +13,7 @@ from tests.fencepost.console.test_job_pages import browser_sign_in
 from tests.fencepost.console.test_schedule_pages import post_action as submit
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import console
+from tests.support.rows import contact
 from tests.support.shop import Shop
 
 
@@ -70,6 +71,17 @@ async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_i
     ]
     assert titles[-1] == "Queued 5 of 5 for rerun."
     assert [len(queries.attempts(shop.owner.db, each)) for each in shop.failed + shop.others] == [2] * 5 + [1] * 2
+
+
+async def test_reruns_that_fit_no_worker_are_counted_across_batches(shop):
+    shop.live.contacts = (contact(),)  # it has no tasks
+    async with serve(shop) as site:
+        await site.sign_in()
+        text = await site.get("act/rerun-all?state=Failed&namespace=shop&task=charge")
+        text = await submit(site, "rerun-all", **hidden_fields(text))
+        while "for rerun …" in text:
+            text = await submit(site, "rerun-all", **hidden_fields(text))
+    assert re.search(r"Warning: 5 cannot start: .*charge.*until a compatible worker connects", text)
 
 
 @pytest.fixture
