@@ -4,6 +4,8 @@ import sqlite3
 from collections.abc import Callable
 from functools import partial
 
+from msgspec.structs import replace
+
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
@@ -20,7 +22,7 @@ from fencepost.runner.management.api.metrics import (
 )
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
-from fencepost.runner.management.api.run_totals import pending_by_pool
+from fencepost.runner.management.api.run_totals import pending_by_pool, uncapped_counts
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import (
     DAY_MS,
@@ -46,6 +48,8 @@ async def get_metrics(management: Management, request: Request) -> Reply:
     status = status_query(management, request.principal)
     tables = management.reader(request.principal)
     form, drained = await tables.read(lambda db: (status(db), queries.drained_workers(db)))
+    if (namespaces := request.principal.namespaces) is not None:  # a gauge cannot be marked as a lower bound
+        form = replace(form, runs=await uncapped_counts(tables, form.runs, namespaces))
     wall_ms, valid_workers = management.clock.wall_ms(), management.bearers.names_with_role("worker")
     body = cluster_series(form, drained, valid_workers, wall_ms) + certificate_series(management.certificates())
     pending = await tables.read(partial(pending_by_pool, namespaces=request.principal.namespaces))

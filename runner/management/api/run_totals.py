@@ -2,15 +2,16 @@
 
 import json
 import sqlite3
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE
+from fencepost.runner.management.api.reader import Reader
 
 MAX_COUNTED: Final = 10_000
-"""Limit on each state's count for a restricted caller. Only cluster totals are stored, so its counts need a scan."""
+"""Rows of one state that a query counts for a restricted caller. Only cluster totals are stored, so it needs a scan."""
 
 _VISIBLE: Final = "namespace IN (SELECT value FROM json_each(:namespaces))"
 _RUNS: Final = (
@@ -23,6 +24,16 @@ _WAITING_POOLS: Final = (
     f" WHERE state = 'Pending' AND pool = pools.name AND {_VISIBLE}) ORDER BY name"
 )
 _UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0 AND {_VISIBLE}"  # noqa: S608 -- the same
+# Each returns the occurrences in the rows that follow a key, and the key of the last of them.
+_NEXT_RUNS: Final = """
+    SELECT COUNT(*), 0, MAX(run_id) FROM (SELECT run_id FROM runs INDEXED BY runs_of_namespace
+    WHERE namespace = :namespace AND state = :state AND run_id > :after ORDER BY run_id LIMIT :limit)"""
+_NEXT_SKIPS: Final = """
+    WITH slice AS (SELECT count, last_ms, schedule_id FROM skips INDEXED BY skips_of_namespace
+        WHERE namespace = :namespace AND (last_ms, schedule_id) > (:after_ms, :after)
+        ORDER BY last_ms, schedule_id LIMIT :limit)
+    SELECT (SELECT SUM(count) FROM slice), last_ms, MAX(schedule_id) FROM slice
+    WHERE last_ms = (SELECT MAX(last_ms) FROM slice)"""
 
 
 class RunTotals(NamedTuple):
@@ -46,6 +57,24 @@ def run_totals(db: sqlite3.Connection, namespaces: Collection[str] | None) -> Ru
     by_state[RunState.SKIPPED.value] = min(skipped, MAX_COUNTED)
     pools = [name for (name,) in db.execute(_WAITING_POOLS, scope)]
     return RunTotals(by_state, pools, db.execute(_UNRESOLVED, scope).fetchone()[0], MAX_COUNTED in by_state.values())
+
+
+async def uncapped_counts(tables: Reader, by_state: Mapping[str, int], namespaces: Collection[str]) -> dict[str, int]:
+    """Return the counts of `run_totals`, with each that reached `MAX_COUNTED` counted in full, in slices."""
+    counts = dict(by_state)
+    for state in (state for state, count in by_state.items() if count >= MAX_COUNTED):
+        sources = (_NEXT_RUNS, _NEXT_SKIPS) if state == RunState.SKIPPED.value else (_NEXT_RUNS,)
+        counts[state] = sum([await _count(tables, query, each, state) for each in namespaces for query in sources])
+    return counts
+
+
+async def _count(tables: Reader, query: str, namespace: str, state: str) -> int:
+    total, values = 0, {"namespace": namespace, "state": state, "limit": MAX_COUNTED, "after_ms": -1, "after": ""}
+    while True:
+        count, values["after_ms"], values["after"] = await tables.read(lambda db: db.execute(query, values).fetchone())
+        if not count:
+            return total
+        total += count
 
 
 def pending_by_pool(db: sqlite3.Connection, namespaces: Collection[str] | None) -> dict[str, int]:

@@ -57,6 +57,18 @@ def test_counting_stops_at_the_limit(monkeypatch):
     assert nonzero(totals.by_state) == dict.fromkeys(("Pending", "Succeeded", "Unknown", "Skipped"), 4)
 
 
+@pytest.mark.parametrize("limit", [1, 3, 7])
+async def test_the_metric_counts_beyond_the_limit(monkeypatch, limit):
+    monkeypatch.setattr(run_totals, "MAX_COUNTED", limit)
+    voter, _ = cluster()
+    for namespace, each in (("demo", 7), ("twin", 4), ("other", 5)):
+        add_work(voter.db, namespace, each)
+    voter.db.execute("UPDATE skips SET namespace = 'demo' WHERE namespace = 'twin'")  # ranges that end together
+    lines = (await voter.ask("GET", "/metrics", principal=TENANT)).body.decode().splitlines()
+    counts = {each.split('"')[1]: float(each.split()[1]) for each in lines if each.startswith("fencepost_runs{")}
+    assert nonzero(counts) == {"Pending": 7, "Succeeded": 7, "Unknown": 7, "Skipped": 33}
+
+
 def test_the_cost_does_not_grow_with_other_namespaces_runs():
     def steps(others):
         voter, counted = cluster()[0], []
