@@ -3,7 +3,8 @@
 Each job has its own arguments, so no index can count those that the workers reject. The owner therefore surveys all
 waiting work in slices, and `status` surveys a small cluster itself. Jobs that are not yet due can number millions, so
 beyond the first slice they have a survey of their own, which does not hold up the other. The main survey still
-sees one of each task and pool, so only their counts and rejected arguments can be out of date.
+sees one of each task and pool, and counts from an index those whose task or pool no worker has. Only the causes that
+depend on a job's own target, such as rejected arguments, wait for the slower survey.
 """
 
 import sqlite3
@@ -21,8 +22,10 @@ from fencepost.runner.checkpoint.tables.waiting import (
     FAILED_STARTS,
     FUTURE_JOBS,
     START,
+    JobKey,
     Position,
     Waiting,
+    count_later_jobs,
     read_soonest_by_need,
     read_waiting,
 )
@@ -34,6 +37,8 @@ from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.kinds import kind_of
 
 SLICE_ROWS: Final = 500
+SLICE_KEYS: Final = 50_000
+"""Index entries that a slice counts without reading their rows."""
 SLICE_INTERVAL_S: Final = 0.2
 MIN_REST_S: Final = 5.0
 """Between surveys. After a longer survey, the owner rests as long as it took."""
@@ -44,6 +49,8 @@ OTHERS: Final = "*"
 MAX_NAMED: Final = 100
 _OF_RUNS: Final = frozenset[StrandedCause]({"not_started", "slots"})
 """Causes that the workers' polls do not show."""
+_OF_NEEDS: Final = frozenset[StrandedCause]({"task", "pool"})
+"""Causes that all jobs of a namespace, pool and task share."""
 
 
 class GroupKey(NamedTuple):
@@ -104,15 +111,17 @@ class Survey:
     ready_since_ms: dict[tuple[str, str], int] = field(default_factory=dict)
     calendars: Counter[tuple[str, str, str]] = field(default_factory=Counter)
     _subjects: Counter[str] = field(default_factory=Counter)
+    _uncounted: list[tuple[JobKey, Waiting, TargetProblem]] = field(default_factory=list)
 
     def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, *, all_jobs: bool = False) -> list[Waiting]:
         """Count the next slice, and return the work in it."""
         assert self.position is not None, "the survey is complete"
-        is_last = self.position >= FUTURE_JOBS and not all_jobs
-        found, self.position = read_waiting(db, self.position, SLICE_ROWS, now_ms)
-        if is_last and self.position is not None:
-            later, self.saw_every_task = read_soonest_by_need(db, self.position, SLICE_ROWS)
-            found, self.position, self.has_more_jobs = found + later, None, True
+        found: list[Waiting] = []
+        if not self.has_more_jobs:
+            is_last = self.position >= FUTURE_JOBS and not all_jobs
+            found, self.position = read_waiting(db, self.position, SLICE_ROWS, now_ms)
+            if is_last and self.position is not None:
+                found += self._sample_later_jobs(db, fleet, self.position)
         self.slices += 1
         frozen = queries.head(db).frozen
         for work in found:
@@ -124,7 +133,32 @@ class Survey:
                 self.calendars[last_date, work.namespace, name] += 1
             if (problem := _worker_problem(work, fleet) or _run_problem(work, ready_ms, now_ms)) is not None:
                 self._group(work, problem).add(work, problem, ready_ms)
+        if self.has_more_jobs:
+            self._count_later_jobs(db)
         return found
+
+    def _sample_later_jobs(self, db: sqlite3.Connection, fleet: Fleet, after: Position) -> list[Waiting]:
+        """Return a job of each task and pool that has none up to `after`, and note which of the rest to count."""
+        soonest, self.saw_every_task = read_soonest_by_need(db, SLICE_ROWS)
+        self.has_more_jobs = True
+        for key, work in soonest.items():
+            if (problem := _worker_problem(work, fleet)) is not None and problem.cause in _OF_NEEDS:
+                self._uncounted.append((max(key, (key[0], *after[1:])), work, problem))
+        return [work for key, work in soonest.items() if key[1:] > after[1:]]
+
+    def _count_later_jobs(self, db: sqlite3.Connection) -> None:
+        """Count up to `SLICE_KEYS` of those jobs, and complete the survey after the last."""
+        left = SLICE_KEYS
+        while self._uncounted and left:
+            after, work, problem = self._uncounted.pop()
+            count, rest = count_later_jobs(db, after, left)
+            if count:
+                self._group(work, problem).counts["job"] += count
+            if rest is not None:
+                self._uncounted.append((rest, work, problem))
+            left -= count
+        if not self._uncounted:
+            self.position = None
 
     def _ready_ms(self, work: Waiting, now_ms: int) -> int | None:
         if work.run_id is None or work.ready_ms is None or work.ready_ms > now_ms:
@@ -219,9 +253,11 @@ class StrandedWatch:
             survey = fresh if fresh.position is None else self._main.current or fresh
         groups, of_jobs = dict(survey.groups), self._jobs and (self._jobs.latest or self._jobs.current)
         for key, jobs in of_jobs.groups.items() if of_jobs else ():  # both surveys count the soonest jobs
+            if survey.saw_every_task and key.cause in _OF_NEEDS:
+                continue
             if key in groups:
                 groups[key] = replace(groups[key], counts=groups[key].counts | jobs.counts)
-            elif not (survey.saw_every_task and key.cause in {"task", "pool"}):  # else those jobs are gone
+            else:
                 groups[key] = jobs
         return {
             key: group

@@ -30,6 +30,8 @@ Position = tuple[int, int, str]
 START: Final[Position] = (0, -1, "")
 FUTURE_JOBS: Final[Position] = (3, -1, "")
 """The start of the last source: the jobs that have no run yet, soonest first."""
+JobKey = tuple[str, int, str]
+"""A job's `JOB_NEED`, due time and ID."""
 
 
 class Waiting(Struct, frozen=True, gc=False):
@@ -72,6 +74,13 @@ _SOONEST_OF_NEXT_NEED: Final = f"""
     SELECT {JOB_NEED}, job_due_ms, schedule_id, {_payload("schedules")}, namespace, name, json_extract(spec, '$.pool')
     FROM schedules INDEXED BY jobs_due_by_need WHERE job_due_ms IS NOT NULL AND {JOB_NEED} > ?
     ORDER BY {JOB_NEED}, job_due_ms LIMIT 1"""
+_LATER_OF_NEED: Final = f"""
+    FROM schedules INDEXED BY jobs_due_by_need
+    WHERE job_due_ms IS NOT NULL AND {JOB_NEED} = ? AND (job_due_ms, schedule_id) > (?, ?)"""
+_NTH_OF_NEED: Final = (
+    f"SELECT job_due_ms, schedule_id {_LATER_OF_NEED} ORDER BY job_due_ms, schedule_id LIMIT 1 OFFSET ?"
+)
+_COUNT_OF_NEED: Final = f"SELECT COUNT(*) {_LATER_OF_NEED}"
 _LAST_ENDED: Final = (
     "SELECT n, reason, worker FROM attempts WHERE attempts.run_id = runs.run_id AND attempts.ended_ms IS NOT NULL"
     f" AND rejected_by IS NULL ORDER BY n DESC LIMIT {FAILED_STARTS}"
@@ -119,19 +128,25 @@ def read_waiting(
     return found, None
 
 
-def read_soonest_by_need(db: sqlite3.Connection, after: Position, limit: int) -> tuple[list[Waiting], bool]:
-    """Return the soonest job of each namespace, pool and task that has none up to `after`, and whether that is all."""
-    found, need, size = list[Waiting](), "", 0
+def read_soonest_by_need(db: sqlite3.Connection, limit: int) -> tuple[dict[JobKey, Waiting], bool]:
+    """Return the soonest job of each namespace, pool and task, and whether that is all."""
+    found, need, size = dict[JobKey, Waiting](), "", 0
     for _ in range(limit):
         if (row := db.execute(_SOONEST_OF_NEXT_NEED, (need,)).fetchone()) is None:
             return found, True
         need, size = row[0], size + len(row[3] or b"")
-        if row[1:3] > after[1:]:
-            with suppress(*_CORRUPT):
-                found.append(_job(row[3:]))
+        with suppress(*_CORRUPT):
+            found[row[:3]] = _job(row[3:])
         if size >= MAX_SLICE_BYTES:
             break
     return found, False
+
+
+def count_later_jobs(db: sqlite3.Connection, after: JobKey, limit: int) -> tuple[int, JobKey | None]:
+    """Count up to `limit` further jobs of one need from the index alone; also return where to continue, if anywhere."""
+    if (last := db.execute(_NTH_OF_NEED, (*after, limit - 1)).fetchone()) is not None:
+        return limit, (after[0], last[0], last[1])
+    return db.execute(_COUNT_OF_NEED, after).fetchone()[0], None
 
 
 def _rows(db: sqlite3.Connection, after: Position, now_ms: int) -> Iterator[tuple[Position, Sequence[Any]]]:

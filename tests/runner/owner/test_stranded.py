@@ -162,6 +162,25 @@ def test_conditions_stay_current_beside_future_jobs(monkeypatch, jobs, slice_row
     scenario(check)()
 
 
+@pytest.mark.parametrize("slice_keys", [3, 100])
+def test_jobs_without_their_task_are_counted_before_the_slow_survey_reaches_them(monkeypatch, slice_keys):
+    monkeypatch.setattr(stranded, "SLICE_ROWS", 4)
+    monkeypatch.setattr(stranded, "SLICE_KEYS", slice_keys)
+
+    async def check(one, worker):
+        await submit(one, [GOOD])
+        copy_job(one.log.db, 1_000)
+        await submit(one, [TaskTarget("first")] * 10, delay_ms=DAY_MS // 2, prefix="first")
+        await submit(one, [TaskTarget("last")] * 7, delay_ms=2 * DAY_MS, prefix="last")
+        await serve(worker, 16)
+        assert counts(one) == {("task", "first"): (0, 10, 0), ("task", "last"): (0, 7, 0)}
+        await one.runner.submit(CancelJob(operation("cancel"), "demo", "job:first0"))
+        await serve(worker, 8)
+        assert counts(one)["task", "first"] == (0, 9, 0)
+
+    scenario(check)()
+
+
 @scenario
 async def test_a_full_list_is_reported_and_hides_no_long_wait(one, worker):
     await one.apply(pools=(PoolSpec("default", 1),))
