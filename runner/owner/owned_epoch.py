@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause, Materialise, PinZone, SetEnabled
-from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.records import Attempt, Head, Schedule
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
 from fencepost.runner.checkpoint.tables.planned import KnownScopes, WorkScope
@@ -114,6 +114,7 @@ class OwnedEpoch:
     workers: WorkerRegistry = field(default_factory=WorkerRegistry)
     congestion: Congestion = field(default_factory=Congestion)
     outputs: OutputRequests = field(default_factory=OutputRequests)
+    checked_attempts: Sequence[Attempt] = ()
     attempt_timers: dict[AttemptKey, StateTimer] = field(default_factory=dict)
     fire_times: NextFireTimes = field(init=False)
     history: EpochHistory = field(init=False)

@@ -52,6 +52,7 @@ from fencepost.runner.workers import liveness
 from fencepost.runner.workers.assignment import Assignment, assign_runs, immediate_jobs_among, predict_new_runs
 from fencepost.runner.workers.attempt_history import refusals_among, with_rejection
 from fencepost.runner.workers.failure_detector import (
+    attempts_to_check,
     is_handed_over,
     is_mass_silence,
     overdue_attempt_ops,
@@ -151,9 +152,13 @@ def update_epoch(owned: OwnedEpoch, view: TurnView, timing: Timing, *, check_dea
     if not owned.has_met_workers(timing):
         _defer_planning_until_reported(owned, view)
     if check_deadlines:
-        owned.attempt_timers = update_timers(owned.attempt_timers, view.attempts, owned.served.served_s)
-        owned.workers.prune_permit_requests(view.attempts)
-        owned.workers.evict_gone({attempt.worker for attempt in view.attempts}, owned.served.served_s, timing.contact_s)
+        workers, served_s = owned.workers, owned.served.served_s
+        owned.checked_attempts = attempts_to_check(
+            view.by_worker, workers.permit_requests, workers.get, served_s=served_s, timing=timing
+        )
+        owned.attempt_timers = update_timers(owned.attempt_timers, owned.checked_attempts, served_s)
+        workers.prune_permit_requests(owned.checked_attempts)
+        workers.evict_gone(view.by_worker.keys(), served_s, timing.contact_s)
     owned.scan_cursors, owned.delivery_cursor = view.scan_cursors, view.delivery_cursor
     owned.notification_cursors = view.notification_cursors
     owned.next_job_ms = view.jobs.next_ms
@@ -274,7 +279,7 @@ def plan_turn(
     batch.should_transfer = (
         context.check_deadlines
         and context.can_transfer
-        and bool(owned.workers.silent(owned.served.served_s, timing.contact_s))
+        and any(each.worker in view.by_worker for each in owned.workers.silent(owned.served.served_s, timing.contact_s))
         and _is_cut_off(view, owned, timing)
     )
     deadlines = _deadline_ops(
@@ -371,7 +376,7 @@ def _deadline_ops(
     """
     contacts, served_s = owned.workers, owned.served.served_s
     if context.check_deadlines:
-        reachable, turned_away = owned.congestion.split(view.attempts, served_s - timing.contact_s)
+        reachable, turned_away = owned.congestion.split(owned.checked_attempts, served_s - timing.contact_s)
         overdue = partial(
             overdue_attempt_ops,
             timers=owned.attempt_timers,

@@ -4,7 +4,6 @@ import sqlite3
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
-from itertools import chain
 from typing import Final
 
 from msgspec.structs import replace
@@ -27,7 +26,7 @@ from fencepost.runner.checkpoint.tables.claimable import (
 )
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey, find_deliverable
 from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
-from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, all_attempts
 from fencepost.runner.checkpoint.tables.planned import KnownScopes
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.checkpoint.tables.set_aside import SetAside
@@ -171,7 +170,7 @@ class TurnView:
     attested_runs: dict[str, list[Attempt]]
     enabled: Mapping[str, str]
     schedules: tuple[Schedule, ...]
-    attempts: tuple[Attempt, ...]
+    by_worker: AttemptsByWorker
     claimable: tuple[Claimable, ...]
     demand: Callable[[], SlotDemand]
     scan_cursors: Mapping[Kind, ScanCursor]
@@ -191,6 +190,11 @@ class TurnView:
     expired_claims: Sequence[Attempt] = ()
     following: Sequence[FollowEdit] = ()
     passing: frozenset[str] = frozenset()
+
+    @property
+    def attempts(self) -> list[Attempt]:
+        """Every open attempt. There can be thousands, so an ordinary turn does not ask."""
+        return all_attempts(self.by_worker)
 
 
 def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache) -> TurnView:
@@ -218,7 +222,6 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
     claims = min(
         len(claimable) + len(query.schedules) + len(passing) + len(due_jobs.claimable) + len(submitted), query.budget
     )
-    attempts = tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values()))
     return TurnView(
         head=head,
         edited=edited,
@@ -226,7 +229,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         enabled=queries.enabled_ids(db, query.enabled_after, MAX_LISTED) if query.enabled else {},
         schedules=schedules,
         passing=passing,
-        attempts=attempts,
+        by_worker=by_worker,
         claimable=claimable,
         demand=demand,
         scan_cursors=scan_cursors,
@@ -244,7 +247,7 @@ def read_view(db: sqlite3.Connection, query: TurnQuery, memory: CheckpointCache)
         paced=tuple(query.paced),
         submitted=submitted,
         following=following,
-        expired_claims=_expired_claims(db, query, attempts, head.epoch) if query.awaits_workers else (),
+        expired_claims=_expired_claims(db, query, all_attempts(by_worker), head.epoch) if query.awaits_workers else (),
     )
 
 

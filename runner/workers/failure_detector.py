@@ -11,6 +11,7 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, LastPoll, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
+from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.assignment import FRESH_POLLS
 from fencepost.runner.workers.contact import AttemptKey, Contact
@@ -23,7 +24,6 @@ HANDOVER_TIMEOUT_MS: Final = 600_000
 """How long a gracefully stopped worker may be down before the attempts that it left running are lost."""
 MIN_SILENT_WORKERS: Final = 2
 """Minimum silent workers for a leadership transfer. A single one is assumed to be at fault itself."""
-_LAUNCHED: Final = (AttemptState.ACCEPTED, AttemptState.ADMITTED)
 
 
 class StateTimer(Struct, frozen=True, gc=False):
@@ -34,10 +34,30 @@ class StateTimer(Struct, frozen=True, gc=False):
     adopted_from: str | None = None
 
 
+def attempts_to_check(
+    by_worker: AttemptsByWorker,
+    permit_requests: Mapping[AttemptKey, PermitRequestSeen],
+    contact_of: ContactOf,
+    *,
+    served_s: float,
+    timing: Timing,
+) -> list[Attempt]:
+    """Return the attempts that can be overdue or have a permit request on record, without visiting the others."""
+    found: list[Attempt] = []
+    for worker, attempts in by_worker.items():
+        contact = contact_of(worker)
+        if contact is None or _silence_reason(contact, served_s, timing.contact_s):
+            found += attempts.values()
+        else:
+            keys = attempts.not_simply_running(contact.held, contact.incarnation)
+            found += (attempts[key] for key in sorted(keys | (attempts.keys() & permit_requests.keys())))
+    return found
+
+
 def update_timers(
     before: Mapping[AttemptKey, StateTimer], attempts: Sequence[Attempt], served_s: float
 ) -> dict[AttemptKey, StateTimer]:
-    """Return a timer for each open attempt, restarting it if the state or the holder has changed.
+    """Return a timer for each attempt, restarting it if the state or the holder has changed.
 
     A webhook attempt's timer is not restarted once it has a permit, because it measures that permit's age.
     """
@@ -84,8 +104,6 @@ def overdue_attempt_ops(
     for attempt in attempts:
         key = (attempt.run_id, attempt.n)
         contact = contact_of(attempt.worker)
-        if contact is not None and served_s - contact.served_s < silence_s and _is_running(attempt, contact):
-            continue  # the common case, possibly thousands
         if _is_exempt_from_loss(attempt, contact, now_ms) or awaits_adoption(attempt, contact, served_s, timing):
             continue
         waited_s = served_s - timers[key].since_s
@@ -113,15 +131,6 @@ def overdue_attempt_ops(
             case _:
                 pass
     return ops
-
-
-def _is_running(attempt: Attempt, contact: Contact) -> bool:
-    """Whether the incarnation that got an attempt's permit still lists it."""
-    return (
-        attempt.state in _LAUNCHED
-        and attempt.incarnation == contact.incarnation
-        and (attempt.run_id, attempt.n) in contact.held
-    )
 
 
 def _response_deadline_passed(attempt: Attempt, now_ms: int) -> bool:

@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Collection, Container, Hashable, Iterable, Iterator, Mapping
+from operator import attrgetter
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
@@ -12,6 +13,7 @@ from fencepost.worker.protocol import Held
 AttemptKey = tuple[str, int]
 """Run id and launch number."""
 _LAUNCHED: Final = (AttemptState.ACCEPTED, AttemptState.ADMITTED)
+_group_of: Final = attrgetter("incarnation", "kind", "is_delivery", "authority", "namespace", "exempt", "unresolved")
 
 
 class HeldAttempts(dict[AttemptKey, Held]):
@@ -84,6 +86,14 @@ class WorkerAttempts(dict[AttemptKey, Attempt]):
         self._differing = {key for key in self._differing if (key in self) is not (key in held)}
         return tuple(self._differing)
 
+    def not_simply_running(self, held: Mapping[AttemptKey, Held], incarnation: str) -> set[AttemptKey]:
+        """Return all but the launched attempts that this incarnation owns and lists. Webhooks are always included."""
+        keys = self.unsettled.keys() | (self.keys() & self.differences(held))
+        for members in self._groups.values():
+            if (first := next(iter(members.values()))).is_delivery or first.incarnation != incarnation:
+                keys.update(members)
+        return keys
+
     def examples(
         self, without: Container[AttemptKey], held: Container[AttemptKey], incarnation: str | None
     ) -> Iterator[Attempt]:
@@ -98,8 +108,8 @@ class WorkerAttempts(dict[AttemptKey, Attempt]):
 AttemptsByWorker = Mapping[str, WorkerAttempts]
 
 
-def _group_of(attempt: Attempt) -> Hashable:
-    return attempt.incarnation, attempt.kind, attempt.authority, attempt.namespace, attempt.exempt, attempt.unresolved
+def all_attempts(by_worker: AttemptsByWorker) -> list[Attempt]:
+    return [attempt for of_worker in by_worker.values() for attempt in of_worker.values()]
 
 
 def _changes_between(one: object, other: object) -> Iterable[AttemptKey] | None:

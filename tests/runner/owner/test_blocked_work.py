@@ -211,7 +211,7 @@ def cost_and_delay_beside(set_up):
         await site.settle()
         await site.run_job()
         site.one.runner.owned.stranded = RestingWatch()
-        site.one.runner.owned.deadline_check_mono_s = float("inf")  # likewise
+        site.one.runner.owned.deadline_check_mono_s = 0.0  # the cost includes a check of the deadlines
         with counting(site.one.log.db) as cost:
             late_s = max([await site.run_job() for _ in range(3)])
         return cost, late_s

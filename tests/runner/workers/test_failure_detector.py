@@ -1,10 +1,13 @@
+from itertools import product
+
 import pytest
 
 from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
+from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.contact import Contact
-from fencepost.runner.workers.failure_detector import overdue_attempt_ops, update_timers
+from fencepost.runner.workers.failure_detector import attempts_to_check, overdue_attempt_ops, update_timers
 from fencepost.runner.workers.registry import PermitRequestSeen
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.protocol import MAX_POLL_S
@@ -41,7 +44,29 @@ def why(
         timing=TIMING,
     )
     assert all((op.run_id, op.attempt) == (row.run_id, row.n) for op in found)
+    assert not found or row in to_check([row], by if by and by.worker == row.worker else None, served_s)
     return (type(found[0]), found[0].why) if found else None
+
+
+def to_check(rows, by, served_s=100.0, requests=None):
+    indexed = WorkerAttempts()
+    for row in rows:
+        indexed.put(row)
+    return attempts_to_check({rows[0].worker: indexed}, requests or {}, lambda _: by, served_s=served_s, timing=TIMING)
+
+
+def test_only_attempts_that_their_live_worker_is_running_go_unchecked():
+    states, incarnations = (S.ACCEPTED, S.ADMITTED, S.CLAIMED, S.CANCELLING), (LISTED.incarnation, "earlier")
+    cases = product(states, incarnations, (None, 1_000), ("listed", "absent"))
+    rows = [
+        attempt(f"{listing} {n}", state=state, incarnation=incarnation, timeout_ms=timeout_ms)
+        for n, (state, incarnation, timeout_ms, listing) in enumerate(cases)
+    ]
+    listed = {key: each for row in rows if "listed" in row.run_id for key, each in held(row.run_id).items()}
+    worker, running = contact(held=listed, served_s=100.0), [rows[0], rows[8]]
+    assert [row for row in rows if row not in to_check(rows, worker)] == running
+    assert to_check(rows, worker, 100.0 + TIMING.contact_s) == to_check(rows, None) == rows
+    assert to_check(running, worker, requests={(rows[8].run_id, 1): None}) == [rows[8]]
 
 
 def test_the_defaults_are_those_of_the_table() -> None:
