@@ -71,8 +71,8 @@ class CheckpointCache(Protocol):
         """Return open attempts by worker and key. `db` comes from `Node.read`."""
         ...
 
-    def schedule(self, db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
-        """Return one schedule's row, or None. `db` comes from `Node.read`."""
+    def schedules(self, db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[Schedule]:
+        """Return the rows of those of these schedules that exist, in the same order. `db` comes from `Node.read`."""
         ...
 
     def run(self, db: sqlite3.Connection, run_id: str) -> Run | None:

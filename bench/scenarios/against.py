@@ -19,6 +19,8 @@ from bench.support.submit import RATE_LIMIT
 
 BURST: Final = 3_000
 FAULTS: Final = 2
+DELAY_WINDOW_S: Final = 7
+"""The runs of one second start together, so each second gives one independent sample."""
 NOISE: Final = 0.1
 """A smaller difference between two builds is not significant."""
 _UNDELAYED: Final = (
@@ -67,7 +69,7 @@ def _measure_undelayed(folder: Path, build: Build) -> list[float]:
     with runners.running(folder, runners.Setup(build, rate_limit=RATE_LIMIT)) as voters:
         cluster = Product(voters, rig.MANY_SLOTS, noop_tasks.WORKER, target=noop_tasks.TARGET)
         cluster.add_catch_all_rule()
-        delay_ms = median(cluster.start_delays_ms(10, 2))
+        delay_ms = median(cluster.start_delays_ms(10, DELAY_WINDOW_S))
         figures = [BURST / cluster.job_burst_s(BURST), BURST / cluster.burst_s(BURST), delay_ms, voters.peak_rss_mib()]
         figures += [MS * median(time_failover(voters, fault) for _ in range(FAULTS)) for fault in Fault]
         voters.processes.kill("worker", *voters.ports)

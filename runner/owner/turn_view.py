@@ -260,9 +260,9 @@ def _find_schedules(
         for namespace, due in query.paced.items()
         for schedule_id in due[slots.for_new_runs(namespace, Lane.SCHEDULE) :]
     }
-    oldest = _load_schedules(db, (each for each in query.schedules if each not in held_back), memory)
+    oldest = memory.schedules(db, [each for each in query.schedules if each not in held_back])
     passing = slots.passing(oldest, query.due_by_need, max(query.budget // 4, 1))
-    rows = {row.schedule_id: row for row in (*oldest, *_load_schedules(db, passing, memory))}
+    rows = {row.schedule_id: row for row in (*oldest, *memory.schedules(db, passing))}
     return tuple(rows.values()), frozenset(passing)
 
 
@@ -404,10 +404,10 @@ def _find_jobs(
     found = find_due_jobs(db, query.now_ms, query.ended_ms)
     if found.start is None or head.frozen:
         return found
-    oldest = _load_schedules(db, found.start.schedule_ids, memory)
+    oldest = memory.schedules(db, found.start.schedule_ids)
     due_by_need = partial(jobs.due_by_need, db, now_ms=query.now_ms, limit=MAX_STARTED)
     passing = slots.passing(oldest, due_by_need, MAX_STARTED) if len(oldest) == MAX_STARTED else ()
-    rows = [*_load_schedules(db, passing, memory), *slots.jobs_to_start(oldest, query.paced)]
+    rows = [*memory.schedules(db, passing), *slots.jobs_to_start(oldest, query.paced)]
     first = rows[: slots.total]
     claimable = predict_job_runs(first, cache(partial(queries.verified_target, db)), head.cluster_id)
     start = StartJobs(tuple(row.schedule_id for row in rows)) if rows else None
@@ -433,11 +433,3 @@ def _scan_retention(db: sqlite3.Connection, query: TurnQuery) -> ScanResult | No
     """Scan the next slice for expired records, or return None if this turn asks for no scan."""
     after = query.retention_after
     return None if after is None else scan_expired(db, after, query.ended_ms, query.now_ms, query.cluster_version)
-
-
-def _load_schedules(
-    db: sqlite3.Connection, schedule_ids: Iterable[str], memory: CheckpointCache
-) -> tuple[Schedule, ...]:
-    """Return these schedules through the row cache, omitting any that do not exist."""
-    rows = (memory.schedule(db, schedule_id) for schedule_id in schedule_ids)
-    return tuple(row for row in rows if row is not None)

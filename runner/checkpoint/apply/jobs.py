@@ -124,6 +124,7 @@ def start(commit: Commit, op: StartJobs) -> OpResult:
     """Create the runs of due jobs, unless the cluster is frozen."""
     if commit.head.frozen:
         return OpResult("refused", FROZEN)
+    commit.cache.load_schedules(op.schedule_ids)
     return OpResult("done", detail={"started": sum(create_run_if_due(commit, each) for each in op.schedule_ids)})
 
 

@@ -157,9 +157,9 @@ class Checkpoint:
         """Return a read-only view of attempts with a deadline, by worker; `db` reads committed state."""
         return self._open_attempts.read(db)
 
-    def schedule(self, db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
-        """Return one schedule, or None; `db` is the connection that commands are applied on."""
-        return self._cache_for_read(db).schedule(schedule_id)
+    def schedules(self, db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[Schedule]:
+        """Return those of these schedules that exist; `db` is the connection that commands are applied on."""
+        return self._cache_for_read(db).load_schedules(schedule_ids)
 
     def run(self, db: sqlite3.Connection, run_id: str) -> Run | None:
         """Return one run, or None; `db` is the connection that commands are applied on."""
@@ -204,6 +204,7 @@ def _apply_command(cache: Cache, command: ops.Command, short_handlers: short_pat
     if now_ms - head.now_ms > time_jumps.MIN_JUMP_MS and head.now_ms and commit.has(Feature.CLOCK_REWIND):
         time_jumps.record(cache.db, head.now_ms, now_ms)
     handlers, results = short_handlers if short_path.applies_to(commit) else {}, []
+    cache.load_schedules([op.schedule_id for op in command.ops if type(op) is Materialise])
     for op in command.ops:
         short_handler = handlers.get(type(op))
         result = None if short_handler is None else short_handler(commit, op)

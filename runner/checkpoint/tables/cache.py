@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from heapq import nsmallest
 from typing import Final, Unpack
@@ -193,6 +194,13 @@ class Cache:
             if found is not None:
                 self._cached.schedules[schedule_id] = found
         return found
+
+    def load_schedules(self, schedule_ids: Sequence[str]) -> list[Schedule]:
+        """Return those of these schedules that exist, in the same order. One query loads all that are not cached."""
+        cached = self._cached.schedules
+        if missing := [each for each in schedule_ids if each not in cached]:
+            cached.update((row.schedule_id, row) for row in queries.schedules_by_id(self.db, missing))
+        return [cached[each] for each in schedule_ids if each in cached]
 
     def schedule_of(self, run: Run) -> Schedule:
         """Return a run's schedule, whose row outlives it."""

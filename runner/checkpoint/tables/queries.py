@@ -112,6 +112,12 @@ def schedule(db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
     return None if row is None else schedule_of(row)
 
 
+def schedules_by_id(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[Schedule]:
+    """Return the rows of those of these schedules that exist, in order of ID."""
+    query = f"{_SCHEDULES} WHERE schedule_id IN (SELECT value FROM json_each(?)) ORDER BY schedule_id"
+    return list(map(schedule_of, db.execute(query, (json.dumps(schedule_ids),))))
+
+
 def schedules_after(db: sqlite3.Connection, schedule_id: str, limit: int) -> Iterator[Schedule]:
     """Fetch schedules after an id, including tombstones but not jobs, and decode them lazily."""
     return map(

@@ -51,7 +51,7 @@ def test_the_cache_is_bounded_without_affecting_results(monkeypatch: pytest.Monk
 def test_reads_without_a_command_do_not_grow_the_cache(monkeypatch):
     monkeypatch.setattr(cache, "MAX_CACHED", 2)
     driver = owned_checkpoint(*(spec(f"s{n}", schedule_id=f"id{n}") for n in range(9)))
-    names = [driver.machine.schedule(driver.db, f"id{n}").spec.name for n in range(9)]
+    names = [driver.machine.schedules(driver.db, ["missing", f"id{n}"])[0].spec.name for n in range(9)]
     assert names == [f"s{n}" for n in range(9)]
     assert driver.machine._cache._cached.size <= 3
 
@@ -61,7 +61,7 @@ def test_a_read_does_not_evict_unflushed_changes(monkeypatch):
     rows = driver.machine._cache
     rows.update_schedule(SCHEDULE, revision=9, watermark_ms=7_000)
     monkeypatch.setattr(cache, "MAX_CACHED", 0)
-    assert driver.machine.schedule(driver.db, SCHEDULE).watermark_ms == 7_000
+    assert driver.machine.schedules(driver.db, [SCHEDULE])[0].watermark_ms == 7_000
 
 
 def test_an_uncommitted_claim_is_not_published(tmp_path: Path) -> None:
