@@ -2,14 +2,15 @@
 PYTHON ?= python3
 VENV := .venv
 READY := $(VENV)/.ready
-JOBS ?= 3
-PARTS := seeds mutants storms model host python lowest
+# Integration tests often wait for the processes that they start.
+JOBS ?= $(if $(filter test-integration,$@),4,3)
+PARTS := seeds pairs mutants storms model host python lowest
 PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
 TEST_ENV := PYTHONHASHSEED=0 PYTHONDONTWRITEBYTECODE=
-PYTEST := $(VENV)/bin/python -m pytest -q -rfEs -n $(JOBS) $(if $(TEST_JOURNAL),--journal=$(TEST_JOURNAL))
-HOST_PYTEST := $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
+PYTEST = $(VENV)/bin/python -m pytest -q -rfEs -n $(JOBS) $(if $(TEST_JOURNAL),--journal=$(TEST_JOURNAL))
+HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
 .PHONY: help demo test test-dependencies test-integration test-extended test-processes release-check check docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
@@ -66,7 +67,7 @@ test-integration: $(VENV)/host
 
 test-extended: $(addprefix extended-,$(PART))
 
-extended-seeds extended-mutants extended-storms extended-model extended-host: extended-%: $(VENV)/host
+extended-seeds extended-pairs extended-mutants extended-storms extended-model extended-host: extended-%: $(VENV)/host
 	$(HOST_PYTEST) --tier $*
 
 extended-python:

@@ -4,16 +4,17 @@ from collections.abc import Set as AbstractSet
 
 GATE = ("fast", "integration")
 """The tiers that `.ci/run` runs."""
-EXTENDED = ("seeds", "mutants", "storms", "model", "host")
+EXTENDED = ("seeds", "pairs", "mutants", "storms", "model", "host")
 """The tiers that `make test-extended` runs, each as a part of the same name."""
 
 TIERS_BY_PATH = {
     "tests/explore/simulate/test_fresh_seeds.py::test_fresh_": "seeds",
+    "tests/explore/simulate/test_pairs.py::test_every_pair[": "pairs",
     "tests/explore/mutants/": "mutants",
     "tests/explore/storms/test_storms.py": "storms",
     "tests/explore/search/test_full_walks.py": "model",
 }
-"""The tiers of random tests and of the model's full configurations, by the prefix of their node ID."""
+"""The tiers of random and exhaustive tests, by the prefix of their node ID."""
 
 
 def tier_of(node_id: str, markers: AbstractSet[str]) -> str:

@@ -18,7 +18,7 @@ from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
-EXTENDED_PARTS = 24
+EXTENDED_PARTS = 100
 
 # Changes that are not in the table of actions, by the reason.
 NOT_PAIRED = {

@@ -76,7 +76,7 @@ def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_pat
     assert f"seed 2: {replay_saved(saved)[0][:600]}" in printed
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_seed_replays_exactly_regardless_of_earlier_runs() -> None:
     program = """if True:
         import sys

@@ -128,6 +128,7 @@ def test_a_strict_model_ignores_an_unset_field_that_it_lacks_but_never_replaces_
     assert job.wait().state == state
 
 
+@pytest.mark.slow
 def test_a_call_that_fitted_without_its_defaults_still_does(client, caplog):
     received = deploy(list[Pay])
     assert submit(client, [Pay(amount=n) for n in range(2_000)]).wait().state == "Succeeded"
