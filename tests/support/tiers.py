@@ -9,7 +9,7 @@ EXTENDED = ("seeds", "pairs", "mutants", "storms", "model", "host")
 
 TIERS_BY_PATH = {
     "tests/explore/simulate/test_fresh_seeds.py::test_fresh_": "seeds",
-    "tests/explore/simulate/test_pairs.py::test_every_pair[": "pairs",
+    "tests/explore/simulate/test_pairs.py::test_every_pair": "pairs",
     "tests/explore/mutants/": "mutants",
     "tests/explore/storms/test_storms.py": "storms",
     "tests/explore/search/test_full_walks.py": "model",
