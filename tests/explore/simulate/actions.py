@@ -15,6 +15,8 @@ from tests.explore.simulate.tenants import NEIGHBOUR
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
+_WATCH_S = 0.005
+
 
 class ActionRunner:
     """Dispatches actions to the fault injector and the simulated operators."""
@@ -54,6 +56,7 @@ class ActionRunner:
             APPLY: operators.apply_elsewhere,
             "trigger": operators.trigger,
             "cancel": operators.cancel,
+            "cancel adopted": self._cancel_adopted,
             "enable": operators.set_enabled,
             "attest": operators.attest,
             "attest host": operators.attest_host,
@@ -81,6 +84,20 @@ class ActionRunner:
         coroutine = self._handlers[action.kind](*action.args)
         if isinstance(coroutine, Coroutine):
             self.spawn_client(coroutine)
+
+    async def _cancel_adopted(self, within_s: float) -> None:
+        """Cancel adopted work, and stall its holder once that has stopped it, so that a former holder reports first."""
+        world, cancelled = self._world, set()
+        for _ in range(round(within_s / _WATCH_S)):
+            await asyncio.sleep(_WATCH_S)
+            for key, work in world.kubernetes.machine.works.items():
+                row = world.checker.rows.attempts[key]
+                if key in cancelled and work.cause is not None:
+                    self.faults.stall(row["worker"], within_s)
+                    return
+                if row["adopted_from"] and work.alive and key not in cancelled:
+                    cancelled.add(key)
+                    self.spawn_client(self.operators.change("/v1/cancel", {"run_id": key[0]}))
 
     def _neighbour(self, what: str, *args: Any) -> Coroutine[Any, Any, None]:
         """Return the coroutine for an action of the second tenant's operators."""

@@ -1,5 +1,7 @@
 """Plans in which workers that run pods and remote jobs lose their disks, or come back after an adoption."""
 
+from unittest.mock import patch
+
 import pytest
 
 from tests.explore.simulate.adoption.plans import APPLY, draw_adoption
@@ -26,6 +28,18 @@ def test_the_work_of_lost_and_partitioned_workers_is_adopted():
     plans = (Plan(seed, workers=2, slots=4, actions=(Action(1.5, APPLY), *faults)) for seed in (1, 2))
     adopted = [row for plan in plans for row in adopted_attempts(plan)]
     assert {(row["kind"], row["state"]) for row in adopted} == {("pod", "Succeeded"), ("remote", "Succeeded")}
+
+
+@pytest.mark.extended
+def test_cancelled_work_is_not_failed_by_the_report_of_its_former_holder():
+    faults = Action(5.0, "part", ("worker1", "both", "all", 2.0, 0)), Action(5.5, "cancel adopted", (3.0,))
+    plan = Plan(2, workers=2, slots=4, actions=(Action(1.5, APPLY), *faults))
+    with (
+        patch("fencepost.runner.checkpoint.states.attempt.may_be_stopped_by_another", return_value=False),
+        logs_silenced(),
+    ):
+        assert "a cancellation stopped it" in str(run_plan(plan).violations)
+    assert "Cancelled" in {row["state"] for row in adopted_attempts(plan)}
 
 
 @pytest.mark.extended
