@@ -13,6 +13,7 @@ from typing import Final, Protocol
 
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import HostEngine
+from fencepost.worker.engine.container import Container
 from fencepost.worker.errors import DataDirLocked, LedgerBroken, Unfit
 from fencepost.worker.ledger import copies, loans, recovery
 from fencepost.worker.ledger.file import UnusedLedger
@@ -20,6 +21,7 @@ from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.lost_work import HOST_CHECK_INTERVAL_S
 from fencepost.worker.ports import Clock, Randomness
+from fencepost.worker.shared_proofs import SharedProofs
 from fencepost.worker.worker import Worker
 
 SCAN_INTERVAL_S: Final = 2.0
@@ -54,6 +56,10 @@ class WorkerFactory(Protocol):
         """Return an engine that reads what the directory's commands and tasks have left. Raises OSError."""
         ...
 
+    def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
+        """As in `HostEngine`, without reading any directory."""
+        ...
+
     def open_worker(self, ledger: Ledger, folder: Path) -> AbstractAsyncContextManager[Worker]:
         """Return a worker for a locked ledger, which sends its messages under that instance's name."""
         ...
@@ -83,6 +89,10 @@ class AdoptedLedgers:
         self._opening = asyncio.Lock()  # concurrent calls would find the directory locked by each other
         self._retry_at_s: dict[Path, float] = {}
         self._last_confirmed, self._confirm_at_s = folder, clock.mono_s() + CONFIRM_INTERVAL_S
+        self._proofs, self._exchange_at_s = SharedProofs(folder, host, factory.proof_of_container_end), clock.mono_s()
+
+    def proof_for(self, exited: Host) -> str | None:
+        return self._proofs.received.get(exited)
 
     async def run(self, worker: Worker) -> None:
         """Adopt ledgers for this instance's worker until it drains, and return once all of them are unlocked again."""
@@ -98,6 +108,9 @@ class AdoptedLedgers:
             loans.record_use(self._folder, self._clock.wall_ms())
             with suppress(OSError):
                 folders = copies.instance_folders(self._folder.parent)
+                if self._clock.mono_s() >= self._exchange_at_s:
+                    self._exchange_at_s = self._clock.mono_s() + HOST_CHECK_INTERVAL_S
+                    self._proofs.exchange(folders, self._own.lost())
                 for folder, need in await self._find_due(folders):
                     self._adoptions[folder] = group.create_task(self._adopt(folder, need, worker))
             interval_s = max(SCAN_INTERVAL_S, len(folders) * _SCAN_S_PER_FOLDER)

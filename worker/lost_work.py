@@ -21,8 +21,16 @@ _log = get_logger("worker.lost_work")
 class LostWorkMonitor:
     """Rechecks the ledger's lost rows and stores late outcomes and new evidence."""
 
-    def __init__(self, ledger: Ledger, engine: HostEngine, host: Host | None, changed: Callable[[], None]) -> None:
-        """`changed` is called when a new report is due."""
+    def __init__(
+        self,
+        ledger: Ledger,
+        engine: HostEngine,
+        host: Host | None,
+        changed: Callable[[], None],
+        proof_for: Callable[[Host], str | None] | None = None,
+    ) -> None:
+        """`changed` is called when a new report is due, and `proof_for` is that of `worker.Siblings`."""
+        self._proof_for = proof_for
         self._ledger = ledger
         self._engine = engine
         self._host = host
@@ -43,7 +51,8 @@ class LostWorkMonitor:
         self._checks += 1
         updates: list[tuple[Key, StoreOutcome | MarkLost]] = []
         for row in lost:
-            found = recheck_lost(row, self._engine, self._host, scan_processes=row is searched)
+            shared = self._proof_for(row.host) if self._proof_for and row.host else None
+            found = recheck_lost(row, self._engine, self._host, scan_processes=row is searched, shared_proof=shared)
             if found is not None:
                 updates.append(((row.binding.run_id, row.binding.attempt), found))
         await self._store(updates)

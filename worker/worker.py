@@ -54,6 +54,10 @@ class Siblings(Protocol):
         """Call `run_adopted` for their ledgers, and return once `worker` is draining and those calls have returned."""
         ...
 
+    def proof_for(self, exited: Host) -> str | None:
+        """Return another instance's proof that the container of an earlier incarnation has ended."""
+        ...
+
 
 class Worker:
     """Launches each permitted attempt at most once and reports its outcome.
@@ -124,7 +128,8 @@ class Worker:
             adopter=self._adopter,
         )
         self._reporter = Reporter(ledger, admission, me, self._poller, backoff=backoff(), clock=clock, timing=timing)
-        self._lost_work, self._unused = LostWorkMonitor(ledger, engine, host, changed=self._reporter.wake), unused
+        proof_for = None if siblings is None else siblings.proof_for
+        self._lost_work, self._unused = LostWorkMonitor(ledger, engine, host, self._reporter.wake, proof_for), unused
         self._context = InvocationContext(
             me, ledger, engine, self._permits, clock, randomness, timing, self._reporter.wake, host, isolated_tasks
         )

@@ -12,8 +12,10 @@ from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.adopted_ledgers import AdoptedLedgers
 from fencepost.worker.engine.base import Engine, HostEngine
 from fencepost.worker.engine.command import CommandEngine
+from fencepost.worker.engine.container import Container
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine
+from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.engine.webhook import WebhookEngine
@@ -45,6 +47,9 @@ class AdoptedWorkers:
 
     def host_engine(self, folder: Path) -> HostEngine:
         return self._engines(folder, {})
+
+    def proof_of_container_end(self, earlier: Container, current: Container) -> str | None:
+        return proof_of_end(earlier, current)
 
     def _engines(self, folder: Path, others: Mapping[str, Engine]) -> Engines:
         commands = CommandEngine(folder, host_env={}, clock=self.clock, secrets=SecretFiles(self.config.secrets))

@@ -32,7 +32,7 @@ HERE, THERE = (replace(HOST, container=Container(n, n, n)) for n in (1, 2))
 class Volume:
     """An instance, and an unused ledger with a row to report. Implements `WorkerFactory`, and counts adoptions."""
 
-    sees_pods = False
+    sees_pods, proof_of_container_end = False, None
 
     def __init__(self, world, stack):
         self.world, self.stack, self.adoptions, self.fault = world, stack, 0, None

@@ -127,12 +127,18 @@ def interrupt_tasks(keys: Iterable[Key], now_ms: int) -> list[tuple[Key, StoreOu
 
 
 def recheck_lost(
-    row: LedgerRow, engine: HostEngine, host: Host | None = None, *, scan_processes: bool = False
+    row: LedgerRow,
+    engine: HostEngine,
+    host: Host | None = None,
+    *,
+    scan_processes: bool = False,
+    shared_proof: str | None = None,
 ) -> StoreOutcome | MarkLost | None:
     """Recheck a lost attempt; return the command that records a late outcome or new evidence, if there is any.
 
     Args:
         scan_processes: also scan all processes for survivors, which is slow.
+        shared_proof: another instance's proof that the row's container has ended.
     """
     is_final = row.quiet and row.kind == "pod"  # the proof came from the kubelet's final status
     outcome = None if is_final else engine.late_outcome(work_ref(row))
@@ -141,6 +147,8 @@ def recheck_lost(
     if row.quiet:
         return None
     proof = _proof_of_stop(row, engine, host, may_scan=scan_processes or not row.alive)
+    if proof is None and shared_proof is not None and row.kind in _RUNS_ON_HOST:
+        proof = f"another instance confirms that {shared_proof}, so the job is not running and cannot start"
     if proof is not None:
         return MarkLost(f"{proof}; before that: {row.evidence}", quiet=True)
     if row.kind == "pod":  # may also be found running again, after an outage

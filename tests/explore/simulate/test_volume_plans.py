@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from fencepost.worker.adopted_ledgers import AdoptedLedgers
+from fencepost.worker.shared_proofs import SharedProofs
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
@@ -64,6 +65,13 @@ def test_an_incident_is_resolved_only_by_adoption(incident):
     if incident != "two-hand-overs":  # there, the third process starts on the first ledger
         with patch.object(AdoptedLedgers, "run", AsyncMock()):
             assert "is unanswered" in result_of(*steps).violations[0]
+
+
+def test_a_proof_reaches_a_ledger_that_another_container_uses():
+    steps = START, (1, "trigger", "prove", 50, 1), (3, "crash", 0, 0), (4, "start", "b"), (20, "replace", "a", True)
+    assert histories(result_of(*steps)) == {("Active", "Unknown", "Quiesced"): 1}
+    with patch.object(SharedProofs, "exchange"):
+        assert "is unanswered" in result_of(*steps).violations[0]
 
 
 def test_adopted_work_takes_the_slots_of_its_adopter_and_its_ledger_offers_none():

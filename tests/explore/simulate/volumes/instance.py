@@ -85,6 +85,9 @@ class Instance:
     def host_engine(self, _folder):
         return Commands(self._scenario, self.container, is_adopted=True)
 
+    def proof_of_container_end(self, earlier, current):
+        return self.host_engine(None).proof_of_container_end(earlier, current)
+
     def open_worker(self, ledger, folder):
         self._scenario.note(f"{self.life.name} adopts {ledger.worker}")
         self._scenario.oracle.counts["adopted ledgers"] += 1

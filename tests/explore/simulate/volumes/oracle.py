@@ -26,7 +26,7 @@ class Oracle:
             self._report(f"{run_id} is {state}, but its command is {end or 'running'}")
 
     def check_answered(self, run, policy, *, is_provable):
-        """Check a launched run after the faults. `is_provable`: an instance that can lock its ledger has a proof."""
+        """Check a launched run after the faults. `is_provable`: any running instance has a proof."""
         run_id, state = run["run_id"], run["state"]
         end, is_cancelled = self.commands[run_id].end, run_id in self.cancelled
         if end != "killed":

@@ -15,7 +15,7 @@ from tests.explore.simulate.volumes.instance import Instance, deterministic_ledg
 from tests.explore.simulate.volumes.oracle import Oracle
 from tests.explore.simulate.volumes.plans import CONTAINERS
 
-SETTLE_S = 130  # `deterministic_engines` has a worker recheck its own lost attempts only every 120 s
+SETTLE_S = 170  # a shared proof takes up to 36 s, and under `deterministic_engines` the next recheck 120 s
 BUSY_S = 1_000
 
 
@@ -78,8 +78,7 @@ class VolumeScenario(Deployment):
         await asyncio.sleep(SETTLE_S)
         await self._inspect()
         for run_id, command in self.oracle.commands.items():
-            holders = [each for each in self._serving() if each.ledgers[0].worker == command.worker]
-            is_provable = any(proves_end(command.container, each.container) for each in holders or self._serving())
+            is_provable = any(proves_end(command.container, each.container) for each in self._serving())
             _, run = await self.cluster.get(f"/v1/runs/{run_id}")
             self.oracle.check_answered(run, self._policies[run_id], is_provable=is_provable)
         await self._check_idle()
