@@ -8799,6 +8799,7 @@ components:
       - example
       - says
       - pool
+      - is_estimate
       properties:
         namespace:
           type: string
@@ -8835,6 +8836,9 @@ components:
           type:
           - string
           - 'null'
+        is_estimate:
+          description: '`jobs` comes from a pass over many jobs, which may be unfinished or minutes old.'
+          type: boolean
     SubmissionError:
       description: The error with which POST /v1/jobs would have answered.
       type: object

@@ -31,7 +31,7 @@ def _describe_work(group: StrandedForm) -> tuple[str, int]:
     counts = {"schedule": group.schedules, "scheduled job": group.jobs, "run": group.runs}
     work, total = ", ".join(plural(count, noun) for noun, count in counts.items() if count), sum(counts.values())
     example = f" ({'such as ' if total > 1 else ''}{group.example})" if _PLAIN_EXAMPLE.fullmatch(group.example) else ""
-    return f"{work} in {group.namespace}{example}", total
+    return f"{'An estimated ' if group.is_estimate else ''}{work} in {group.namespace}{example}", total
 
 
 def _causes_in_pool(cause: str, pool: str, status: StatusForm) -> list[ConditionKey]:

@@ -205,6 +205,7 @@ class StrandedForm(Struct, frozen=True, kw_only=True):
         example: one schedule or job, as `NAMESPACE/NAME`.
         says: the reason for the example, and the fix.
         pool: that of the example.
+        is_estimate: `jobs` comes from a pass over many jobs, which may be unfinished or minutes old.
     """
 
     namespace: str
@@ -217,6 +218,7 @@ class StrandedForm(Struct, frozen=True, kw_only=True):
     example: str
     says: str
     pool: str | None = None
+    is_estimate: bool = False
 
 
 class RollbackForm(Struct, frozen=True):

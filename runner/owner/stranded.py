@@ -3,8 +3,8 @@
 Each job has its own arguments, so no index can count those that the workers reject. The owner therefore surveys all
 waiting work in slices, and `status` surveys a small cluster itself. Jobs that are not yet due can number millions, so
 beyond the first slice they have a survey of their own, which does not hold up the other. The main survey still
-sees one of each task and pool, and counts from an index those whose task or pool no worker has. Only the causes that
-depend on a job's own target, such as rejected arguments, wait for the slower survey.
+sees one of each task and pool, and counts those whose task or pool no worker has, for up to `MAX_COUNTING_SLICES`.
+Any other count of jobs comes from the slower survey, and is marked as an estimate.
 """
 
 import sqlite3
@@ -37,8 +37,9 @@ from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.kinds import kind_of
 
 SLICE_ROWS: Final = 500
-SLICE_KEYS: Final = 50_000
-"""Index entries that a slice counts without reading their rows."""
+SLICE_KEYS: Final = 2_000
+"""Jobs that a slice counts without decoding them. SQLite may still look up each row."""
+MAX_COUNTING_SLICES: Final = 10
 SLICE_INTERVAL_S: Final = 0.2
 MIN_REST_S: Final = 5.0
 """Between surveys. After a longer survey, the owner rests as long as it took."""
@@ -69,6 +70,7 @@ class StrandedGroup:
         example: the first that was found, which `message` describes.
         uncalled: name and problem of the first schedules, and the first Pending job, whose task no worker can call.
         since_ms: when the oldest run became ready.
+        is_estimate: its jobs that are not yet due were counted only in part, or by the slower survey.
     """
 
     example: Waiting
@@ -76,6 +78,7 @@ class StrandedGroup:
     counts: Counter[str] = field(default_factory=Counter)
     uncalled: list[tuple[str, TargetProblem]] = field(default_factory=list)
     since_ms: int | None = None
+    is_estimate: bool = False
 
     def add(self, work: Waiting, problem: TargetProblem, ready_ms: int | None) -> None:
         self.counts[work.what] += 1
@@ -111,6 +114,7 @@ class Survey:
     ready_since_ms: dict[tuple[str, str], int] = field(default_factory=dict)
     calendars: Counter[tuple[str, str, str]] = field(default_factory=Counter)
     _subjects: Counter[str] = field(default_factory=Counter)
+    _counting_slices: int = 0
     _uncounted: list[tuple[JobKey, Waiting, TargetProblem]] = field(default_factory=list)
 
     def advance(self, db: sqlite3.Connection, fleet: Fleet, now_ms: int, *, all_jobs: bool = False) -> list[Waiting]:
@@ -147,18 +151,26 @@ class Survey:
         return [work for key, work in soonest.items() if key[1:] > after[1:]]
 
     def _count_later_jobs(self, db: sqlite3.Connection) -> None:
-        """Count up to `SLICE_KEYS` of those jobs, and complete the survey after the last."""
+        """Count up to `SLICE_KEYS` of those jobs, by tasks in turn, and complete the survey after the last slice."""
+        self._counting_slices += 1
         left = SLICE_KEYS
         while self._uncounted and left:
-            after, work, problem = self._uncounted.pop()
+            after, work, problem = self._uncounted.pop(0)
             count, rest = count_later_jobs(db, after, left)
             if count:
                 self._group(work, problem).counts["job"] += count
             if rest is not None:
                 self._uncounted.append((rest, work, problem))
             left -= count
-        if not self._uncounted:
+        if not self._uncounted or self._counting_slices == MAX_COUNTING_SLICES:
             self.position = None
+            for _, work, problem in self._uncounted:
+                self._group(work, problem).is_estimate = True
+
+    def has_counted_jobs(self, key: GroupKey) -> bool:
+        """Return whether it has counted all of a group's jobs that are not yet due, which may be none."""
+        is_partial = self.position is not None or (key in self.groups and self.groups[key].is_estimate)
+        return not is_partial and (not self.has_more_jobs or (self.saw_every_task and key.cause in _OF_NEEDS))
 
     def _ready_ms(self, work: Waiting, now_ms: int) -> int | None:
         if work.run_id is None or work.ready_ms is None or work.ready_ms > now_ms:
@@ -253,14 +265,14 @@ class StrandedWatch:
             survey = fresh if fresh.position is None else self._main.current or fresh
         groups, of_jobs = dict(survey.groups), self._jobs and (self._jobs.latest or self._jobs.current)
         for key, jobs in of_jobs.groups.items() if of_jobs else ():  # both surveys count the soonest jobs
-            if survey.saw_every_task and key.cause in _OF_NEEDS:
+            if survey.has_counted_jobs(key):
                 continue
             if key in groups:
                 groups[key] = replace(groups[key], counts=groups[key].counts | jobs.counts)
             else:
                 groups[key] = jobs
         return {
-            key: group
+            key: replace(group, is_estimate=group.counts["job"] > 0 and not survey.has_counted_jobs(key))
             for key, group in sorted(groups.items())
             if key.cause in _OF_RUNS or _worker_problem(group.example, fleet) is not None
         }

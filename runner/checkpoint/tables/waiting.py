@@ -143,7 +143,7 @@ def read_soonest_by_need(db: sqlite3.Connection, limit: int) -> tuple[dict[JobKe
 
 
 def count_later_jobs(db: sqlite3.Connection, after: JobKey, limit: int) -> tuple[int, JobKey | None]:
-    """Count up to `limit` further jobs of one need from the index alone; also return where to continue, if anywhere."""
+    """Count up to `limit` further jobs of one need; also return where to continue, if anywhere."""
     if (last := db.execute(_NTH_OF_NEED, (*after, limit - 1)).fetchone()) is not None:
         return limit, (after[0], last[0], last[1])
     return db.execute(_COUNT_OF_NEED, after).fetchone()[0], None

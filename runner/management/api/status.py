@@ -135,6 +135,7 @@ def _stranded_form(key: GroupKey, group: StrandedGroup) -> StrandedForm:
         example=f"{key.namespace}/{group.example.name}",
         says=group.message,
         pool=group.example.pool,
+        is_estimate=group.is_estimate,
     )
 
 

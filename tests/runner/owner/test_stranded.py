@@ -177,6 +177,22 @@ def test_jobs_without_their_task_are_counted_before_the_slow_survey_reaches_them
         await one.runner.submit(CancelJob(operation("cancel"), "demo", "job:first0"))
         await serve(worker, 8)
         assert counts(one)["task", "first"] == (0, 9, 0)
+        assert not any(each.is_estimate for each in status(one).stranded)
+
+    scenario(check)()
+
+
+def test_a_count_from_the_slow_survey_is_marked_and_becomes_complete(monkeypatch):
+    monkeypatch.setattr(stranded, "SLICE_ROWS", 4)
+    monkeypatch.setattr(stranded, "SLICE_KEYS", 2)
+
+    async def check(one, worker):
+        await submit(one, [TaskTarget("many")] * 40)
+        await submit(one, [TaskTarget("rare")] * 3, delay_ms=2 * DAY_MS, prefix="rare")
+        await serve(worker, 20)
+        form = status(one)
+        assert [(each.jobs, each.is_estimate) for each in form.stranded] == [(40, True), (3, False)]
+        assert "An estimated 40 scheduled jobs" in str(form.conditions)
 
     scenario(check)()
 
