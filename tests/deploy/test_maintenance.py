@@ -17,6 +17,7 @@ pytestmark = [
 
 PAGE = (ROOT / "docs" / "operate" / "pause-and-drain.md").read_text()
 WORKER_TOML = "/etc/fencepost-worker/worker.toml"
+OVERRIDE_FILE = "/etc/systemd/system/fencepost-worker.service.d/override.conf"
 WAIT = "echo $$ >> /var/tmp/NAME.started; until [ -e /var/tmp/enough ]; do sleep 0.1; done"
 SCRIPTS = {"plain": WAIT, "graceful": f"trap 'exit 0' TERM; {WAIT}", "deaf": f"trap '' TERM; {WAIT}"}
 SCHEDULES = "".join(
@@ -70,7 +71,7 @@ def installed(package, tmp_path_factory):
         host.run(
             "tar -C /etc/fencepost -c worker.toml credentials/worker1.token data/worker1 | tar -x -C /etc/fencepost-worker"
         )
-        host.run("install -D -m 644 unit /etc/systemd/system/fencepost-worker.service.d/override.conf")
+        host.run(f"install -D -m 644 unit {OVERRIDE_FILE}")
         host.run(f"install -m 644 jobs.py /opt && cp {WORKER_TOML} worker.toml && systemctl daemon-reload")
         host.run("systemctl enable --now fencepost-runner@node1 fencepost-worker")
         until_ok(host, "fencepost apply -f all.toml")
@@ -146,22 +147,22 @@ def test_jobs_that_outlast_the_limit_are_stopped_with_evidence(host):
 
 def test_a_reboot_straight_after_a_restart_waits_for_jobs(host):
     (run,) = start(host, "plain")
+    host.run(f"sed -i /TimeoutStopSec/d {OVERRIDE_FILE} && systemctl daemon-reload")  # it must outlast the startup
     host.run("echo 'time.sleep(3)' >> /opt/jobs.py && systemctl restart fencepost-worker")  # a slow import
     with host.rebooting():
         until_ok(host, "journalctl --boot --unit fencepost-worker | grep host_shutdown")
-        host.run("cp jobs.py /opt; touch /var/tmp/enough", check=False)
+        host.run(f"cp jobs.py /opt; cp unit {OVERRIDE_FILE}; touch /var/tmp/enough", check=False)
     assert finished(host, run)[0] == "Succeeded"
 
 
 def test_the_unit_runs_a_worker_that_is_slow_to_handle_signals_and_never_reports_readiness(host):
     (run,) = start(host, "plain")
     host.put("older", OVERRIDE.replace("ExecStart=/usr", f"ExecStart={LIKE_AN_OLDER_WORKER} /usr").encode())
-    override = "/etc/systemd/system/fencepost-worker.service.d/override.conf"
-    host.run(f"sed /TimeoutStopSec/d older > {override} && systemctl daemon-reload")
+    host.run(f"sed /TimeoutStopSec/d older > {OVERRIDE_FILE} && systemctl daemon-reload")
     host.run("timeout 30 systemctl restart fencepost-worker")
     with host.rebooting():
         until_ok(host, "journalctl --boot --unit fencepost-worker | grep host_shutdown")
-        host.run(f"cp unit {override}; touch /var/tmp/enough", check=False)
+        host.run(f"cp unit {OVERRIDE_FILE}; touch /var/tmp/enough", check=False)
     assert finished(host, run)[0] == "Succeeded"
 
 

@@ -122,9 +122,11 @@ class Host:
         The kernel confines a reboot to the caller's PID namespace, whose first process it kills.
         """
         self.run("systemctl reboot", check=False)  # the shutdown may kill the command
-        yield
-        self._process.wait(_SHUTDOWN_S)
-        self.boot()
+        try:
+            yield
+            self._process.wait(_SHUTDOWN_S)
+        finally:
+            self.boot()  # later tests may share the host
 
     def reboot(self) -> None:
         """Run `systemctl reboot`, and wait until the host is up again."""
