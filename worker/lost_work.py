@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import HostEngine
@@ -18,6 +18,14 @@ HOST_CHECK_INTERVAL_S: Final = 10.0
 _log = get_logger("worker.lost_work")
 
 
+class ProofSource(Protocol):
+    """The other instances on a worker's volume."""
+
+    def proof_for(self, exited: Host) -> str | None:
+        """Return another instance's proof that the container of an earlier incarnation has ended."""
+        ...
+
+
 class LostWorkMonitor:
     """Rechecks the ledger's lost rows and stores late outcomes and new evidence."""
 
@@ -27,10 +35,10 @@ class LostWorkMonitor:
         engine: HostEngine,
         host: Host | None,
         changed: Callable[[], None],
-        proof_for: Callable[[Host], str | None] | None = None,
+        siblings: ProofSource | None = None,
     ) -> None:
-        """`changed` is called when a new report is due, and `proof_for` is that of `worker.Siblings`."""
-        self._proof_for = proof_for
+        """`changed` is called when a new report is due."""
+        self._siblings = siblings
         self._ledger = ledger
         self._engine = engine
         self._host = host
@@ -51,7 +59,7 @@ class LostWorkMonitor:
         self._checks += 1
         updates: list[tuple[Key, StoreOutcome | MarkLost]] = []
         for row in lost:
-            shared = self._proof_for(row.host) if self._proof_for and row.host else None
+            shared = self._siblings.proof_for(row.host) if self._siblings and row.host else None
             found = recheck_lost(row, self._engine, self._host, scan_processes=row is searched, shared_proof=shared)
             if found is not None:
                 updates.append(((row.binding.run_id, row.binding.attempt), found))

@@ -18,6 +18,7 @@ from fencepost.worker.ledger.row import LedgerRow
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 _FILE: Final = "proofs.json"
+_RUNS_ON_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_on_host)
 
 
 class _Published(msgspec.Struct, frozen=True):
@@ -42,7 +43,7 @@ class SharedProofs:
     def exchange(self, folders: Iterable[Path], lost: Iterable[LedgerRow]) -> None:
         """Collect proofs for this instance's lost rows, and publish its requests and answers if the disk allows."""
         others = [_read(each) for each in folders if each != self._folder]
-        unproved = (row.host for row in lost if TARGET_KINDS[row.kind].runs_on_host and not (row.quiet or row.outcome))
+        unproved = (row.host for row in lost if row.kind in _RUNS_ON_HOST and not (row.quiet or row.outcome))
         wanted = dict.fromkeys(host for host in unproved if host and host.container and host != self._host)
         self.received = {host: proof for each in others for host, proof in each.proved if host in wanted}
         earlier = _read(self._folder)

@@ -26,7 +26,7 @@ from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host, Lineage
 from fencepost.worker.ledger.row import Denied, LedgerRow, RecordStop, RowState
-from fencepost.worker.lost_work import LostWorkMonitor
+from fencepost.worker.lost_work import LostWorkMonitor, ProofSource
 from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.output_retention import OutputRetention
@@ -47,15 +47,11 @@ _CLOSE_TIMEOUT_S: Final = 1.0  # a lost shutdown notification only delays an att
 _SETTLED_CHECK_S: Final = 0.5
 
 
-class Siblings(Protocol):
+class Siblings(ProofSource, Protocol):
     """Reports for the other instances on a worker's volume that have exited."""
 
     async def run(self, worker: "Worker") -> None:
         """Call `run_adopted` for their ledgers, and return once `worker` is draining and those calls have returned."""
-        ...
-
-    def proof_for(self, exited: Host) -> str | None:
-        """Return another instance's proof that the container of an earlier incarnation has ended."""
         ...
 
 
@@ -128,8 +124,7 @@ class Worker:
             adopter=self._adopter,
         )
         self._reporter = Reporter(ledger, admission, me, self._poller, backoff=backoff(), clock=clock, timing=timing)
-        proof_for = None if siblings is None else siblings.proof_for
-        self._lost_work, self._unused = LostWorkMonitor(ledger, engine, host, self._reporter.wake, proof_for), unused
+        self._lost_work, self._unused = LostWorkMonitor(ledger, engine, host, self._reporter.wake, siblings), unused
         self._context = InvocationContext(
             me, ledger, engine, self._permits, clock, randomness, timing, self._reporter.wake, host, isolated_tasks
         )
