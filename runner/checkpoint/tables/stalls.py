@@ -23,9 +23,16 @@ FIRST_RUN_MS: Final = 600_000
 _OVERLAP: Final = "json_extract(spec, '$.overlap')"
 _SKIPPED: Final = "FROM skips INDEXED BY skips_of_schedule WHERE reason IN ('overlap', 'queue_full')"
 _OPEN: Final = "FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND apart = 0"
+# `heads` has one old queued run of each schedule. It seeks past the others, of which a backfill adds up to a thousand.
+# Without the `+` before `apart`, SQLite would sort them.
 _SUSPECTS: Final = f"""
+    WITH RECURSIVE heads (in_pool, in_namespace, id) AS (
+        VALUES ('', '', '') UNION ALL SELECT pool, namespace, schedule_id FROM heads CROSS JOIN runs ON run_id = (
+            SELECT run_id FROM runs INDEXED BY runs_in_line WHERE state = 'Pending' AND beside = 0 AND run_id < :old_id
+            AND (pool, namespace, schedule_id) >= (+in_pool, +in_namespace, id || char(1))
+            ORDER BY pool, namespace, schedule_id LIMIT 1))
     SELECT namespace, name, schedule_id FROM (
-        SELECT schedule_id FROM runs INDEXED BY runs_in_line WHERE state = 'Pending' AND beside = 0 AND run_id < :old_id
+        SELECT id AS schedule_id FROM heads
         UNION SELECT schedule_id FROM runs {pending_in(Lane.SCHEDULE)} AND {NOT_DELIVERY} AND run_id < :old_id
         UNION SELECT schedule_id FROM attempts INDEXED BY attempts_open CROSS JOIN runs USING (run_id)
             WHERE attempts.ended_ms IS NULL AND apart = 0
@@ -33,7 +40,8 @@ _SUSPECTS: Final = f"""
     WHERE enabled AND {IS_SCHEDULE} AND (
         {_OVERLAP} = 'cancel_previous'
         OR EXISTS (SELECT 1 {_SKIPPED} AND schedule_id = schedules.schedule_id AND last_ms >=
-            (SELECT created_ms {_OPEN} AND schedule_id = schedules.schedule_id ORDER BY beside, apart, run_id LIMIT 1))
+            (SELECT created_ms FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND +apart = 0
+            AND schedule_id = schedules.schedule_id ORDER BY beside, apart, run_id LIMIT 1))
         OR EXISTS (SELECT 1 {_OPEN} AND schedule_id = schedules.schedule_id AND beside = 0 AND run_id != slot_run_id))
     ORDER BY namespace, name"""
 _CLAIMED: Final = "(SELECT MIN(claimed_ms) FROM attempts WHERE attempts.run_id = runs.run_id AND n > reopened_after)"

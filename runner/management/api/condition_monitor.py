@@ -30,6 +30,8 @@ T = TypeVar("T")
 R = TypeVar("R")
 CHECK_EVERY_S: Final = 10.0
 SLICE_ROWS: Final = 50
+ROWS_PER_READ: Final = 5
+"""Between reads, a slice yields if it has used its time: a schedule with a long backfill takes milliseconds."""
 STEPS_PER_SLICE: Final = 2_000
 SLICE_REST_S: Final = 0.01
 OPS_PER_COMMAND: Final = 20
@@ -51,7 +53,7 @@ async def monitor_conditions(management: Management) -> NoReturn:
 
 async def _check(management: Management, watch: HealthWatch, epoch: int) -> None:
     read, members = management.node.read, Members()
-    status = await read(status_query(management, _READER, sys.maxsize, lists_schedules=False))
+    status = await read(status_query(management, _READER, sys.maxsize))
     undecided, now_ms = _undecided(management, status), parse_ms(status.checked_at or status.now)
     conditions = await _all_conditions(management, status, now_ms)
     async for _ in _paced(watch.observe(status, conditions, CHECK_EVERY_S, undecided)):
@@ -107,10 +109,11 @@ async def _read_in_slices(
 ) -> list[R]:
     """Apply a query to every item, resting between slices so that a mass failure does not slow the owner."""
     found: list[R] = []
-    for start in range(0, len(items), SLICE_ROWS):
-        if start:
+    read = management.reader(_READER).read
+    for start in range(0, len(items), ROWS_PER_READ):
+        if start and start % SLICE_ROWS == 0:
             await asyncio.sleep(SLICE_REST_S)
-        await management.node.read(lambda db: found.extend(query(db, items[start : start + SLICE_ROWS])))  # noqa: B023 -- awaited at once
+        await read(lambda db: found.extend(query(db, items[start : start + ROWS_PER_READ])))  # noqa: B023 -- awaited at once
     return found
 
 

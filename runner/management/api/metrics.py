@@ -5,7 +5,6 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import partial
-from itertools import islice
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Gauge, generate_latest
@@ -21,7 +20,7 @@ from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import schedule_health
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount
 from fencepost.runner.checkpoint.tables.schedule_health import ScheduleHealth
-from fencepost.runner.checkpoint.tables.stalls import Stall, stalled
+from fencepost.runner.checkpoint.tables.stalls import Stall, find_stall, suspects
 from fencepost.runner.management.api.ports import Tables
 from fencepost.runner.owner.trusted_time import ClockState
 from fencepost.runner.schedule_spec import FullName
@@ -102,6 +101,19 @@ class _Families(Collector):
         return self._families
 
 
+async def _read_stalls(
+    node: Tables, namespaces: Collection[str] | None, now_ms: int
+) -> list[tuple[FullName, str, Stall]]:
+    """Return the first stalled schedules. Each has its own read, because it may pass over a long backfill."""
+    found = []
+    for name, schedule_id in (await node.read(partial(suspects, namespaces=namespaces, now_ms=now_ms))).items():
+        if stall := await node.read(partial(find_stall, schedule_id=schedule_id, now_ms=now_ms)):
+            found.append((name, schedule_id, stall))
+        if len(found) == DEFAULT_SCHEDULE_LIMIT:
+            break
+    return found
+
+
 async def schedule_series(
     node: Tables, counts: Mapping[RunCount, int], principal: Principal, max_schedules: int, wall_ms: int
 ) -> bytes:
@@ -119,7 +131,7 @@ async def schedule_series(
         series.add(
             await node.read(partial(schedule_health.unhealthy, namespaces=namespaces, limit=DEFAULT_SCHEDULE_LIMIT))
         )
-        await node.read(lambda db: series.add_stalls(islice(stalled(db, namespaces, wall_ms), DEFAULT_SCHEDULE_LIMIT)))
+        series.add_stalls(await _read_stalls(node, namespaces, wall_ms))
     after, listed = ("", ""), 0
     while listed < max_schedules:
         limit = min(BATCH_SIZE, max_schedules - listed)

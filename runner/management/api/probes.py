@@ -1,14 +1,14 @@
 """Status, metrics and health checks. Each voter answers these itself."""
 
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
-from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
+from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm, TroubledForm
 from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import FIXED_QUOTA
@@ -23,6 +23,7 @@ from fencepost.runner.management.api.metrics import (
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.run_totals import pending_by_pool, uncapped_counts
+from fencepost.runner.management.api.schedule_problems import find_suspects, troubled_forms
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import (
     DAY_MS,
@@ -39,13 +40,14 @@ from fencepost.runner.owner.trusted_time import ClockState
 async def get_status(management: Management, request: Request) -> Reply:
     """Respond with this voter's own view of the cluster, without asking the owner; 400 for any query parameter."""
     decode_query(request, NoQuery)
-    return json_reply(await management.reader(request.principal).read(status_query(management, request.principal)))
+    status = status_query(management, request.principal, troubled=await _read_troubled(management, request.principal))
+    return json_reply(await management.reader(request.principal).read(status))
 
 
 async def get_metrics(management: Management, request: Request) -> Reply:
     """Respond with cluster, certificate and per-schedule Prometheus metrics; `?schedules=N` limits the last."""
     limit = decode_query(request, MetricsQuery).schedules
-    status = status_query(management, request.principal)
+    status = status_query(management, request.principal, troubled=await _read_troubled(management, request.principal))
     tables = management.reader(request.principal)
     form, drained = await tables.read(lambda db: (status(db), queries.drained_workers(db)))
     if (namespaces := request.principal.namespaces) is not None:  # a gauge cannot be marked as a lower bound
@@ -58,10 +60,28 @@ async def get_metrics(management: Management, request: Request) -> Reply:
     return Reply(body=body, content_type=CONTENT_TYPE)
 
 
+async def _read_troubled(management: Management, principal: Principal) -> list[TroubledForm]:
+    """Return the first unhealthy schedules. Each has its own read, because it may pass over a long backfill."""
+    read, found = management.reader(principal).read, list[TroubledForm]()
+    now_ms = max((await read(queries.head)).now_ms, management.clock.wall_ms())
+    for each in await read(lambda db: find_suspects(db, principal.namespaces, now_ms, MAX_LISTED + 1)):
+        found += await read(lambda db: list(troubled_forms(db, [each], now_ms)))  # noqa: B023 -- awaited at once
+        if len(found) > MAX_LISTED:
+            break
+    return found
+
+
 def status_query(
-    management: Management, principal: Principal, limit: int = MAX_LISTED, *, lists_schedules: bool = True
+    management: Management,
+    principal: Principal,
+    limit: int = MAX_LISTED,
+    *,
+    troubled: Iterable[TroubledForm] | None = None,
 ) -> Callable[[sqlite3.Connection], StatusForm]:
-    """Capture this voter's status and return a query that completes the status form from the database."""
+    """Capture this voter's status and return a query that completes the status form from the database.
+
+    Without `troubled`, it lists no schedules.
+    """
     clock, now_ms = management.clock, management.clock.wall_ms()
     build_form = partial(
         status_form,
@@ -78,8 +98,8 @@ def status_query(
         # Compare clocks when the query runs, because it may have been queued.
         wall_ms, mono_s = clock.wall_ms(), clock.mono_s()
         form = build_form(db, clock_offsets=clock_offsets_s(management.node.clocks(), wall_ms, mono_s))
-        if lists_schedules:
-            form = with_schedules(db, form, principal, wall_ms)
+        if troubled is not None:
+            form = with_schedules(db, form, principal, wall_ms, troubled)
         failures = management.failures.get(db, wall_ms, mono_s)
         quota_of = management.job_quotas.of if Feature.JOB_QUOTAS.is_in(form.cluster_version) else lambda _: FIXED_QUOTA
         limited = {name: quota_of(name) for name in management.bearers.scoped_namespaces("operator")}

@@ -22,6 +22,7 @@ from fencepost.models.cluster import (
     RollbackForm,
     StatusForm,
     StrandedForm,
+    TroubledForm,
     UncalledForm,
     VoterForm,
     WorkerForm,
@@ -41,7 +42,7 @@ from fencepost.runner.management.api.permissions import may_access, may_read_out
 from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
 from fencepost.runner.management.api.run_totals import run_totals
-from fencepost.runner.management.api.schedule_problems import find_suspects, paused_forms, troubled_forms
+from fencepost.runner.management.api.schedule_problems import paused_forms
 from fencepost.runner.management.forms.blocked import describe_problem
 from fencepost.runner.management.forms.endpoints import describe_endpoint_problem
 from fencepost.runner.owner.stranded import GroupKey, StrandedGroup
@@ -318,10 +319,12 @@ def with_conditions(
     return replace(form, conditions=[each.form() for each in find_conditions(form)])
 
 
-def with_schedules(db: sqlite3.Connection, form: StatusForm, principal: Principal, wall_ms: int) -> StatusForm:
+def with_schedules(
+    db: sqlite3.Connection, form: StatusForm, principal: Principal, wall_ms: int, unhealthy: Iterable[TroubledForm]
+) -> StatusForm:
     """Add the first unhealthy and long-paused schedules."""
     now_ms, namespaces = max(wall_ms, queries.head(db).now_ms), principal.namespaces
     cap = _ListCap(MAX_LISTED, {*form.truncated})
-    troubled = cap.first("troubled", troubled_forms(db, find_suspects(db, namespaces, now_ms, MAX_LISTED + 1), now_ms))
+    troubled = cap.first("troubled", unhealthy)
     pauses = (each for first in (True, False) for each in paused_forms(db, namespaces, now_ms, has_expect=first))
     return replace(form, troubled=troubled, paused=cap.first("paused", pauses), truncated=sorted(cap.truncated))

@@ -1,0 +1,48 @@
+"""Queued backfills do not make a health check keep a voter from its heartbeats."""
+
+import asyncio
+
+import pytest
+
+from fencepost.runner.checkpoint.tables import stalls
+from fencepost.runner.ids import format_timestamp
+from tests.support.incident import NOW_MS
+from tests.support.shop import Shop
+
+NAMES = [("a", "x"), ("a", "y"), ("b", "x")]
+HOUR_MS = 3_600_000
+
+
+def backfilled(hours):
+    shop = Shop()
+    span = {"from": format_timestamp(NOW_MS - (hours + 1) * HOUR_MS), "to": format_timestamp(NOW_MS - HOUR_MS)}
+    for namespace, name in NAMES:
+        named = {"namespace": namespace, "name": name}
+        shop.post("/v1/apply", {"schedules": [named | {"cron": "0 * * * *", "call": {"task": name}}]})
+        assert shop.post("/v1/backfill", named | span).status == 200
+    return shop.owner
+
+
+def test_the_search_for_stalls_does_not_grow_with_the_queues():
+    def steps(hours):
+        db, counted = backfilled(hours).db, []
+        db.set_progress_handler(lambda: counted.append(1), 1)
+        assert list(stalls.suspects(db, None, NOW_MS)) == NAMES
+        return len(counted)
+
+    assert steps(40) == steps(4)
+
+
+@pytest.mark.parametrize("path", ["/v1/status", "/metrics"])
+def test_no_read_passes_over_more_than_one_queue(path):
+    voter, reads = backfilled(4), []
+    read = voter.node.read
+
+    async def traced(query):
+        reads.append([])
+        voter.db.set_trace_callback(reads[-1].append)
+        return await read(query)
+
+    voter.node.read = traced
+    assert asyncio.run(voter.ask("GET", path)).status == 200
+    assert max(sum("IFNULL(backlog, 'delayed')" in sql for sql in each) for each in reads) == 1
