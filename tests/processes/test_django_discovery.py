@@ -69,11 +69,15 @@ def test_management_commands_validate_apply_and_prune(python, tmp_path):
     assert "shop/purge" in python("-m", "django", "fencepost_validate")
     (tmp_path / "cluster").mkdir()
     with running_cluster(tmp_path / "cluster", voters=1) as cluster:
-        cluster.apply('[[schedule]]\nnamespace = "shop"\nname = "old"\nevery = "9d"\ncall.task = "purge"\n')
+        cluster.apply('[[schedule]]\nnamespace = "shop"\nname = "filed"\nevery = "9d"\ncall.task = "purge"\n')
         apply = ("-m", "django", "fencepost_apply", "--prune", "--config", cluster.dir / "operator.toml")
+        tasks, old = tmp_path / "shop/tasks.py", 'fencepost.schedule("shop/old", fencepost.call(purge), every="8d")\n'
+        tasks.write_text(PROJECT["shop/tasks.py"] + old)
+        python(*apply, "--yes")
+        tasks.write_text(PROJECT["shop/tasks.py"])
         assert "would delete shop/old" in python(*apply, "--dry-run", status=10)
         python(*apply, "--yes")
-        assert [each["name"] for each in cluster.json("schedules")] == ["purge"]
+        assert [each["name"] for each in cluster.json("schedules")] == ["filed", "purge"]
 
 
 MODEL_TASKS = """
