@@ -29,6 +29,8 @@ CONFIRM_INTERVAL_S: Final = 30.0
 """An instance takes one ledger with `Need.CONFIRM_STOP` this often, in rotation: a proof stays until its run is pruned."""
 RETRY_S: Final = 60.0  # after a failure
 _SCAN_S_PER_FOLDER: Final = 0.02  # every instance scans every directory
+_REST_S_PER_PAIR: Final = 0.001  # of a running instance and a directory: about 20 times the cost of that check
+_MAX_REST_S: Final = 60.0
 
 _log = get_logger("worker.adoption")
 
@@ -104,18 +106,28 @@ class AdoptedLedgers:
 
     async def _scan(self, group: asyncio.TaskGroup, worker: Worker) -> None:
         folders: list[Path] = []
+        rest_until_s = self._clock.mono_s()
         while True:
             loans.record_use(self._folder, self._clock.wall_ms())
-            with suppress(OSError):
-                folders = copies.instance_folders(self._folder.parent)
-                if self._clock.mono_s() >= self._exchange_at_s:
-                    self._exchange_at_s = self._clock.mono_s() + HOST_CHECK_INTERVAL_S
-                    self._proofs.exchange(folders, self._own.lost())
-                for folder, need in await self._find_due(folders):
-                    self._adoptions[folder] = group.create_task(self._adopt(folder, need, worker))
+            if self._clock.mono_s() >= rest_until_s:
+                with suppress(OSError):
+                    folders = copies.instance_folders(self._folder.parent)
+                    if self._clock.mono_s() >= self._exchange_at_s:
+                        self._exchange_at_s = self._clock.mono_s() + HOST_CHECK_INTERVAL_S
+                        self._proofs.exchange(folders, self._own.lost())
+                    for folder, need in await self._find_due(folders):
+                        self._adoptions[folder] = group.create_task(self._adopt(folder, need, worker))
+                rest_until_s = self._clock.mono_s() + self._rest_s(len(folders))
             interval_s = max(SCAN_INTERVAL_S, len(folders) * _SCAN_S_PER_FOLDER)
             # The jitter keeps instances from meeting at the directory's lock.
             await asyncio.sleep(interval_s * (1 - self._randomness.random() / 2))
+
+    def _rest_s(self, folders: int) -> float:
+        """Return the least time until the next scan, so that many instances together rarely hold the directory's lock."""
+        if any(each.need in {Need.REPORT, Need.REPORT_UNSEEN} for each in self._unused.values()):
+            return 0.0
+        running = folders - len(self._unused) - len(self._adoptions) - len(self._retry_at_s)
+        return min(_MAX_REST_S, running * folders * _REST_S_PER_PAIR)
 
     async def _find_due(self, folders: list[Path]) -> list[tuple[Path, Need]]:
         """Return the ledgers of this cluster that have been unused for as long as their need requires."""

@@ -103,6 +103,18 @@ def test_only_an_unlocked_ledger_of_this_credential_and_cluster_is_adopted(loop,
         assert copies.read_unused([volume.other], "web") is None
 
 
+@pytest.mark.parametrize("has_work", [False, True])
+def test_one_of_300_instances_scans_rarely_until_it_finds_work(loop, volume, monkeypatch, has_work):
+    for n in range(298):  # a scan treats a directory without a ledger like a locked one
+        (volume.own.parent / f"1{n:07x}").mkdir()
+    if has_work:
+        loop.run_until_complete(volume.leave_ledger())
+    monkeypatch.setattr(copies, "read_unused", Mock(wraps=copies.read_unused))
+    loop.run_until_complete(volume.run_for(20 if has_work else 100))
+    assert volume.adoptions == has_work
+    assert has_work or copies.read_unused.call_count == 2
+
+
 @pytest.mark.parametrize("fault", [LedgerBroken("the disk failed"), RuntimeError("the disk failed")])
 def test_a_failed_adoption_is_logged_unlocked_and_retried_later(loop, volume, fault):
     volume.fault = fault
