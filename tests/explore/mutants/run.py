@@ -14,10 +14,14 @@ from tests.explore.mutants.checkout import Checkout, temporary_checkout
 from tests.explore.mutants.faults import Fault, misfits, mutated, read_faults
 
 PYTEST = (
-    *("pytest", "-qx", "-m", "", "--assert=plain", "--tb=no", "--timeout-method=signal"),
+    *("pytest", "-qx", "-m", "", "--assert=plain", "--tb=native", "--timeout-method=signal"),
     *("-p", "pytest_asyncio.plugin", "-p", "pytest_timeout", "-p", "no:cacheprovider"),
 )
-FAILED_TEST = r"^(?:FAILED|ERROR) (\S+::\w+(?:\[[\w.-]+\])?)"
+FAILED_TEST = r"^(?:FAILED|ERROR) ([\w/.]+(?:::\w+)+(?:\[[\w.-]+\])?)"
+STALE_EDIT = (
+    r"(?:NameError|ImportError|ModuleNotFoundError|AttributeError(?!\W+NoneType)|TypeError(?=.*argument))[:(].*"
+)
+"""The errors of a mutant that uses a name or signature which has since changed. They show nothing about its guard."""
 SEEDS = 2_000
 SIMULATOR_CPU_S = os.environ.get("LONGEST_S", "300")
 
@@ -68,6 +72,8 @@ def _run_check(check: Check, fault: Fault, checkout: Checkout) -> Verdict:
         exit_code, output = checkout.run(check.command)
     if exit_code == 0:
         return Verdict(False, f"SURVIVED the {check.name}")
+    if stale := re.search(STALE_EDIT, output):
+        return Verdict(False, f"OUT OF DATE: {stale[0][:200]}")
     finding = re.search(check.finding, output, re.MULTILINE)
     if exit_code != 1 or finding is None:
         return Verdict(False, f"BROKEN {check.name}: {output[-300:]}")

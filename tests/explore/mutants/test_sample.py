@@ -53,6 +53,25 @@ def test_a_check_that_cannot_run_does_not_count_as_a_kill(checkout):
     assert verdict.detail.startswith("BROKEN")
 
 
+@pytest.mark.parametrize("call", ["renamed()", "self.renamed()", "len(1, 2)"])
+def test_a_mutant_that_uses_an_outdated_name_or_signature_is_not_killed(checkout, call):
+    edit = Edit("cluster/raft/outbox.py", "class Outbox:", f"class Outbox:\n    def __new__(self, *_, **__): {call}")
+    verdict = run_mutant("cluster", replace(HARMLESS, edits=(edit,)), checkout)
+    assert not verdict.killed
+    assert verdict.detail.startswith("OUT OF DATE")
+
+
+def test_a_kill_counts_if_the_failing_case_has_colons_in_its_id(checkout):
+    (checkout.home / "tests/test_colons.py").write_text(
+        "import pathlib, pytest\n"
+        "@pytest.mark.parametrize('host', ['::1'])\n"
+        "def test_source(host):\n"
+        "    assert '# unchanged' not in pathlib.Path('cluster/raft/outbox.py').read_text()\n"
+    )
+    verdict = run_mutant("cluster", replace(HARMLESS, test="test_colons.py"), checkout)
+    assert (verdict.killed, verdict.detail) == (True, "test: tests/test_colons.py::test_source")
+
+
 def test_a_test_that_fails_without_the_mutant_does_not_count_as_a_kill(checkout):
     (checkout.home / "tests/test_failing.py").write_text("def test_fails():\n    raise RuntimeError\n")
     verdict = run_mutant("cluster", replace(HARMLESS, test="test_failing.py"), checkout)
