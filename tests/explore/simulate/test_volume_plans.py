@@ -11,6 +11,7 @@ from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.volumes.plans import draw_volumes
+from tests.explore.simulate.volumes.scenario import VolumeScenario
 
 pytestmark = pytest.mark.slow
 
@@ -86,7 +87,15 @@ def test_a_cancellation_stops_adopted_work():
 
 
 def test_an_adopter_hands_over_when_it_stops():
-    result = result_of(*BUSY, (2, "reload", 0, True), (20, "stop", 0, True), (22, "start", "a"))
+    start, still_locked = VolumeScenario.do_start, []
+
+    def record_and_start(scenario, container):  # a start would itself recall the ledger
+        still_locked.extend(ledger for each in scenario.hosts.values() for ledger in each.locked_ledgers)
+        start(scenario, container)
+
+    with patch.object(VolumeScenario, "do_start", record_and_start):
+        result = result_of(*BUSY, (2, "reload", 0, True), (20, "stop", 0, True), (22, "start", "a"))
+    assert still_locked == []
     assert histories(result) == FOLLOWED
     assert result.hosts["process 3"].ledgers[0].id == result.hosts["process 1"].ledgers[0].id
 

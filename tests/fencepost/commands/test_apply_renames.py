@@ -288,3 +288,11 @@ def test_renamed_from_does_not_take_the_unrelated_schedule_of_another_set(site):
     assert "belongs to another set" in site.deploy(code=[NEW], options="--set b", status=1)
     site.deploy(code=[hourly("new", "theirs", renamed_from="old")], options="--set b")
     assert site.names() == {"new"}
+
+
+def test_a_probable_rename_into_another_namespace_does_not_escape_a_pause(site):
+    kept = hourly("kept")
+    site.deploy(file=[OLD, kept])
+    site.cli("disable demo/old")
+    assert "it is disabled" in site.deploy(file=[hourly("other/new", "pay", cron="30 * * * *"), kept], status=1)
+    assert site.names() == {"old", "kept"}

@@ -3,16 +3,21 @@
 from urllib.parse import parse_qsl
 
 import pytest
+from msgspec.structs import replace
 
 from fencepost.cli import change_text
 from fencepost.cli.output import plain
 from fencepost.client.results import Result
+from fencepost.models.common import Launch
 from fencepost.models.schedules import Backfilled
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import Note
 from fencepost.runner.checkpoint.ops.versions import required_version
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.states.occurrence import Evidence, classify
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import At
+from tests.support import rows
 from tests.support.checkpoint import owned_checkpoint, spec
 from tests.support.console import console
 from tests.support.live_management import NAME
@@ -349,3 +354,10 @@ async def test_the_console_never_reports_a_pruned_run_as_not_run(site):
         await web.sign_in()
         assert "History pruned" in await web.get("schedules")
         assert "it may have run" in await web.get("schedules/demo/tick")
+
+
+@pytest.mark.parametrize(("restored_after_ms", "launch"), [(-1, Launch.NEVER), (1, Launch.POSSIBLE)])
+def test_a_skipped_run_from_before_cluster_version_5_may_have_run_if_it_predates_a_restore(restored_after_ms, launch):
+    head = replace(queries.head(owned_checkpoint().db), restored_ms=rows.NOON_MS + restored_after_ms)
+    skipped = rows.run(state=RunState.SKIPPED, created_revision=None)
+    assert classify(head, rows.schedule(), rows.NOON_MS, Evidence(skipped)).launch is launch

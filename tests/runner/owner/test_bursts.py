@@ -203,3 +203,9 @@ def test_schedules_that_fall_due_together_are_planned_in_order_of_run_id(monkeyp
         fire_times.store(each, NextFireTime("demo", True, 1, 0, DUE_MS, Need("default", "command")))
     in_order = sorted(ids, key=lambda each: run_id(CLUSTER, each, format_timestamp(DUE_MS), DUE_MS))
     assert list(fire_times.schedules_to_read(DUE_MS)) == in_order
+
+
+@pytest.mark.slow
+def test_an_idle_slot_of_another_pool_does_not_pace_a_burst_to_one_run_per_command():
+    commands = run_burst(4 * SLOTS, 0.1, spec("later", At((DUE_MS + 3_600_000,)), pool="other"))
+    assert sum(any(isinstance(op, Materialise) for op in command.ops) for command in commands) < 30

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.states.attempt_guards import permit_expiry_ms
-from fencepost.worker.admission.pod_reconciler import may_purge
+from fencepost.worker.admission.pod_reconciler import PodReconciler, may_purge
 from fencepost.worker.engine.base import OutcomeUnknown, Refused, WorkRef
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.pods.api import ApiError, PodApi
@@ -384,3 +384,10 @@ async def test_a_forbidden_deletion_is_reported_at_once_and_still_retried(engine
     await asyncio.sleep(0)
     assert delete.called
     assert engine._lost[KEY].cancel(), "it is still waiting to retry"
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+async def test_a_gated_pod_without_a_ledger_row_is_purged_only_by_its_creator(is_own):
+    engine = Mock(api=AsyncMock(), cache=Mock(pods={KEY: created()}, is_own=lambda _: is_own))
+    await PodReconciler(engine, Mock(row=lambda *_: None), Mock(), Mock(), Mock(), Timing()).clean_up()
+    assert engine.api.purge.called is is_own
