@@ -173,6 +173,7 @@ async def test_a_restore_learned_during_a_checkpoint_precedes_a_queued_consumpti
     assert ledger.adopt_lineage(newer, "restored") == [("r1", 1)]
     await disk.finish()
     await disk.finish()
+    assert isinstance(consuming.result(), Denied)
     assert (deleting.done(), consuming.result().state) == (True, RowState.FENCED)
     ledger.close()
     with closing(open_ledger(folder / "w1")) as again:
