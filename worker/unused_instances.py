@@ -65,11 +65,15 @@ class UnusedInstances:
     async def prune_all(self) -> None:
         """Make one pass, skipping directories that are in use or unusable. Raises RequestFailed."""
         with suppress(OSError):
-            for folder in await asyncio.to_thread(copies.instance_folders, self._folder.parent):
-                if folder != self._folder:
-                    await self._visit(folder)
+            for folder in await asyncio.to_thread(self._list_candidates):
+                await self._visit(folder)
             for folder in self._folder.parent.glob(f"*{copies.DISCARDED}"):
                 await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+
+    def _list_candidates(self) -> list[Path]:
+        """Return the other directories, except those just used: trying a running instance's ledger is costly."""
+        folders, recent_s = copies.instance_folders(self._folder.parent), self._timing.prune_every_s / 2
+        return [each for each in folders if each != self._folder and not self._was_used_within(each, recent_s)]
 
     async def _visit(self, folder: Path) -> None:
         credential = self._own.worker.partition("/")[0]
@@ -93,8 +97,11 @@ class UnusedInstances:
 
     def _may_restart(self, folder: Path) -> bool:
         """Return whether an instance has used the directory so recently that its name is kept for a successor."""
+        return self._was_used_within(folder, self._timing.retention_s)
+
+    def _was_used_within(self, folder: Path, duration_s: float) -> bool:
         used_ms = loans.read_last_use_ms(folder)
-        return used_ms is not None and abs(self._clock.wall_ms() - used_ms) < self._timing.retention_s * 1000
+        return used_ms is not None and abs(self._clock.wall_ms() - used_ms) < duration_s * 1000
 
     async def _prune(self, folder: Path, ledger: Ledger) -> bool:
         """Delete the rows and output of pruned runs, and return whether the directory may be deleted."""

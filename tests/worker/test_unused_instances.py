@@ -13,6 +13,7 @@ from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.ledger.copies import DISCARDED, open_instance
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Lineage
+from fencepost.worker.ledger.loans import record_use
 from fencepost.worker.ledger.row import Acknowledge, Reserve
 from fencepost.worker.protocol.history import RollbackProof
 from fencepost.worker.timing import Timing
@@ -86,6 +87,18 @@ async def test_rows_and_output_stay_as_long_as_their_runs_and_the_directory_goes
     (tmp_path / "20260101").mkdir()  # has no ledger
     await volume.prune_after_two_days()
     assert set(os.listdir(tmp_path)) == {volume.own.worker.removeprefix("web/"), "20260101"}  # noqa: PTH208 - names only
+
+
+async def test_a_directory_that_was_just_used_waits_for_a_later_pass(volume):
+    await volume.run_job("r1")
+    volume.other.close()
+    volume.owner.gone = {"r1"}
+    volume.clock.now_ms += 2 * 86_400_000
+    record_use(volume.folder, volume.clock.now_ms)
+    await volume.pruner.prune_all()
+    assert volume.outputs() == ["r1"]
+    await volume.prune_after_two_days()
+    assert volume.outputs() == []
 
 
 @pytest.mark.parametrize(
