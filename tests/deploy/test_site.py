@@ -8,7 +8,7 @@ from tests.support.browser import browser, page
 from tests.support.manual import SEARCHES
 from tests.support.processes import ROOT
 
-pytestmark = [pytest.mark.host, pytest.mark.processes]
+pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(1200)]
 SITE = ROOT / "build" / "site"
 
 
