@@ -1,4 +1,4 @@
-"""`pytest --journal FILE`: records each test's outcome as it finishes, and leaves out those that have already passed."""
+"""`pytest --journal=FILE`: records each test's outcome as it finishes, and leaves out those that have already passed."""
 
 import json
 from contextlib import suppress
