@@ -195,6 +195,11 @@ class Scenario:
 
     # ---- runs
 
+    async def _backfill(self, name, body, *, may_refuse=False):
+        # The long polls of these plans would stretch a new owner's wait for workers to 20 minutes. Pair plans have it.
+        with patch.object(Fleet, "has_listed_all", return_value=True):
+            return await self._change("backfill", name, body, may_refuse=may_refuse)
+
     async def do_backfill(self, name, from_s, to_s, options):
         """Preview a backfill, perform it, then repeat it. Times count from the start of the plan."""
         if not self._exists(name):
@@ -209,15 +214,13 @@ class Scenario:
         await self.do_why(name, from_s, to_s)
         body = {"from": timestamp(span_s[0]), "to": timestamp(span_s[1]), **options}
         may_refuse = intent.definition.get("shadow") or "max_runs" in intent.definition or intent.held_s < math.inf
-        preview = await self._change("backfill", name, body | {"dry_run": True}, may_refuse=may_refuse)
+        preview = await self._backfill(name, body | {"dry_run": True}, may_refuse=may_refuse)
         if preview is None:
             return
         self.oracle.backfilled(name, span_s, options, map(seconds, preview["creates"]))
         repeat = () if options.get("force") else (0,)  # a second --force may rerun history pruned in between
         for expected in (len(preview["creates"]), *repeat):
-            # The long polls of these plans would stretch a new owner's wait for workers to 20 minutes. Pair plans have it.
-            with patch.object(Fleet, "has_listed_all", return_value=True):
-                reply = await self._change("backfill", name, body)
+            reply = await self._backfill(name, body)
             if reply and len(reply["runs"]) != expected:
                 self._report(f"rule 1: backfill created {len(reply['runs'])} runs instead of {expected}")
 
