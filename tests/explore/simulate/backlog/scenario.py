@@ -65,6 +65,9 @@ class BacklogScenario(Deployment):
         """Submit jobs for a task that no worker has, or with arguments that no worker accepts."""
         for n in range(jobs):
             await self._submit(call={"task": "gone" if cause == "task" else "async", "args": {"removed": n}})
+            # An action holds back permits, and this one lasts for seconds, so let those that wait pass.
+            self.cluster.acting.release()
+            await self.cluster.acting.acquire()
 
     async def do_schedule(self, enabled):
         call = {"task": "async", "args": {"token": 0, "script": ["quick"]}}
