@@ -6,7 +6,8 @@ limit or pattern, needs a cluster version.
 
 import re
 from collections.abc import Iterator, Mapping
-from os.path import commonprefix
+from itertools import takewhile
+from operator import eq
 from typing import Final
 
 import msgspec
@@ -99,7 +100,8 @@ def _excerpt(text: str | None, other: str | None) -> str | None:
     """Cut a long value down to the part in which it first differs from the other."""
     if text is None or len(text) <= MAX_VALUE_CHARS:
         return text
-    start = max(0, len(commonprefix([text, other or ""])) - _CONTEXT_CHARS)  # noqa: RUF071 -- not paths
+    common_chars = sum(takewhile(bool, map(eq, text, other or "")))
+    start = max(0, common_chars - _CONTEXT_CHARS)
     end = start + MAX_VALUE_CHARS
     return f"{ELLIPSIS * (start > 0)}{text[start:end]}{ELLIPSIS * (end < len(text))}"
 

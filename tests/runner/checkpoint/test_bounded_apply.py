@@ -1,5 +1,6 @@
 """The cost of one `apply` is bounded. It is counted in SQL statements, not timed."""
 
+import sqlite3
 from collections import Counter
 from collections.abc import Callable
 from itertools import count
@@ -128,7 +129,8 @@ def test_the_rows_of_a_run_cost_sqlite_few_steps() -> None:
     driver.db.set_progress_handler(lambda: next(steps) < 0, 1)
     cost_of_runs(driver, 2_000)
     driver.db.set_progress_handler(None, 1)
-    assert next(steps) <= 1_500 * RUNS, "an index whose condition is dear makes every row dear that it leaves out"
+    limit = 1_500 if sqlite3.sqlite_version_info < (3, 41) else 1_570  # SQLite 3.54 takes 4% more steps than 3.40
+    assert next(steps) <= limit * RUNS, "every row pays for an index's condition, even one that the index omits"
 
 
 def cost_of_runs(driver: CheckpointDriver, at_ms: int) -> tuple[Counter[str], int]:

@@ -36,7 +36,7 @@ def test_every_method_is_documented_and_returns_an_exported_type(kind):
 
 def test_help_shows_the_real_signature():
     text = pydoc.plain(pydoc.render_doc(Client.submit))
-    assert "namespace: 'str', id: 'str'" in text
+    assert "namespace: 'str', id: 'str'" in " ".join(text.split())
     assert "-> 'Job'" in text
     assert "**" not in text
     assert {"Client", "JobStatus"} <= set(dir(fencepost))
