@@ -190,7 +190,9 @@ def build_claim(
     if endpoint is not None and attempt.timeout_ms is not None:
         endpoint = replace(endpoint, spec=replace(endpoint.spec, timeout_ms=attempt.timeout_ms))
     is_last: bool | UnsetType = UNSET
-    if isinstance(target, TaskTarget):
+    if isinstance(target, TaskTarget) and attempt.n == 1:
+        is_last = run.attempts_allowed == 1
+    elif isinstance(target, TaskTarget):
         is_last = not has_attempts_left(history_of(run, memory.attempts(db, run.run_id)), further_failures=1)
     return Claim(
         binding=binding_of(head, run, attempt),

@@ -30,6 +30,15 @@ class Usage(NamedTuple):
     written_ms: int
 
 
+def _relative_path(run_id: str, attempt: int) -> str:
+    try:
+        scheduled_ms = int(run_id.replace("-", "")[:_TIMESTAMP_DIGITS], 16)
+        day = datetime.fromtimestamp(scheduled_ms / 1000, UTC).date().isoformat()
+    except (ValueError, OverflowError):
+        day = "undated"
+    return f"{day}/{run_id}.{attempt}"
+
+
 class OutputFolder:
     """Locates, reads and deletes the output that keepers write."""
 
@@ -38,12 +47,7 @@ class OutputFolder:
 
     def directory(self, run_id: str, attempt: int) -> Path:
         """Return `ROOT/DATE/RUN_ID.ATTEMPT` without creating it. DATE comes from the run ID, or is "undated"."""
-        try:
-            scheduled_ms = int(run_id.replace("-", "")[:_TIMESTAMP_DIGITS], 16)
-            day = datetime.fromtimestamp(scheduled_ms / 1000, UTC).strftime("%Y-%m-%d")
-        except (ValueError, OverflowError):
-            day = "undated"
-        return self._root / day / f"{run_id}.{attempt}"
+        return self._root / _relative_path(run_id, attempt)
 
     def read(self, run_id: str, attempt: int, stream: str, offset: int, max_bytes: int) -> tuple[int, bytes]:
         """Read from `offset`, skipping discarded bytes; return the actual start offset and the data.
@@ -108,7 +112,7 @@ class OutputFolder:
 
     def trim(self, run_id: str, attempt: int, unneeded: Collection[str]) -> Usage | None:
         """Delete the named files of a finished attempt and measure the rest; None, and no directory, if none is left."""
-        directory, kept = self.directory(run_id, attempt), []
+        directory, kept = f"{self._root}/{_relative_path(run_id, attempt)}", []  # a Path costs more than finding none
         try:
             with os.scandir(directory) as entries:
                 for entry in entries:
@@ -121,7 +125,7 @@ class OutputFolder:
                 self.delete(run_id, attempt)
                 return None
             # Some file systems report blocks only once they are written back.
-            size = sum(max(each.st_size, each.st_blocks * _BLOCK_BYTES) for each in (directory.stat(), *kept))
+            size = sum(max(each.st_size, each.st_blocks * _BLOCK_BYTES) for each in (Path(directory).stat(), *kept))
         except OSError:
             return None
         return Usage(size, len(kept) + 1, max(each.st_mtime_ns for each in kept) // 1_000_000)

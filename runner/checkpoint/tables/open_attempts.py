@@ -59,15 +59,20 @@ class WorkerAttempts(dict[AttemptKey, Attempt]):
             self.unsettled.pop(key, None)
         else:
             self.unsettled[key] = attempt
-        if self._compared is not None:
-            self._differing.add(key)
+        if before is None:
+            self._compare(key)
 
     def discard(self, key: AttemptKey) -> None:
         if (before := self.pop(key, None)) is not None:
             self._leave_group(key, before)
             self.unsettled.pop(key, None)
-            if self._compared is not None:
-                self._differing.add(key)
+            self._compare(key)
+
+    def _compare(self, key: AttemptKey) -> None:
+        if self._compared is None or (key in self) is (key in self._compared):
+            self._differing.discard(key)
+        else:
+            self._differing.add(key)
 
     def _leave_group(self, key: AttemptKey, attempt: Attempt) -> None:
         members = self._groups[group := _group_of(attempt)]
@@ -78,12 +83,11 @@ class WorkerAttempts(dict[AttemptKey, Attempt]):
     def differences(self, held: Mapping[AttemptKey, Held]) -> Collection[AttemptKey]:
         """Return the attempts that are either open or listed, but not both. It examines only what has changed."""
         if held is not self._compared:
-            changed = _changes_between(self._compared, held)
-            self._differing = (
-                set(self).symmetric_difference(held) if changed is None else self._differing.union(changed)
-            )
-            self._compared = held
-        self._differing = {key for key in self._differing if (key in self) is not (key in held)}
+            changed, self._compared = _changes_between(self._compared, held), held
+            if changed is None:
+                self._differing = set(self).symmetric_difference(held)
+            for key in changed or ():
+                self._compare(key)
         return tuple(self._differing)
 
     def not_simply_running(self, held: Mapping[AttemptKey, Held], incarnation: str) -> set[AttemptKey]:

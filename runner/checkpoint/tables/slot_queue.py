@@ -13,11 +13,11 @@ from fencepost.runner.checkpoint.states.run import UNRESOLVED
 from fencepost.runner.checkpoint.tables.schema import CONCURRENT, IN_SLOT_QUEUE
 
 _PENDING: Final = RunState.PENDING
-_COUNTS: Final = (
-    "SELECT beside, state = 'Pending', backlog, COUNT(*) FROM runs"
-    " WHERE schedule_id = ? AND ended_ms IS NULL AND apart = 0 GROUP BY 1, 2, 3"
+_UNFINISHED: Final = "FROM runs WHERE schedule_id = :id AND ended_ms IS NULL"
+_COUNTS: Final = f"SELECT beside, state = 'Pending', backlog, COUNT(*) {_UNFINISHED} AND apart = 0 GROUP BY 1, 2, 3"
+_NEWEST: Final = (
+    f"SELECT IFNULL(MAX(scheduled_for_ms), -1), EXISTS (SELECT 1 {_UNFINISHED}) FROM runs WHERE schedule_id = :id"
 )
-_NEWEST: Final = "SELECT IFNULL(MAX(scheduled_for_ms), -1) FROM runs WHERE schedule_id = ?"
 # Unconfirmed runs without the slot, left by a restore, may be running and so come before Pending ones.
 _NEXT: Final = (
     f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_SLOT_QUEUE} ORDER BY state = 'Pending', run_id LIMIT 1"
@@ -66,7 +66,10 @@ class QueueCounts:
 
 def queue_counts(db: sqlite3.Connection, schedule_id: str) -> QueueCounts:
     """Count a schedule's queued, concurrent, backfilled and delayed runs, and find its newest scheduled time."""
-    counts = db.execute(_COUNTS, (schedule_id,)).fetchall()
+    newest_ms, is_busy = db.execute(_NEWEST, {"id": schedule_id}).fetchone()
+    if not is_busy:
+        return QueueCounts(0, 0, 0, newest_ms)
+    counts = db.execute(_COUNTS, {"id": schedule_id}).fetchall()
     queued = [(pending, count) for beside, pending, _, count in counts if not beside]
     return QueueCounts(
         queued=sum(count for _, count in queued),
@@ -74,7 +77,7 @@ def queue_counts(db: sqlite3.Connection, schedule_id: str) -> QueueCounts:
         beside=sum(count for beside, _, _, count in counts if beside),
         backfilled=sum(count for _, _, backlog, count in counts if backlog in BACKFILLED),
         delayed=sum(count for _, _, backlog, count in counts if backlog == "delayed"),
-        newest_ms=db.execute(_NEWEST, (schedule_id,)).fetchone()[0],
+        newest_ms=newest_ms,
     )
 
 
