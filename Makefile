@@ -9,7 +9,9 @@ PART ?= $(PARTS)
 NEWEST_PYTHON ?= /opt/newest-python/bin/python
 # Without bytecode on disk, every process that a test starts would compile the whole program again.
 TEST_ENV := PYTHONHASHSEED=0 PYTHONDONTWRITEBYTECODE=
-PYTEST = $(VENV)/bin/python -m pytest -q -rfEs -n $(JOBS) $(if $(TEST_JOURNAL),--journal=$(TEST_JOURNAL))
+# No test uses these plugins, which every pytest process would import.
+NO_PLUGINS := $(addprefix -p no:,anyio platformdirs schemathesis time_machine)
+PYTEST = $(VENV)/bin/python -m pytest -q -rfEs $(NO_PLUGINS) -n $(JOBS) $(if $(TEST_JOURNAL),--journal=$(TEST_JOURNAL))
 HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
@@ -50,12 +52,12 @@ demo: $(READY)
 	@$(VENV)/bin/python deploy/demo/demo.py
 
 test: $(READY)
-	$(TEST_ENV) $(PYTEST) --dist load --maxschedchunk 1 --tier fast
+	$(TEST_ENV) $(PYTEST) --dist load --maxschedchunk 25 --tier fast
 
 # Packages that only the host tests need, kept out of the main environment.
 # gevent is kept off their path too, because the task server preloads less where it is installed.
 $(VENV)/host: $(READY) tests/host.txt
-	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --upgrade --no-deps --target $@ -r tests/host.txt
+	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --no-deps --target $@ -r tests/host.txt
 	@rm -rf $@/patchers && mkdir $@/patchers && mv $@/gevent $@/patchers
 	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.1
 	@touch $@
@@ -104,7 +106,7 @@ check: $(READY)
 # The generator has an environment of its own.
 $(VENV)/docs/.ready: deploy/manual/requirements.lock | $(READY)
 	@$(PYTHON) -m venv --clear $(@D)
-	@$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r $<
+	@$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --require-hashes -r $<
 	@touch $@
 
 docs: $(VENV)/docs/.ready

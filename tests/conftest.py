@@ -1,6 +1,7 @@
 """Suite-wide setup: isolation from the caller, logging and test order."""
 
 import asyncio
+import fcntl
 import gc
 import os
 import resource
@@ -14,6 +15,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from xdist.scheduler import LoadScopeScheduling
 
+import fencepost.commands
 import fencepost.main
 from tests.support.steady_loop import SteadyLoop
 from tests.support.tiers import EXTENDED, GATE, tier_of
@@ -25,9 +27,11 @@ settings.load_profile("repeatable")
 # Hypothesis also draws literals from every imported project module, so examples would depend on test order.
 assert callable(providers.is_local_module_file)
 providers.is_local_module_file = lambda _: False
-fencepost.main.parser = cache(fencepost.main.parser)  # building it is most of the cost of a command run in-process
+# Building the parser is most of the cost of a command run in-process.
+fencepost.main.parser = fencepost.commands.parser = cache(fencepost.commands.parser)
 
 SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ and dist/, or an API server
+SIMULATIONS = "tests/explore/simulate/"
 CALLER_VARIABLES = (
     *("TEST_JOURNAL", "FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
     *(f"FENCEPOST_{kind}_SECRET{suffix}" for kind in ("WORKER", "CLIENT") for suffix in ("", "_FILE")),
@@ -79,9 +83,38 @@ class DirectoryGroups(LoadScopeScheduling):
         return next(filter(nodeid.startswith, SINGLE_PROCESS), nodeid)
 
 
+class IntegrationGroups(DirectoryGroups):
+    """Also groups the tests of a file that shares a fixture, and the simulations.
+
+    Groups start first, so the simulations use the CPU while tests in the other processes wait for real clusters.
+    """
+
+    def _split_scope(self, nodeid):
+        path = nodeid.partition("::")[0]
+        if path.startswith(SIMULATIONS):
+            return SIMULATIONS
+        return super()._split_scope(path if has_module_fixture(self.config.rootpath / path) else nodeid)
+
+
+@cache
+def has_module_fixture(path) -> bool:
+    return b'scope="module"' in path.read_bytes()
+
+
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config, log):
-    return DirectoryGroups(config, log) if config.getvalue("dist") == "loadgroup" else None
+    scheduler = IntegrationGroups if config.getoption("tier") == "integration" else DirectoryGroups
+    return scheduler(config, log) if config.getvalue("dist") == "loadgroup" else None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Collect a module in one xdist worker at a time, so that the others load the bytecode that the first has written."""
+    if not isinstance(collector, pytest.Module) or not hasattr(collector.config, "workerinput"):
+        return (yield)
+    with collector.path.open("rb") as source:
+        fcntl.flock(source, fcntl.LOCK_EX)
+        return (yield)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -112,9 +145,9 @@ def pytest_collection() -> None:
 
 
 def pytest_collection_finish() -> None:
-    """Keep the collected tests and their modules out of every later garbage collection."""
-    gc.collect()
+    """Keep the collected tests and their modules out of every later garbage collection, and collect less often."""
     gc.freeze()
+    gc.set_threshold(50_000)
     gc.enable()
 
 

@@ -23,7 +23,7 @@ from fencepost.runner.management.forms.fact_text import describe_event
 from fencepost.runner.notification_text import render
 from fencepost.worker.protocol import AnyReport, Binding, Finish
 from tests.support import rows
-from tests.support.in_memory import InMemory
+from tests.support.in_memory import InMemory, create_checkpoint
 from tests.support.scans import ready_deliveries, ready_runs
 
 CLUSTER = "7a6e2f3c-0000-4000-8000-000000000001"
@@ -50,7 +50,7 @@ class CheckpointDriver:
     version: int | None = None  # by default `ops.VERSION`, which a test may patch between commands
 
     def __post_init__(self) -> None:
-        self.machine.create(self.db)
+        create_checkpoint(self.machine, self.db)
 
     def send(self, *operations: ops.Op, epoch: int | None = None, revision: int | None = None) -> CommandResult:
         """Apply and flush one command, by default expecting this driver's epoch and the current revision."""

@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from tests.support.clock import VirtualClock
-from tests.support.in_memory import InMemory
+from tests.support.in_memory import InMemory, create_checkpoint
 
 T = TypeVar("T")
 
@@ -37,7 +37,7 @@ class FakeLog:
     term: int = 1
 
     def __post_init__(self) -> None:
-        self.machine.create(self.db)
+        create_checkpoint(self.machine, self.db)
 
     def restore(self, now_ms: int) -> None:
         """Start the next generation, as `fencepost restore` does while the voters are stopped."""

@@ -1,6 +1,10 @@
 """An in-memory SQLite database."""
 
 import sqlite3
+from functools import cache
+from unittest.mock import patch
+
+from fencepost.runner.checkpoint.tables import schema
 
 
 class InMemory(sqlite3.Connection):
@@ -11,3 +15,26 @@ class InMemory(sqlite3.Connection):
 
     def __del__(self) -> None:
         self.close()
+
+
+@cache
+def _template(statements: tuple[str, ...]) -> InMemory:
+    db = InMemory()
+    for statement in statements:
+        db.execute(statement)
+    return db
+
+
+def copy_schema(db: InMemory) -> None:
+    """Give a new database the checkpoint's empty tables. Copying them is six times as fast as creating them."""
+    _template(tuple(schema.STATEMENTS)).backup(db)
+
+
+def create_checkpoint(machine, db: sqlite3.Connection) -> None:
+    """Call `machine.create`, with copied tables if `db` is a plain `InMemory`. A subclass may alter statements."""
+    if type(db) is not InMemory or db.in_transaction:
+        machine.create(db)
+        return
+    copy_schema(db)
+    with patch.object(schema, "STATEMENTS", ()):
+        machine.create(db)

@@ -27,7 +27,6 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops import VERSION, Op
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.schema import STATEMENTS
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.routes import management_routes, relay_handler
 from fencepost.runner.management.api.service import Management
@@ -36,7 +35,7 @@ from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol import OutputPiece
 from fencepost.worker.protocol.slots import Places, Taken
-from tests.support.in_memory import InMemory
+from tests.support.in_memory import InMemory, copy_schema
 
 T = TypeVar("T")
 CHUNK_BYTES = 2_000
@@ -110,8 +109,7 @@ class FakeNode:
         self.replace_result: int | BaseException = 17
         self.linked_disk = "e" * 32  # of node2
         self.db = InMemory()
-        for statement in STATEMENTS:
-            self.db.execute(statement)
+        copy_schema(self.db)
         insert_row(
             self.db,
             "head",
