@@ -47,6 +47,7 @@ def has_schedule(data_dir: Path) -> bool:
         return bool(db.execute("SELECT count(*) FROM schedules").fetchone()[0])
 
 
+@pytest.mark.extended
 def test_the_documented_schedule_rotates_backups_and_an_isolated_voter_gives_one(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         folder = tmp_path / "backups"

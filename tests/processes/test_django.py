@@ -154,16 +154,16 @@ def run_tasks(cluster, names):
     assert {run["state"] for run in cluster.runs()} == {"Succeeded"}, cluster.log("project").read_text()[-3000:]
 
 
-@pytest.mark.gate
-def test_connections_stay_flat_and_recover_from_a_database_restart(cluster, database):
+@pytest.mark.parametrize("rounds", [pytest.param(1, marks=pytest.mark.gate), 5])
+def test_connections_stay_flat_and_recover_from_a_database_restart(cluster, database, rounds):
     with project(cluster, database, "django", "fencepost_worker", "--config", "worker.toml") as worker:
-        for _ in range(5):
+        for _ in range(rounds):
             run_tasks(cluster, ["blocking", "async"] * 50)
             wait_for("all connections to close", lambda: database.query(CONNECTIONS) == "0")
         stop_database(database)
         database.start()
         run_tasks(cluster, ["blocking", "async", "isolated"])
-        assert database.query("select count(*) from shop_entry") == "503"
+        assert database.query("select count(*) from shop_entry") == str(100 * rounds + 3)
         worker.terminate()
         assert worker.wait(HANG_S) == 0
 

@@ -76,6 +76,7 @@ def effects(folder, effect):
     return Counter(int(line.split()[1]) for line in lines if line.startswith(effect))
 
 
+@pytest.mark.extended
 def test_one_attestation_recovers_32_jobs_and_spares_the_rest_of_the_fleet(tmp_path, monkeypatch):
     lost_jobs, other_jobs = range(32), range(32, 34)
     with running_cluster(tmp_path, workers=0, made=fleet(tmp_path, contact_s=5.0, poll_s=1.0)) as cluster:

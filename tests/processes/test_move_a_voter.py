@@ -94,6 +94,7 @@ def test_a_replacement_at_a_new_address_is_found_and_becomes_the_owner(tmp_path)
     assert len(runs) == len(set(runs))
 
 
+@pytest.mark.extended
 def test_status_and_doctor_explain_a_worker_that_cannot_reach_the_owner(tmp_path):
     cluster = Cluster(tmp_path)
     blocked = f"127.0.0.1:{cluster.base + 101}"

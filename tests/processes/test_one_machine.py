@@ -154,6 +154,7 @@ def test_a_command_start_failure_is_explained_in_every_view(tmp_path: Path) -> N
         assert "No such file or directory" in done.stderr
 
 
+@pytest.mark.extended
 def test_a_second_start_in_the_same_folder_is_rejected_with_a_reason(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(SCHEDULE.format(name="hello", code=0))
     with dev(tmp_path) as (_, output_file):

@@ -164,7 +164,6 @@ def test_four_steps_reach_production_and_staging_stays_apart(app):
 
 
 @pytest.mark.host
-@pytest.mark.gate
 def test_a_django_project_takes_the_same_steps(app):
     app.write({"shop/tasks.py": (app.folder / "jobs.py").read_text() + 'os.system("env > at-import")'})
     app.write(

@@ -105,6 +105,7 @@ def test_a_lost_voter_is_replaced_at_another_address(
         cluster.wait_for_owner()
 
 
+@pytest.mark.extended
 def test_replacing_a_disk_in_a_restored_cluster_needs_no_generation(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.wait_for_owner()

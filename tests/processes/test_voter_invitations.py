@@ -159,6 +159,7 @@ def test_join_refuses_a_voter_at_another_hosts_address_or_without_tls(new_host):
     assert list(host.dir.iterdir()) == []
 
 
+@pytest.mark.extended
 def test_hosts_join_a_restored_cluster(new_host, tmp_path):
     first, second, third = (new_host(f"node{i}") for i in (1, 2, 3))
     init(first, "--workers", "0")

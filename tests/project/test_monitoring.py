@@ -75,7 +75,7 @@ def test_an_alert_says_what_happened_and_what_to_do(rule: dict[str, Any]) -> Non
 
 def needs_promtool(test):
     missing = pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool (apt-get install prometheus)")
-    return pytest.mark.host(pytest.mark.gate(missing(test)))
+    return pytest.mark.host(missing(test))
 
 
 def promtool(*words):
@@ -94,6 +94,7 @@ def relabelled(series, pattern, replacement):
 
 
 @needs_promtool
+@pytest.mark.gate
 def test_alerts_fire_only_when_an_operator_must_act():
     promtool("test", "rules", FOLDER / "alerts.test.yml")
     promtool("check", "config", "--syntax-only", FOLDER / "prometheus.yml")
@@ -125,6 +126,7 @@ def test_a_healthy_cluster_hides_no_alert_of_another(tmp_path, other):
 
 
 @needs_promtool
+@pytest.mark.gate
 def test_dashboard_panels_show_only_the_selected_cluster(tmp_path):
     own = 'voter="node2", worker="w1", namespace="billing", schedule="close", state="Failed"'
     metrics = sorted({name for query in QUERIES for name in re.findall(r"fencepost_\w+", query)})

@@ -46,7 +46,7 @@ def test_crashes_while_tables_are_rewritten_deleted_or_shrunk_lose_no_synced_dat
     assert (world.violations, crashes.problems) == ([], [])
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_missing_log_flush_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.explore.raft_faults.disk.Flush.__call__", lambda _: None)
     assert found_wrong("its disk is in 0")  # whose term the high-water mark keeps

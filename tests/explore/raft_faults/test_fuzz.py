@@ -7,7 +7,9 @@ from tests.explore.raft_faults.fuzz import replay_line, run_seed
 SEEDS_PER_TEST = 10
 
 
-@pytest.mark.parametrize("first", range(0, 40, SEEDS_PER_TEST))
+@pytest.mark.parametrize(
+    "first", [pytest.param(n, marks=[pytest.mark.extended] * (n >= 20)) for n in range(0, 40, SEEDS_PER_TEST)]
+)
 @pytest.mark.slow
 def test_no_acknowledged_entry_is_lost_and_no_voter_diverges(first: int) -> None:
     acknowledged = 0

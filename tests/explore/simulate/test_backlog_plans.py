@@ -87,7 +87,7 @@ def batch_between_blocked_backlogs(jobs):
     return Plan(0, "backlog", actions=tuple(Action(n, kind, tuple(args)) for n, (kind, *args) in enumerate(steps)))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_backlogs_beyond_every_scan_limit_idle_no_slot():
     assert max(claimable.MAX_RUNS, set_aside.MAX_PASSED_OVER) < BLOCKED_JOBS
     assert not violations_of(batch_between_blocked_backlogs(BLOCKED_JOBS))

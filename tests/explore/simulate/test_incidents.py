@@ -27,6 +27,7 @@ def test_an_incident_is_reported(incident, expected):
     assert expected in result.world.conditions.seen
 
 
+@pytest.mark.extended
 def test_the_invariant_fails_if_a_voter_that_is_behind_counts(monkeypatch):
     monkeypatch.setattr(Lag, "sample", lambda *_: None)
     assert run("voter cannot catch up").violations[0].startswith("invariant 25: status tolerates 1")

@@ -23,7 +23,8 @@ from tests.explore.simulate.scenario import DRAW, run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
 from tests.explore.simulate.volumes.oracle import Oracle as VolumeOracle
 
-SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (10, 49)))
+SEEDS = (2, pytest.param(10, marks=pytest.mark.slow), pytest.param(49, marks=pytest.mark.extended))
+LONG = ("backlog", "alerts", "overload")
 PLANTED_IN = {
     "operations": OperationsOracle,
     "jobs": JobOracle,
@@ -56,7 +57,7 @@ def test_saved_plans_violate_nothing(path: Path) -> None:
     assert replay_saved(path) == []
 
 
-@pytest.mark.parametrize("kind", DRAW)
+@pytest.mark.parametrize("kind", [pytest.param(kind, marks=[pytest.mark.extended] * (kind in LONG)) for kind in DRAW])
 @pytest.mark.slow
 def test_a_failing_seed_is_saved_as_a_plan_that_fails_the_same_way(kind, tmp_path, monkeypatch, capsys):
     if kind in {"faults", "adoption"}:

@@ -156,7 +156,7 @@ def test_a_lasting_leap_waits_for_acceptance_without_blocking_changes() -> None:
     simulate(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_changes_still_work_while_a_wrong_time_is_committed() -> None:
     async def scenario() -> None:
         one = voter()

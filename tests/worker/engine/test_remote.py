@@ -192,8 +192,8 @@ class Patient(RemoteEngine):
         return Job("succeeded" if is_over else "running"), None
 
 
-@pytest.mark.parametrize("is_new", [True, pytest.param(False, marks=pytest.mark.host)])
-@pytest.mark.slow
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.extended
 def test_thousands_of_jobs_are_polled_in_turn(folder: Path, is_new: bool) -> None:
     """So many questions at once would take all connections and the whole core. A short job is still noticed soon."""
 
