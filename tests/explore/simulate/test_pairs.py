@@ -153,6 +153,7 @@ def test_fixed_pair(case, interface):
 
 
 @pytest.mark.parametrize("case", VERSION_4_DEFECTS, ids="; ".join)
+@pytest.mark.slow
 def test_oracle_detects_defect_of_version_4(case):
     assert "\n".join(run(pair_plan(*case, version=4)).violations).startswith(VERSION_4_DEFECTS[case])
 

@@ -146,6 +146,7 @@ def test_a_run_that_did_not_start_tries_each_worker_in_turn():
     assert found == ("Succeeded", list(reasons.items()))
 
 
+@pytest.mark.slow
 def test_a_lasting_cause_leaves_bounded_rows_and_the_run_starts_once_it_is_fixed():
     async def scenario():
         one = voter()

@@ -286,6 +286,7 @@ OVER = "Work in namespace demo recovered, or was removed, from this problem: no 
         (rule(("failed",), body="events"), []),
     ],
 )
+@pytest.mark.slow
 def test_stranded_work_is_notified_once_after_five_minutes(watching, expected):
     async def check(one, worker):
         await one.apply(watching, endpoints=(CHAT,))
