@@ -55,7 +55,6 @@ def test_lintian_finds_no_error(package: Path) -> None:
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.gate
 def test_no_link_in_the_installed_manual_is_broken(package, tmp_path):
     subprocess.run(["dpkg-deb", "--extract", package, tmp_path], check=True)
     assert broken_links(tmp_path / "usr/share/doc/fencepost") == []
