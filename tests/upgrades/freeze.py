@@ -17,7 +17,16 @@ from tests.support.releases import COMMITS, export_source, fixtures_of
 HERE = Path(__file__).parent
 RELEASES = HERE / "releases"
 MANIFEST = "SHA256SUMS"
-RECORDER = ("formats", "log_recorder", "messages", "record", "record_replacement", "replay", "scenarios")
+RECORDER = (
+    "formats",
+    "log_recorder",
+    "messages",
+    "record",
+    "record_replacement",
+    "replay",
+    "scenario_steps",
+    "scenarios",
+)
 
 
 def checksums(folder: Path) -> str:
