@@ -26,7 +26,7 @@ def exchange(volume, prover, rows, damage=bytes):
     """Return the exited workers for which the holder of these rows receives a proof."""
     folders = volume / "holder", volume / "prover"
     for each in folders:
-        each.mkdir()
+        each.mkdir(exist_ok=True)
     holder = SharedProofs(folders[0], HOLDER, proof_of_end)
     holder.exchange(folders, rows)
     SharedProofs(folders[1], prover, proof_of_end).exchange(folders, ())
@@ -48,6 +48,23 @@ def test_no_other_instance_has_a_proof(tmp_path, prover):
 @pytest.mark.parametrize("damage", [lambda text: text[:-1], lambda text: text.replace(b"kernel", b"\xff")])
 def test_a_damaged_file_proves_nothing(tmp_path, damage):
     assert exchange(tmp_path, SUCCESSOR, [lost_row()], damage) == []
+
+
+def test_a_proof_about_another_worker_is_ignored(tmp_path):
+    def change_worker(text):
+        return text.replace(b'"worker_ticks":0', b'"worker_ticks":9')
+
+    assert exchange(tmp_path, SUCCESSOR, [lost_row()], change_worker) == []
+
+
+def test_a_damaged_file_is_written_again(tmp_path):
+    assert exchange(tmp_path, SUCCESSOR, [lost_row()], lambda _: b"") == []
+    assert exchange(tmp_path, SUCCESSOR, [lost_row()]) == [EXITED]
+
+
+def test_a_published_proof_is_kept_when_it_can_no_longer_be_derived(tmp_path):
+    exchange(tmp_path, SUCCESSOR, [lost_row()])
+    assert exchange(tmp_path, UNRELATED, [lost_row()]) == [EXITED]
 
 
 def test_nothing_is_written_for_running_workers_or_work_elsewhere(tmp_path):

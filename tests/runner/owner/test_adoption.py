@@ -109,6 +109,16 @@ def test_a_holder_that_missed_the_cancellation_does_not_make_it_a_failure(succee
     simulate(scenario)
 
 
+def test_adopted_work_that_fails_without_a_cancellation_is_failed():
+    async def scenario():
+        async with launched() as s:
+            await s.adopt(s.worker())
+            await s.first.report(s.first.finish(s.claim, succeeded=False))
+            assert s.voter.states() == ["Failed"]
+
+    simulate(scenario)
+
+
 def test_an_offer_does_not_reveal_the_ledger_id():
     async def scenario():
         async with launched() as s:
