@@ -35,9 +35,9 @@ def test_every_method_is_documented_and_returns_an_exported_type(kind):
 
 
 def test_help_shows_the_real_signature():
-    text = pydoc.plain(pydoc.render_doc(Client.submit))
-    assert "namespace: 'str', id: 'str'" in " ".join(text.split())
-    assert "-> 'Job'" in text
+    text = pydoc.plain(pydoc.render_doc(Client.submit)).replace("'", "")  # older versions quote annotations
+    assert "namespace: str, id: str" in " ".join(text.split())
+    assert "-> Job" in text
     assert "**" not in text
     assert {"Client", "JobStatus"} <= set(dir(fencepost))
 
