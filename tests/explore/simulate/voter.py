@@ -218,6 +218,8 @@ class Voter:
             self.world.voter_ended(self, f"FailStop in a handler: {fault}")
             raise Killed from None
         except Exception as fault:  # noqa: BLE001 - the one middleware
+            if not self.life.alive:  # cleanup ran after the kill, which a real process never does
+                raise Killed from None
             self.world.checker.report(f"a handler of {self.name} failed on {call.path}: {fault!r}")
             return Reply(500, b"{}", CONTENT_TYPE)
 
