@@ -29,7 +29,7 @@ CONFIRM_INTERVAL_S: Final = 30.0
 """An instance takes one ledger with `Need.CONFIRM_STOP` this often, in rotation: a proof stays until its run is pruned."""
 RETRY_S: Final = 60.0  # after a failure
 _SCAN_S_PER_FOLDER: Final = 0.02  # every instance scans every directory
-_REST_S_PER_PAIR: Final = 0.001  # of a running instance and a directory: about 20 times the cost of that check
+_REST_S_PER_PAIR: Final = 0.001  # per running instance and directory: about 20 times the cost of one check
 _MAX_REST_S: Final = 60.0
 
 _log = get_logger("worker.adoption")
@@ -39,11 +39,11 @@ class Need(Enum):
     """Why a ledger is adopted. The value is how many seconds it must first stay unused."""
 
     REPORT = 10.0
-    """It has work to follow or news to report. An instance that is restarting gets it first."""
+    """The ledger has work to follow or reports to send. An instance that is restarting gets it first."""
     REPORT_UNSEEN = 20.0
     """This process would have to report some of that work as lost. An instance that can see the work gets it first."""
     CONFIRM_STOP = 0.0
-    """It has a proof of stop, which confirms a later cancellation. Only a poll reveals that there is one."""
+    """The ledger has a proof of stop, which would confirm a later cancellation. Only a poll reveals a cancellation."""
 
 
 class WorkerFactory(Protocol):

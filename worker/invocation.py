@@ -232,7 +232,7 @@ class Invocation:
         return capability
 
     def _is_barred_by_rollback(self, token: int) -> bool:
-        """Return whether a rollback forbids the launch, after recording one that this permit's token proves.
+        """Return whether a rollback forbids the launch. If the permit's token proves a rollback, record that first.
 
         The reservation is newer than `_token_before`, so an intact cluster answers it with a higher token.
         """

@@ -22,7 +22,7 @@ from fencepost.worker.unused_output import UnusedOutput
 
 CHECK_INTERVAL_S: Final = 1.0
 RECENT_MS: Final = 60_000
-"""Output this new may have a reader waiting. A short disk costs it only if work would otherwise stop."""
+"""Output this new may have a reader waiting. Low disk space evicts it only if work would otherwise stop."""
 _WANTED_FREE: Final = 320 << 20, 2_000  # bytes and inodes, above the thresholds of the condition `worker_disk`
 _NEEDED_FREE: Final = 96 << 20, 200  # above what `DiskSpace` requires to accept work
 _BATCH: Final = 100
@@ -62,7 +62,7 @@ class OutputRetention:
         measure_disk: Callable[[Path], os.statvfs_result] = os.statvfs,
         unused: UnusedOutput | None = None,
     ) -> None:
-        """`unused` is the output of other instances, which a short disk evicts too."""
+        """`unused` is the output of other instances, which is also evicted when disk space is low."""
         self._unused = unused
         self._data_dir, self._folder = data_dir, OutputFolder(data_dir / "output")
         self._ledger, self._limits, self._clock, self._measure_disk = ledger, limits, clock, measure_disk
@@ -134,7 +134,7 @@ class OutputRetention:
         return count == _BATCH
 
     async def _evict_unused(self) -> str:
-        """Evict an unused instance's output if it is the oldest and the disk is short; return the cause, if any."""
+        """Evict an unused instance's output if it is the oldest and disk space is low; return the cause, if any."""
         if self._unused is None or (written_ms := self._unused.oldest_ms) is None:
             return ""
         own = next(iter(self._finished.values()), None)
@@ -153,7 +153,7 @@ class OutputRetention:
         return cause
 
     def _cause(self, written_ms: int, size: int = 0, files: int = 0) -> str:
-        """Return why output of that age must be evicted. Without the totals, only a short disk is a cause."""
+        """Return why output of that age must be evicted. Without the totals, only low disk space is a cause."""
         with suppress(OSError):
             is_recent = 0 <= self._clock.wall_ms() - written_ms < RECENT_MS
             return eviction_cause(size, files, self._limits, self._measure_disk(self._data_dir), is_recent=is_recent)

@@ -1,4 +1,4 @@
-"""Evicts the output in the directories of unused instances, for `OutputRetention` when the disk is short.
+"""Evicts the output in the directories of unused instances, for `OutputRetention` when disk space is low.
 
 Each deletion holds that directory's lock and makes starting instances wait, so none skips its ledger or shares its files.
 """

@@ -205,7 +205,7 @@ class Worker:
                 adopter.count_adopted(active, -1)
 
     async def _drain_when_settled(self) -> None:
-        """Drain once nothing is running or unreported, and a later poll has had the owner's stop requests in reply."""
+        """Drain once nothing is running or unreported, and one more poll has fetched the owner's stop requests."""
         while not self.is_draining:
             while self._live or self._ledger.unanswered_count:  # noqa: ASYNC110 - the ledger has no notifications
                 await asyncio.sleep(_SETTLED_CHECK_S)

@@ -105,7 +105,7 @@ class VotingRights:
     def voting_status(self, name: str, disk_id: str) -> str:
         """Classify our own or a connected peer's disk: `voter`, `catching_up`, `not_accepted` or `retired`.
 
-        A replacement lacks the assignments until it has its own, so meanwhile its peers' disks may be `unknown`.
+        A replacement disk learns all assignments from the entry that assigns it. Until then, a peer may be `unknown`.
         """
         configuration, applied_index = self.configuration, self._checkpoint.applied_index
         if configuration.is_retired(name, disk_id):

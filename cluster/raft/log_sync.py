@@ -88,7 +88,10 @@ class LogSync:
             self._resign_at_s = now_s + self._transfer_s
 
     def _should_transfer(self, now_s: float) -> bool:
-        """Whether the stall is long and the followers commit without this disk; otherwise none could win either."""
+        """Whether the stall is long and the followers commit without this disk.
+
+        Followers that cannot commit alone could not elect a successor either.
+        """
         is_long = now_s >= self._flush_began_s + TRANSFER_AFTER_S and not self.needs_tick
         return is_long and self._log.commit_index > self._log.synced_index
 

@@ -159,7 +159,7 @@ class Maintenance:
         return self._now_s() >= self._tick_began_s + LONG_TICK_S
 
     def _finish_wal_checkpoint(self) -> Iterator[DiskJob]:
-        """After a background checkpoint, finish both WALs and compact the log; raise `FailStop` if it failed."""
+        """After a background WAL checkpoint, finish both WALs and compact the log; raise `FailStop` if it failed."""
         checkpoint = self._checkpoint
         if self._wals.can_finish and checkpoint.may_commit and checkpoint.request_idle():
             self._wal_checked_at = None

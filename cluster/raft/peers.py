@@ -137,7 +137,9 @@ class Peers:
         return tuple(peer for peer in self.with_disk_space() if not self._states[peer].doubts)
 
     def common_version(self, counting: Collection[str]) -> int:
-        """Return the highest cluster version that every peer can apply; 0 if one is disconnected, unconfirmed or not counting.
+        """Return the highest cluster version that every peer can apply.
+
+        It is 0 if a peer is unconfirmed, or is not in `counting`: the connected peers that have voting rights.
 
         The link to a host that lost power stays open for a while, during which the host may restart with an older
         release. A peer with history must therefore have sent a frame since the last peer was upgraded.

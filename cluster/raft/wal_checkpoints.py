@@ -31,7 +31,7 @@ class WalCheckpoints:
 
     @property
     def is_running(self) -> bool:
-        """Whether a checkpoint was started and `finish` has not been called."""
+        """Whether a WAL checkpoint was started and `finish` has not been called."""
         return self._backfill is not None
 
     @property
@@ -81,7 +81,7 @@ class WalCheckpoints:
         """Finish with every sync in the flush thread, or give up if copying takes too long.
 
         The WAL of checkpoint.db can restart only if nothing was applied since it was copied, so the tick waits for
-        the copy. It waits twice as long as it did last time, so that a disk that is always slow gets there too.
+        the copy. It waits twice as long as it did last time, so that even a slow disk eventually finishes in time.
         """
         is_restarted = False
         if is_rest_small:

@@ -17,9 +17,10 @@ _log = structlog.get_logger("cluster.storage")
 
 
 def rewrite_if_sparse(checkpoint: CheckpointStore, disk_space: DiskSpace, bounds: Bounds) -> None:
-    """At startup, replace such a file with one that has no free pages and can shrink, if that is worthwhile and fits.
+    """At startup, rewrite a checkpoint.db that cannot shrink, if it has excess free pages and a copy fits on disk.
 
-    The tables must be verified. Both files hold the same entry, so a crash may leave either.
+    The new file has no free pages, and can shrink.
+    The tables must be verified. Both files have the same applied index, so a crash may leave either.
 
     Raises:
         FailStop: the disk failed while the file was replaced.

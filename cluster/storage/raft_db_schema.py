@@ -131,7 +131,7 @@ def read_log(path: Path, db: sqlite3.Connection, term: int, commit_index: int) -
     )
     rows: list[Row] = [(NO_OP, row[1], 0) if row[1] in corrupt else row[:3] for row in found]
     _, first, previous = rows[0] if rows else (b"", 0, 0)
-    of_genesis = first == INITIAL_INDEX or (first == TABLES_INDEX and previous == 0)  # only its entry has term 0
+    of_genesis = first == INITIAL_INDEX or (first == TABLES_INDEX and previous == 0)  # no later entry has term 0
     if not rows or (of_genesis != (previous == 0) and first not in corrupt):
         raise Unfit(f"{path}: the start of the log is missing; {REPLACE_DISK}")
     for position, (_, index, entry_term) in enumerate(rows, start=first):

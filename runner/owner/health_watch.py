@@ -90,7 +90,10 @@ class HealthWatch:
     def changes(
         self, status: StatusForm, recorded: OpenAlerts, endings: Mapping[AlertMember, Ending]
     ) -> Iterator[Sequence[HealthOp]]:
-        """Yield the operations that are due after the last check, a change at a time, and none where it can pause."""
+        """Yield the operations that are due after the last check, one change at a time.
+
+        An empty sequence only lets the caller pause.
+        """
         yield list(islice(self._event_changes(recorded), MAX_CHANGES))
         if not Feature.CONDITIONS.is_in(status.cluster_version):
             return
@@ -133,7 +136,10 @@ class HealthWatch:
                 yield _event_op(key, 0, is_over=True)
 
     def _retries(self, status: StatusForm, recorded: OpenAlerts) -> Iterator[ConditionChanged]:
-        """While cluster time stands still, repeat its log entry once a minute, which ends every notification's wait."""
+        """While cluster time stands still, repeat the log's `clock_behind` alert once a minute.
+
+        That operation makes waiting notifications due. Their delays are in cluster time, and would not expire.
+        """
         key = ConditionKey("clock_behind")
         is_logged = key in recorded.conditions.get(LOG, ())
         if status.clock == key.name and is_logged and self._watched_s >= self._retried_s + CLEAR_AFTER_S:

@@ -59,7 +59,7 @@ class Problem:
         return not self.is_over or (self.calm_s is not None and self.calm_s <= FLAPPING_S)
 
     def record_sighting(self, causes: Sequence[Sequence[Condition]], elapsed_s: float) -> None:
-        """Add a check to its duration, for each kind of rule that gets no page about the `causes` of its conditions."""
+        """Add `elapsed_s` to the problem's duration, for each scope of rules that is not paged about its `causes`."""
         first = self.conditions[0]
         if first.finding.may_heal:
             return

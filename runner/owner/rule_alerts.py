@@ -145,7 +145,7 @@ class RuleAlerts:
             yield self._with_members(self._page(unused, names), members)
 
     def _adopt(self, key: ConditionKey, members: Sequence[AlertMember]) -> Change:
-        """Follow an alert without stored members. A group is sent again, because it may have hidden some."""
+        """Follow an alert without stored members. A group is sent again, because its page may have omitted members."""
         if not members:
             return [self._op(key, is_over=True)] if self.check.is_decided(key.name) else []
         if not self.check.tracks_members:
@@ -154,7 +154,7 @@ class RuleAlerts:
         return self._with_members(page, members)
 
     def _follow(self, key: ConditionKey, alert: OpenAlert) -> Iterator[Change]:
-        """Record how an alert's members changed, and end it with the last or remind of the rest."""
+        """Record how an alert's members changed. Close the alert if none remains, or else send any reminder that is due."""
         is_old = self.rule != LOG and self.check.now_ms - alert.sent_ms >= REMIND_AFTER_MS
         changed, remaining, endings = list[AlertMember](), list[str](), Counter[Ending]()
         for before in alert.members:

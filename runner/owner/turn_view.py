@@ -157,7 +157,8 @@ class TurnView:
     """A turn's data, all from one revision. Parts that were not requested are empty.
 
     Attributes:
-        pools: without the attempts whose success this turn records. So is `demand`, which is computed on first use.
+        pools: their occupied slots exclude the attempts whose success this turn records.
+        demand: excludes the same attempts, and is computed on first use.
         submitted: the runs that this turn's submissions will create.
         expired_claims: after a takeover, the claims that an outage has made too late.
         following: frees the stranded runs that the survey found.
@@ -193,7 +194,7 @@ class TurnView:
 
     @property
     def attempts(self) -> list[Attempt]:
-        """Every open attempt. There can be thousands, so an ordinary turn does not ask."""
+        """Every open attempt. There can be thousands, so an ordinary turn does not read this."""
         return all_attempts(self.by_worker)
 
 

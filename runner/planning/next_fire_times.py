@@ -15,7 +15,7 @@ from fencepost.runner.planning.due_schedules import NextFireTime, is_current, ne
 MAX_COMPUTED: Final = 50
 # Schedules planned in one turn; a plan costs as much as a fire time.
 MAX_DUE: Final = 200
-# Stale entries leave a heap when they reach its top, or all at once when they outnumber the valid ones by so many.
+# Stale entries leave a heap when they reach its top, or all at once when they outnumber the valid ones by this many.
 MAX_STALE_ENTRIES: Final = 1_000
 MANY_TIMERS: Final = 2_000
 """Beyond this many, a namespace's schedules that fall due together are planned in order of run ID.
@@ -109,7 +109,7 @@ class NextFireTimes:
         self.known: dict[str, NextFireTime] = {}
         self.listed, self.listed_until = False, ""
         self.postponed: dict[str, set[str]] = {}
-        # Namespaces in these two are in order of service: the least recently served comes first.
+        # Namespaces in `_timers` and `_queues` are in order of service: the least recently served comes first.
         self._timers: OrderedDict[str, _Timers] = OrderedDict()
         self._queues: OrderedDict[str, OrderedDict[str, None]] = OrderedDict()
         self._earliest_ms: int | None = None  # None until it is computed

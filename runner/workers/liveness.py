@@ -102,7 +102,7 @@ def _is_restored(head: Head, attempts: Sequence[Attempt]) -> bool:
 
 
 def _lost_rows(workers: WorkerRegistry, head: Head, run_id: str, attempts: Sequence[Attempt]) -> Iterator[_ListedRow]:
-    """Yield every worker's rows of a restored run, except those of the attempts that the backup or this generation has."""
+    """Yield the rows that any worker's poll lists for a restored run, if the checkpoint has no claim for their attempt."""
     if not _is_restored(head, attempts):
         return
     known = {each.n for each in attempts if each.worker}

@@ -104,5 +104,8 @@ def _may_be_done(row: LedgerRow) -> bool:
 
 
 def _proves_lost_permit(row: LedgerRow, denial: str | None) -> bool:
-    """Return whether the attempt never had a permit, or had it for another worker, which cannot have adopted it."""
+    """Return whether the denial of a repeated request proves that the cluster has lost a permit that this row consumed.
+
+    The cluster then has the attempt as fenced, or as another worker's although its kind cannot be adopted.
+    """
     return denial == "fenced" or (denial == "worker_differs" and row.kind in _STAYS_WITH_WORKER)

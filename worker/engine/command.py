@@ -214,7 +214,7 @@ class CommandEngine:
         return CommandWork(self._keepers.adopt(record), record, self._limits, is_cancelled=ref.stop_requested)
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
-        """Return the outcome of an attempt that was reported as unknown, if its supervisor has since recorded one."""
+        """Return the outcome of an attempt that was reported as unknown, if its keeper has since recorded one."""
         record = self.late_record(ref)
         return None if record is None else command_outcome(record)
 
@@ -325,7 +325,7 @@ class CommandWork:
         return _attribute_stop(record, is_cancelled=self._is_cancelled)
 
     def release(self) -> None:
-        """Release the supervisor process for reuse or cleanup; later `stop` calls do nothing."""
+        """Release the keeper for reuse or cleanup; later `stop` calls do nothing."""
         self._is_released = True
         self._keeper.release()
 

@@ -188,7 +188,7 @@ class IsolatedWork:
         return self._command.receipt
 
     def stop(self) -> None:
-        """Ask the supervisor process to terminate the task's process tree, without waiting."""
+        """Ask the keeper to terminate the task's process tree, without waiting."""
         self._command.stop()
 
     def interrupt(self) -> None:
@@ -204,7 +204,7 @@ class IsolatedWork:
         return _conclude(await self._command.final_record(), self._folder, self._key)
 
     def release(self) -> None:
-        """Release the task's supervisor process for reuse or cleanup."""
+        """Release the task's keeper for reuse or cleanup."""
         self._command.release()
 
 

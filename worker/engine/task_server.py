@@ -28,7 +28,7 @@ _BOOTSTRAP: Final = (
     " import os; from fencepost.worker.engine import task_process as process;"
     f" hasattr(process, 'UNCALLED') or os.unlink(os.path.join(folder, '{task_process.UNCALLED}')); process.main(folder)"
 )
-"""After a rollback, the code on disk may be a release that would call the task without deleting the marker."""
+"""After a downgrade, the code on disk may be a release that would call the task without deleting the marker."""
 _SERVER: Final = """\
 import os, sys
 sys.path[:] = sys.argv[1:-4]; del sys.argv[1:-3]

@@ -97,10 +97,10 @@ def read_unused(folders: Sequence[Path], credential: str) -> dict[Path, UnusedLe
 async def open_unused(
     folder: Path, credential: str, clock: Clock, randomness: Randomness, *, adopts: bool = False
 ) -> Ledger | None:
-    """Borrow a ledger; None if an instance is starting or, unless the caller `adopts` it, it has unreported rows.
+    """Borrow a ledger. Return None if an instance is starting, or if rows are unreported and `adopts` is false.
 
-    Any long use of it belongs in `loans.run_until_recalled`.
-    It opens in a thread, because it syncs. If cancelled, this closes the ledger once it is open.
+    Wrap any long use of the ledger in `loans.run_until_recalled`.
+    Opening syncs the file, so it runs in a thread. If cancelled, this closes the ledger once it is open.
 
     Raises:
         Unfit, OSError: it is in use or unusable.

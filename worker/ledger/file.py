@@ -55,7 +55,7 @@ LOCK: Final = "lock"
 COPY_LOCK: Final = "copy.lock"
 _LOCKS: Final = ((LOCK, fcntl.LOCK_EX),)
 _COPY_LOCKS: Final = ((COPY_LOCK, fcntl.LOCK_EX), (LOCK, fcntl.LOCK_SH))
-"""A copy shares `LOCK` with its isolated tasks, so that version 0.1 skips the ledger while one of them runs.
+"""An instance shares `LOCK` with its isolated tasks, so that version 0.1 skips the ledger while one of them runs.
 
 An embedded worker of that version would report every unfinished task in the ledger as dead.
 """

@@ -226,7 +226,7 @@ class Ledger:
         await self._syncer.wait_synced(self._syncer.written)
 
     def after_sync(self, callback: Callable[[], None]) -> None:
-        """Call back once every commit so far is durable, which is before the next launch is permitted."""
+        """Call back once every commit so far is durable. At the latest, the next `consume` syncs them."""
         self._syncer.after_sync(callback)
 
     async def watch(self) -> None:

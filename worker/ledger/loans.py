@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 
 RECALL_CHECK_S: Final = 0.2
 RECALL_TIMEOUT_S: Final = 15.0
-"""How long a start waits for borrowers in all. Less than the 30 s that gunicorn gives a process to start."""
+"""A starting instance's total wait for borrowers. Less than the 30 s that gunicorn gives a process to start."""
 _BORROWED: Final = "borrowed.lock"
 _RECALLED: Final = "recalled.lock"
 _LAST_USED: Final = "last-used"

@@ -67,7 +67,7 @@ class LedgerRetention:
         return msgspec.json.decode(value, type=compact.Sweep)
 
     async def store_sweep(self, sweep: compact.Sweep) -> None:
-        """Store that progress, so that frequent restarts do not keep a pass from finishing."""
+        """Store the progress of the pass over the compact rows, so that it finishes despite frequent restarts."""
         await self._syncer.wait_writable()
         with self._db.transaction() as db:
             value = msgspec.json.encode(sweep).decode()

@@ -317,9 +317,9 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
 
 
 def must_sync(row: LedgerRow | None, command: Command) -> bool:
-    """Return whether a command must be durable before anything acts on it. `row` is its result.
+    """Return whether a command must be durable before anything acts on it. `row` is the row after the command.
 
-    If a power loss undoes an acknowledgement, the report is repeated. If it undoes the receipt or result of work that
+    If a power loss undoes an acknowledgement, the report is repeated. If one undoes the receipt or result of work that
     ends with the host, the row is still consumed, and the cluster has the result or records an unknown outcome.
     """
     if isinstance(command, StoreReceipt | StoreOutcome):

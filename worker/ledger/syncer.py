@@ -1,7 +1,8 @@
 """Group commit: makes the ledger's commits durable and checkpoints its WAL, off the event loop.
 
 A commit only writes to the WAL (`synchronous=NORMAL`). It then survives a crash of the process, and after the next
-fdatasync a power loss too. SQLite itself syncs only when it checkpoints or restarts the WAL, so a job does both.
+fdatasync a power loss too. SQLite itself syncs only when it checkpoints or restarts the WAL, so both steps run in the
+`DiskRunner`. In this module, a *job* is one blocking operation of that runner.
 """
 
 import asyncio

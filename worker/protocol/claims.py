@@ -52,7 +52,7 @@ class Claim(Struct, frozen=True):
         idempotency_key: lower-case hex sha256 of schedule_id and occurrence.
         not_before_ms: earliest time of a permit.
         endpoint: destination of a webhook or remote job; None for other work.
-        is_last_attempt: for a task, whether a failure would use up the run's attempts. It only selects a log level.
+        is_last_attempt: for a task, whether a failure would use up the run's attempts. It affects only messages.
     """
 
     binding: Binding

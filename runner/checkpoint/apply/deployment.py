@@ -129,7 +129,7 @@ def _first_step(removable: Sequence[Schedule], arrivals: Container[str]) -> list
 
 
 def _find_lost_restraint(db: sqlite3.Connection, removed: Iterable[Schedule], created: ByDigest) -> OpResult | None:
-    """Return the refusal of a new schedule with the target of a pruned one that something restrains, or None."""
+    """Refuse a new schedule with the target of a pruned one whose restraint (`restraint_of`) it would lose; else None."""
     for row in removed:
         if row.digest in created and not row.spec.is_rule and (restraint := restraint_of(db, row)):
             return _refusal(PROBABLE_RENAME, created[row.digest][0], row.spec.full_name, restraint=restraint)

@@ -397,7 +397,7 @@ def _subscribes(rule: ScheduleSpec, event: NotificationEvent) -> bool:
     """
     trigger = rule.trigger
     assert isinstance(trigger, OnNews)
-    kinds = {*trigger.kinds} - {CONDITION}  # which has an operation of its own
+    kinds = {*trigger.kinds} - {CONDITION}  # `on_condition_changed` notifies of conditions
     if kinds and trigger.service == "pagerduty":
         kinds.add("recovered")
     watches_failures = FAILED in kinds and trigger.schedules == "*"

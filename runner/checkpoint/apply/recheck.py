@@ -15,11 +15,13 @@ WITHDRAWN: Final = "withdrawn"
 
 
 def withdraw_if_refused(commit: Commit, run_id: str, known: Sequence[Attempt], *, is_listed: bool = False) -> None:
-    """Return a run that has no permit to its earlier result, if there is an objection that its rerun did not override.
+    """Withdraw a rerun that has no permit yet, if there is an objection that its request did not override.
+
+    The run then has its earlier result again.
 
     Args:
         known: its attempts before the new evidence. A rerun from before cluster version 5 recorded no overrides, and
-            counts as having overridden these.
+            counts as having overridden the objections that these attempts raise.
         is_listed: a connected worker lists an earlier attempt as running.
     """
     found = run_with_history(commit, run_id) if commit.has(Feature.RERUN_RECHECKS) else None

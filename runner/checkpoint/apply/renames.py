@@ -110,7 +110,10 @@ def _find_unclear_rollback(
 
 
 def _usable_tombstones(db: sqlite3.Connection, stated: list[Schedule], namesake: Schedule | None) -> list[Schedule]:
-    """Return those that take precedence over the tombstone with the new name: they ran later, and it has nothing to keep."""
+    """Return the tombstones in `stated` that take precedence over `namesake`, the tombstone with the new name.
+
+    They must have been defined later than `namesake`, and `restraint_of` must find no restraint on `namesake`.
+    """
     if namesake is None:
         return stated
     later = [each for each in stated if each.definition_revision > namesake.definition_revision]

@@ -65,7 +65,7 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
 
     Refused while any attempt is unresolved; work that reported success needs an override.
     A result from before a restore needs an override too: the run may have been rerun after the backup.
-    So does a job last seen alive. Webhook runs and runs of a deleted schedule are refused.
+    A job last seen alive needs `despite`. Webhook runs and runs of a deleted schedule are refused.
     """
     found = run_with_history(commit, op.run_id)
     if found is None:

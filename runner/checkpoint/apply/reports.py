@@ -231,9 +231,10 @@ def _store_reported(
 
 
 def _drop_repeated_failures(commit: Commit, run_id: str) -> None:
-    """Delete attempts beyond `MAX_NOT_STARTED`, since they repeat without limit while their cause lasts.
+    """Delete a run's `not_started` attempts beyond `MAX_NOT_STARTED`. They use no retry, so nothing else limits them.
 
-    None of them began its work, and the newest attempt stays, so no number is reused. Rejections stay to route the run.
+    None of them began its work, and the newest attempt stays, so no number is reused.
+    Attempts with `rejected_by` stay too, because they name the code versions that the run must avoid.
     """
     failures = [
         each.n

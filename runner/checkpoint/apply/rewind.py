@@ -207,7 +207,10 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
 
 
 def _first_early_ms(commit: Commit, schedule: Schedule, skips: list[SkipRange], to_ms: int) -> int | None:
-    """Return the first time after `to_ms` at which an occurrence may have had a run or met one; None if none did."""
+    """Return the start of the early span, or None if there is none.
+
+    That is the first time after `to_ms` that may have had a run, or has a skip that is not in `_UNDONE_SKIPS`.
+    """
     found = [commit.tables.execute(_FIRST_RUN, (schedule.schedule_id, to_ms)).fetchone()[0]]
     found += [skip.first_ms for skip in skips if skip.reason not in _UNDONE_SKIPS]
     # A pruned run was created after the jump, and not later than its window allows.

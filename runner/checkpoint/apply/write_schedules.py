@@ -41,7 +41,7 @@ _DEFINED: Final = (
     *_LABELS,
 )
 _COVERAGE: Final = occurrence.Coverage._fields
-"""Null before `Feature.COVERAGE`, which leaves them and `paused_ms` and `deleted_digest` as they are."""
+"""Columns that are null before `Feature.COVERAGE`. Until then, an apply also keeps `paused_ms` and `deleted_digest`."""
 _COLUMNS: Final = ("schedule_id", "namespace", "enabled", "resume_ms", *_DEFINED, *_COVERAGE)
 _UPSERT: Final = f"""
     INSERT INTO schedules ({", ".join(_COLUMNS)}) VALUES {{rows}}
@@ -203,7 +203,7 @@ def prune_schedules(commit: Commit, rows: Sequence[Schedule], principal: str) ->
 
 
 def rename_tombstones(commit: Commit, rows: Sequence[Schedule], names: Mapping[FullName, str] | None) -> None:
-    """Give tombstones the names that `names` maps theirs to or, to free their names first, their unique IDs."""
+    """Rename tombstones according to `names`. With None, free their names by renaming each to `#SCHEDULE_ID`."""
     values = []
     for row in rows:
         name = f"#{row.schedule_id}" if names is None else names[row.spec.full_name]

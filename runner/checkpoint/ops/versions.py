@@ -123,9 +123,9 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}
-"""The same for the event types that a rule can subscribe to."""
+"""The feature that introduced each event type that a rule can subscribe to."""
 ROLES_SINCE: Final[Mapping[str, Feature]] = {"inspector": Feature.INSPECTORS}
-"""The same for roles. An older owner could not revoke such a credential."""
+"""The feature that introduced each role. An older owner could not revoke such a credential."""
 _DISPENSABLE: Final[Mapping[type[Struct], str]] = {
     ReportOp: "rejected_by",
     ClaimOp: "host",

@@ -44,8 +44,8 @@ def first_denial(
 def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) -> bool:
     """Return whether a report comes from the attempt's worker and ledger, in any incarnation.
 
-    A former holder observes the same work, so what it reports of that work counts too. That it lost sight of the work,
-    or shut down, does not.
+    A worker that held the attempt before its adoption observes the same work, so its observations count too.
+    Its reports that it cannot observe the work, or is shutting down, do not.
     """
     if facts.worker == attempt.worker and report.ledger == attempt.ledger:
         return True

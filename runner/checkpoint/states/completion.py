@@ -31,13 +31,13 @@ FAILED: Final = "failed"
 HAS_SUCCEEDED: Final = "has_succeeded"
 STILL_ALIVE: Final = "still_alive"
 _FAILURES: Final[dict[str | None, str]] = {NOT_STARTED: NOT_STARTED, REFUSED: NOT_STARTED, NO_ANSWER: "unknown"}
-"""The result of a failure with each reason, unless that is `failed`."""
+"""Maps a failure's reason to its `WorkResult`. Any other reason gives `failed`."""
 
 
 def may_be_complete(attempts: Iterable[Attempt], lost_result: str | None = None) -> bool:
     """Return whether the work of any attempt reported success, so that repeating it needs an override.
 
-    So does an interruption from before cluster version 5, which dropped the result; most such work had succeeded.
+    An interruption from before cluster version 5 counts too: its result was not stored, and was usually a success.
 
     Args:
         lost_result: as in `Run`.

@@ -8,7 +8,10 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Endpoint,
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED, Reason
 
 FAILURE_THRESHOLD: Final = 5
-"""Consecutive failures that mark an endpoint as failing. As many of the receiver's own, in two runs, open the breaker."""
+"""Consecutive failures that mark an endpoint as failing.
+
+The circuit breaker opens after as many failures of the receiver itself, across at least two runs.
+"""
 PROBE_EVERY_MS: Final = 60_000
 ACCEPTING_MS: Final = 15 * 60_000
 """For this long after a success, delivery faults do not count toward an endpoint's health."""

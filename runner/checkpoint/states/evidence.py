@@ -83,7 +83,10 @@ def is_trusted(attempt: Attempt, report: Command, facts: Facts) -> bool:
 
 
 def _is_alive_elsewhere(attempt: Attempt, report: Fact) -> bool:
-    """Return whether a restored attempt stands for another worker's or number's job that was last reported alive."""
+    """Return whether a job other than the one in `report` was last reported as alive.
+
+    A restored attempt collects the reports on all attempts that the backup lacks, by worker and attempt number.
+    """
     if attempt.last_word != ALIVE:
         return False
     latest = {(each.worker, each.attempt): each.alive for each in reports_of(attempt) if each.code != "accepted"}

@@ -20,7 +20,7 @@ class _AdoptedFrom(msgspec.Struct, frozen=True):
 
     Attributes:
         worker: the worker of the claim, from which `tables.events` derives its audit event; likewise `incarnation`.
-        holders: the latest of those before the current one.
+        holders: the last `MAX_FORMER_HOLDERS` holders before the current one, oldest first.
     """
 
     worker: str
@@ -51,7 +51,7 @@ def may_be_stopped_by_another(attempt: Attempt, version: int) -> bool:
 
 
 def with_adopter(attempt: Attempt, adopt: Adopt) -> Attempt:
-    """Return the attempt with its new holder, and with the work that it found if none was recorded."""
+    """Return the attempt with its new holder, and with the adopter's execution ID if none was recorded."""
     stored = attempt.adopted_from
     before = _AdoptedFrom(attempt.worker, attempt.incarnation) if stored is None else _decoder.decode(stored)
     holders = (*before.holders, (attempt.worker, attempt.ledger))

@@ -52,7 +52,7 @@ class Evidence(Struct, frozen=True):
     Attributes:
         record: its run, or the skip range that spans its time.
         attempts: of that run.
-        reproduced: that range `is_reproducible`, and the calendar yields this time, its ends and its count.
+        reproduced: the skip range `is_reproducible`, and the calendar yields this time and the range's ends and count.
         shifted: a neighbouring record lies at a time that the current calendar does not yield.
         forgotten: a schedule of the same name was deleted after this time, and its row has been pruned.
         upstream_succeeded: whether the run that it depends on succeeded; None if it depends on none.

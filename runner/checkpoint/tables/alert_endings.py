@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.tables import queries, schedule_lists, unsucces
 from fencepost.runner.checkpoint.tables.stalls import SOON_MS
 
 STABLE_SUCCESSES: Final = 3
-"""In a row, before a frequent schedule counts as fixed."""
+"""Consecutive successes after which a frequent schedule counts as fixed."""
 _RECENT: Final = (
     "SELECT state, scheduled_for_ms FROM runs WHERE schedule_id = ? AND scheduled_for_ms BETWEEN ? AND ?"
     " AND ended_ms IS NOT NULL ORDER BY scheduled_for_ms DESC LIMIT ?"

@@ -50,7 +50,7 @@ def count_on_host(db: sqlite3.Connection, host: str) -> int:
 
 
 def incarnations_on_host(attempts: Iterable[Attempt]) -> list[tuple[str, str]]:
-    """Return each worker and incarnation that was on the same host as one of the attempts. A pod's need not be."""
+    """Return the workers and incarnations of these attempts, except of pods and remote jobs, which run on other hosts."""
     return sorted({(each.worker, each.incarnation) for each in attempts if not TARGET_KINDS[each.kind].runs_elsewhere})
 
 
@@ -80,7 +80,7 @@ def count_unresolved(db: sqlite3.Connection) -> int:
 
 
 def unresolved_by_pool(db: sqlite3.Connection) -> dict[str, int]:
-    """Count the slots that such attempts hold in each pool that has any, ordered by name."""
+    """Count the slots that Unknown attempts and unresolved stops hold in each pool that has any, ordered by name."""
     return dict(db.execute(_BY_POOL).fetchall())
 
 

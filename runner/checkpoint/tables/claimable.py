@@ -168,7 +168,7 @@ class Takers(Protocol):
         ...
 
     def audience(self, causes: Causes) -> Hashable:
-        """Return all about the workers on which the obstacles with these causes depend."""
+        """Return a key that is equal for all sets of workers to which the obstacles with these causes apply alike."""
         ...
 
     def unused_by(self, runs: Sequence[Claimable]) -> "Takers | None":

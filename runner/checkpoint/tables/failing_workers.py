@@ -22,7 +22,7 @@ from fencepost.runner.ids import is_worker_listed
 WINDOW_MS: Final = 900_000
 MAX_SUCCESSES_PER_FAILURE: Final = 9
 MIN_FAILED_RUNS: Final = 3
-"""Of one task on one worker, without a success in between."""
+"""Consecutive failed runs of one task that a worker must have before it is blamed."""
 MIN_WITNESSED: Final = 3
 """Successes of that task on other workers."""
 _SUCCESSES_PER_STREAK_RUN: Final = 50
@@ -48,7 +48,7 @@ _WINNERS: Final = """
     SELECT IIF(state = 'Succeeded', (SELECT worker FROM attempts
         WHERE attempts.run_id = runs.run_id AND attempts.state = 'Succeeded' ORDER BY n DESC), NULL), ended_ms, run_id
     FROM runs INDEXED BY"""
-# The last covers a task's other schedules, but a backlog can fill it with Pending runs.
+# The last query covers a task's other schedules, but a backlog can fill its results with Pending runs.
 _SUCCESSES: Final = (
     f"{_WINNERS} runs_of_job_task WHERE {JOB_RUN} AND {JOB_TASK} = :key AND state = 'Succeeded' ORDER BY ended_ms DESC",
     f"{_WINNERS} runs_of_schedule WHERE schedule_id = :schedule_id AND state = 'Succeeded' ORDER BY run_id DESC",

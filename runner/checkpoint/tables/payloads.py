@@ -17,7 +17,7 @@ _UNUSED: Final = (
 _MAX_CACHED_BYTES: Final = 4_096
 
 _decode = msgspec.json.Decoder(Target).decode
-_decode_cached = lru_cache(maxsize=4_096)(_decode)  # most runs of a schedule have the same
+_decode_cached = lru_cache(maxsize=4_096)(_decode)  # most runs of a schedule have the same target
 
 
 def decode_target(encoded: bytes) -> Target:

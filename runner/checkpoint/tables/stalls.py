@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.runner.schedule_spec import LATENESS_MS, FullName
 
 MIN_HELD_UP: Final = 3
-"""Occurrences. One is enough after `SOON_MS`."""
+"""How many occurrences must be held up to count as a stall. One is enough after `SOON_MS`."""
 SOON_MS: Final = 900_000
 SLOWER: Final = 2
 """A run is unusually long after this multiple of `usual_duration_ms`."""

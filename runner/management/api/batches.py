@@ -55,7 +55,10 @@ def _with_own_key(op: Item, request: Operation) -> Item:
 
 
 def predict_refusal(commit: Commit, op: Item, principal: Principal, *, permanent: bool) -> OpResult | None:
-    """Return the refusal that an operation would get now, or None. Without `permanent`, such failures are left too."""
+    """Return the refusal that an operation would get now, or None.
+
+    Unless `permanent` is set, the rerun of a run that `is_declared_permanent` is refused too.
+    """
     if isinstance(op, CancelJob):
         if (
             not may_access(principal, op.namespace)

@@ -94,7 +94,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
 
 
 def _record_overrides(commit: Commit, run_id: str, op: Backfill, verdict: Verdict) -> None:
-    """Store what a forced run overrides and what is known against it, so that it is checked again as a rerun is."""
+    """Store a forced run's overrides and any success reported after a restore, for `recheck.withdraw_if_refused`."""
     if verdict.launch is Launch.POSSIBLE:
         overrides = {HAS_SUCCEEDED: op.succeeded, RESTORED: verdict.reason == RESTORED}
         names = ",".join(name for name, applies in overrides.items() if applies)
