@@ -151,7 +151,7 @@ class Survey:
         return [work for key, work in soonest.items() if key[1:] > after[1:]]
 
     def _count_later_jobs(self, db: sqlite3.Connection) -> None:
-        """Count up to `SLICE_KEYS` of those jobs, by tasks in turn, and complete the survey after the last slice."""
+        """Count up to `SLICE_KEYS` jobs of `_uncounted`, by tasks in turn, and complete the survey after the last slice."""
         self._counting_slices += 1
         left = SLICE_KEYS
         while self._uncounted and left:
@@ -302,7 +302,10 @@ def _worker_problem(work: Waiting, fleet: Fleet) -> TargetProblem | None:
 
 
 def _run_problem(work: Waiting, ready_ms: int | None, now_ms: int) -> TargetProblem | None:
-    """Return why a run does not start although a worker fits it. Workers' error text needs `show`'s permission."""
+    """Return why a run does not start although a worker fits it.
+
+    The message omits the worker's error text, which only callers with the permission for `show` may read.
+    """
     if work.failed_on is not None:
         subject = work.target.task if isinstance(work.target, TaskTarget) else kind_of(work.target)
         failure = f"the last {FAILED_STARTS} attempts failed before the work began, most recently on {work.failed_on}"
