@@ -31,20 +31,24 @@ class Checkout:
             raise
         return exit_code, output
 
-    def passes_unmutated(self, command: tuple[str, ...]) -> bool:
-        """Run a command unless it has already passed. No mutant may be applied."""
-        if command not in self._passed and self.run(command)[0] == 0:
+    def unmutated_failure(self, command: tuple[str, ...]) -> str | None:
+        """Run a command unless it has already passed, and return its output if it fails. No mutant may be applied."""
+        if command not in self._passed:
+            exit_code, output = self.run(command)
+            if exit_code != 0:
+                return output
             self._passed.add(command)
-        return command in self._passed
+        return None
 
 
 @contextmanager
 def temporary_checkout() -> Iterator[Checkout]:
-    with tempfile.TemporaryDirectory(dir=MEMORY) as home:
+    with tempfile.TemporaryDirectory(dir=MEMORY) as home, tempfile.TemporaryDirectory() as temp_root:
         copy_checkout(Path(home))
         inherited = filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))
         path = os.pathsep.join([home, *map(os.path.abspath, inherited)])
-        env = {**os.environ, **VARIABLES, "PYTHONPATH": path}
+        # Concurrent pytest runs would otherwise race to delete each other's old temporary directories.
+        env = {**os.environ, **VARIABLES, "PYTHONPATH": path, "PYTEST_DEBUG_TEMPROOT": temp_root}
         command = [sys.executable, "-m", "tests.explore.mutants.fork_server"]
         with subprocess.Popen(
             command, cwd=home, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True

@@ -77,8 +77,8 @@ def _run_check(check: Check, fault: Fault, checkout: Checkout) -> Verdict:
     finding = re.search(check.finding, output, re.MULTILINE)
     if exit_code != 1 or finding is None:
         return Verdict(False, f"BROKEN {check.name}: {output[-300:]}")
-    if check.name == "test" and not checkout.passes_unmutated((*PYTEST, finding[1])):
-        return Verdict(False, f"BROKEN test: {finding[1]} also fails without the mutant")
+    if check.name == "test" and (failure := checkout.unmutated_failure((*PYTEST, finding[1]))) is not None:
+        return Verdict(False, f"BROKEN test: {finding[1]} also fails without the mutant:\n{failure[-2000:]}")
     return Verdict(True, f"{check.name}: {finding[1][:200]}")
 
 

@@ -76,4 +76,4 @@ def test_a_test_that_fails_without_the_mutant_does_not_count_as_a_kill(checkout)
     (checkout.home / "tests/test_failing.py").write_text("def test_fails():\n    raise RuntimeError\n")
     verdict = run_mutant("cluster", replace(HARMLESS, test="test_failing.py"), checkout)
     assert not verdict.killed
-    assert verdict.detail.endswith("also fails without the mutant")
+    assert "RuntimeError" in verdict.detail.partition("also fails without the mutant")[2]
