@@ -733,7 +733,7 @@ components:
           - type: 'null'
           default: null
         is_last_attempt:
-          description: for a task, whether a failure would use up the run's attempts. It only selects a log level.
+          description: for a task, whether a failure would use up the run's attempts. It affects only messages.
           type: boolean
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
