@@ -237,6 +237,8 @@ class PairScenario(Deployment):
             if oracle.intent.call.task != TASK:
                 await self._operate(Operator.edit)
             if oracle.intent.pause:
+                if not oracle.intent.is_defined:  # a pruned schedule keeps its hold, and cannot be resumed
+                    await self._operate(Operator.apply)
                 await self._operate(Operator.resume)
             await self._wait_until(lambda: not oracle.owed, POSTPONE_S + PERIOD_S)
         await self._wait_until(lambda: not self._running(), PERIOD_S)
