@@ -34,6 +34,7 @@ async def freeze(run):
 @task("fork")
 def fork(run):
     if (pid := os.fork()) == 0:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 2)  # Python 3.15 crashes when a thread's child process finalizes
         ctypes.pythonapi.Py_Exit(0)
     os.waitpid(pid, 0)
 
