@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 LONG_BACKLOG_S: Final = 1.0
-"""After this long with connections in the accept queue, clients may be timing out there. Workers wait for 2 s."""
+"""After this long with connections in the accept queue, clients may time out there. Workers allow 2 s at first."""
 
 
 class Pacer:

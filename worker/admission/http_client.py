@@ -1,5 +1,6 @@
 """The HTTP client for the admission API."""
 
+import asyncio
 import ssl
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy as shallow_copy
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 from fencepost.tls.faults import describe_tls_error
 from fencepost.worker.admission.addresses import MAX_URLS, UrlOrder
 from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable
+from fencepost.worker.admission.connect_timeout import TIMEOUTS_S, ConnectTimeout
 from fencepost.worker.admission.poll_replies import read_poll_reply
 from fencepost.worker.engine.address_filter import unfiltered_resolver
 from fencepost.worker.protocol import (
@@ -31,7 +33,6 @@ from fencepost.worker.protocol import (
 from fencepost.worker.protocol.resources import Resources
 
 MAX_REPLY_BYTES: Final = 64 << 20  # 1,000 claims with targets of at most 64 KiB
-_CONNECT_S: Final = 2.0
 _REPLY_S: Final = 5.0
 _MAX_RETRY_AFTER_S: Final = 30.0
 _UNAUTHORIZED: Final = 401
@@ -74,6 +75,7 @@ class HttpAdmission:
         self._tls, self._resources = tls, resources
         self._route = urls if isinstance(urls, UrlOrder) else UrlOrder(url.rstrip("/") for url in urls)
         self._token = token
+        self._connect_timeout = ConnectTimeout()
         self._session: aiohttp.ClientSession | None = None
 
     async def __aenter__(self) -> Self:
@@ -184,7 +186,9 @@ class HttpAdmission:
         sent.
         """
         assert self._session is not None, "entered as a context manager"
-        limits = aiohttp.ClientTimeout(total=timeout_s, sock_connect=_CONNECT_S)
+        loop = asyncio.get_running_loop()
+        connect_s = self._connect_timeout.seconds(loop.time())
+        limits = aiohttp.ClientTimeout(total=timeout_s + connect_s - TIMEOUTS_S[0], sock_connect=connect_s)
         token = self._token
         sender = {"Authorization": f"Bearer {token.decode('ascii')}"}
         if self._instance_id:
@@ -195,6 +199,8 @@ class HttpAdmission:
             ) as reply:
                 status, headers, raw = reply.status, reply.headers, await _read_body(reply)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as fault:
+            if isinstance(fault, aiohttp.ConnectionTimeoutError):
+                self._connect_timeout.record_timeout(loop.time())
             self._route.demote(url)
             raise Unreachable(
                 f"{url}: {describe_tls_error(fault) or f'no connection ({type(fault).__name__})'}"
@@ -219,7 +225,10 @@ class HttpAdmission:
                     self._route.apply_owner_list(url, reply.urls)
                 return reply
             if status == _MISDIRECTED:
-                self._route.apply_owner_hint(url, msgspec.json.decode(raw, type=NotOwner).urls)
+                hint = msgspec.json.decode(raw, type=NotOwner)
+                self._route.apply_owner_hint(url, hint.urls)
+                if hint.owner is None:
+                    self._connect_timeout.record_no_owner()
                 raise Unreachable(f"{url}: not the owner", status=status)
         except msgspec.MsgspecError as fault:
             raise ReplyLost(f"{url}: the reply cannot be read: {fault}") from fault

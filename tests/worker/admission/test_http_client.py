@@ -1,8 +1,9 @@
 """The HTTP adapter against real sockets on loopback."""
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 import msgspec
@@ -26,6 +27,7 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
+from tests.support.clock import simulate
 from tests.support.fake_owner import claim
 
 TOKEN = b"marker-of-a-secret-token"
@@ -270,3 +272,60 @@ async def test_an_unknown_token_is_rejected_with_401() -> None:
     async with voter(answering({}, status=401)) as url, HttpAdmission([url], TOKEN) as admission:
         with pytest.raises(Rejected, match="401"):
             await admission.permits(PERMITS)
+
+
+@contextmanager
+def hung_voter():
+    with socket.create_server(("127.0.0.1", 0)) as listening:
+        yield f"https://127.0.0.1:{listening.getsockname()[1]}"
+
+
+async def virtual_seconds_to_fail(admission):
+    loop = asyncio.get_running_loop()
+    started_s = loop.time()
+    with pytest.raises(Unreachable):
+        await admission.permits(PERMITS)
+    return loop.time() - started_s
+
+
+@pytest.mark.parametrize(("handshake_s", "failures"), [(1, 0), (3, 2), (7, 3)])
+def test_a_worker_with_slow_handshakes_reaches_the_owner(monkeypatch, handshake_s, failures):
+    async def scenario():
+        async def connect_slowly(*args, **kwargs):
+            await asyncio.sleep(handshake_s)
+            return await connect(*args, **kwargs)
+
+        loop = asyncio.get_running_loop()
+        connect = loop.sock_connect
+        monkeypatch.setattr(loop, "sock_connect", connect_slowly)
+        async with voter(answering(GRANTED, Connection="close")) as url, HttpAdmission([url], TOKEN) as admission:
+            for _ in range(failures):
+                await virtual_seconds_to_fail(admission)
+            for _ in range(3):
+                assert await admission.permits(PERMITS) == GRANTED.items
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(("owner", "expected_s"), [(None, [2, 2, 2, 2, 2]), ("node1", [2, 2, 4, 8, 8])])
+def test_the_connect_timeout_does_not_grow_during_an_election(owner, expected_s):
+    async def scenario():
+        async with (
+            voter(answering(NotOwner(owner, []), 421)) as follower,
+            HttpAdmission([hung, follower], TOKEN) as admission,
+        ):
+            assert [await virtual_seconds_to_fail(admission) for _ in expected_s] == expected_s
+
+    with hung_voter() as hung:
+        simulate(scenario)
+
+
+def test_only_recent_connect_timeouts_count():
+    async def scenario():
+        async with HttpAdmission([await closed_port(), hung], TOKEN) as admission:
+            for _ in range(2):
+                assert [await virtual_seconds_to_fail(admission) for _ in range(3)] == [2, 2, 4]
+                await asyncio.sleep(60)
+
+    with hung_voter() as hung:
+        simulate(scenario)
