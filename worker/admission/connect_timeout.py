@@ -5,7 +5,7 @@ from typing import Final
 
 TIMEOUTS_S: Final = (2.0, 2.0, 4.0, 8.0)
 """By the number of recent timeouts. One is expected when a voter's host fails. Voters allow a handshake 10 s."""
-RECENT_S: Final = 60.0
+RECENT_S: Final = 300.0
 
 
 class ConnectTimeout:

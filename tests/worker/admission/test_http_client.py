@@ -325,7 +325,7 @@ def test_only_recent_connect_timeouts_count():
         async with HttpAdmission([await closed_port(), hung], TOKEN) as admission:
             for _ in range(2):
                 assert [await virtual_seconds_to_fail(admission) for _ in range(3)] == [2, 2, 4]
-                await asyncio.sleep(60)
+                await asyncio.sleep(300)
 
     with hung_voter() as hung:
         simulate(scenario)
