@@ -188,7 +188,10 @@ class HttpAdmission:
         assert self._session is not None, "entered as a context manager"
         loop = asyncio.get_running_loop()
         connect_s = self._connect_timeout.seconds(loop.time())
-        limits = aiohttp.ClientTimeout(total=timeout_s + connect_s - TIMEOUTS_S[0], sock_connect=connect_s)
+        extra_s = connect_s - TIMEOUTS_S[0]  # only for connecting: a hung owner must not be awaited any longer
+        limits = aiohttp.ClientTimeout(
+            total=timeout_s + extra_s, sock_connect=connect_s, sock_read=timeout_s if extra_s else None
+        )
         token = self._token
         sender = {"Authorization": f"Bearer {token.decode('ascii')}"}
         if self._instance_id:

@@ -329,3 +329,19 @@ def test_only_recent_connect_timeouts_count():
 
     with hung_voter() as hung:
         simulate(scenario)
+
+
+def test_a_longer_connect_timeout_does_not_delay_giving_up_on_a_hung_owner():
+    async def scenario():
+        loop, route = asyncio.get_running_loop(), UrlOrder([hung])
+        async with HttpAdmission(route, TOKEN) as admission:
+            assert [await virtual_seconds_to_fail(admission) for _ in range(4)] == [2, 2, 4, 8]
+            connected = hung.replace("https", "http")  # without a handshake, the kernel completes the connection
+            route.apply_owner_list(connected, [connected])
+            started_s = loop.time()
+            with pytest.raises(ReplyLost):
+                await admission.permits(PERMITS)
+            assert loop.time() - started_s == 5
+
+    with hung_voter() as hung:
+        simulate(scenario)
