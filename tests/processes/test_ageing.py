@@ -267,6 +267,7 @@ def test_five_years_need_no_operator_repeat_nothing_and_level_off(tmp_path, moun
         (tmp_path / "history.json").write_text(json.dumps(history))
     assert clock.shift_s > 5 * 366 * DAY_S
     assert not any(events(cluster, name, "checkpoint.db is corrupt") for name in cluster.voters)
+    assert [log.name for log in tmp_path.glob("*.log") if "Exception in thread" in log.read_text()] == []
     launched = count_launches(tmp_path)
     assert launched["job"] == QUARTERS * (JOBS + 2 + WEEKS_PER_QUARTER), "one is retried, and one delayed"
     assert launched["notification"] == QUARTERS

@@ -8,9 +8,11 @@ import asyncio
 import gc
 import json
 import os
+import select
 import signal
 import sys
 import threading
+import time
 from collections import Counter, deque
 from functools import lru_cache
 from pathlib import Path
@@ -81,5 +83,8 @@ def _write_census(*_):
 if __name__ == "__main__":
     from fencepost.main import main
 
+    if "FAKETIME_TIMESTAMP_FILE" in os.environ:
+        # `time.sleep` passes an absolute deadline. If libfaketime's clock advances just then, it fails with EINVAL.
+        time.sleep = lambda seconds: select.select([], [], [], seconds)
     signal.signal(signal.SIGRTMIN, _write_census)
     sys.exit(main())
