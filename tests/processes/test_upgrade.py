@@ -153,7 +153,10 @@ class MixedCluster(Cluster):
         return self.log(name).read_text().split() if self.log(name).exists() else []
 
     def run_beside(self, build):
-        """Run a second worker until both have completed tasks."""
+        """Run a second worker until both have completed tasks.
+
+        Each is drained in turn: the owner prefers the worker with the most free slots, which can be the same every time.
+        """
 
         def workers():
             runs = self.runs("--schedule", "test/task", "--state", "Succeeded")
@@ -161,7 +164,11 @@ class MixedCluster(Cluster):
 
         earlier = {run["run_id"] for run in self.runs("--schedule", "test/task")}
         self.launch("worker2", build)
-        wait_for("tasks on both workers", lambda: workers() == {"worker1", "worker2"})
+        wait_for("both workers", lambda: len((self.json("status") or {}).get("workers") or ()) == 2)
+        for drained, other in (("worker1", "worker2"), ("worker2", "worker1")):
+            self.run("drain", drained)
+            wait_for(f"a task on {other}", lambda other=other: other in workers())
+            self.run("undrain", drained)
         self.terminate("worker2")
 
     def wait_for_versions(self, upgraded):
