@@ -69,8 +69,12 @@ test-integration: $(VENV)/host
 
 test-extended: $(addprefix extended-,$(PART))
 
-extended-seeds extended-pairs extended-mutants extended-storms extended-model extended-host: extended-%: $(VENV)/host
+extended-seeds extended-pairs extended-mutants extended-storms extended-model: extended-%: $(VENV)/host
 	$(HOST_PYTEST) --tier $*
+
+# The exclusive tests run even if another has failed, so that one run reports every failure.
+extended-host: $(VENV)/host
+	$(HOST_PYTEST) --tier host -m "not exclusive"; status=$$?; $(HOST_PYTEST) --tier host -m exclusive -n 1 && exit $$status
 
 extended-python:
 	@test -x $(NEWEST_PYTHON) || { echo "$(NEWEST_PYTHON) is missing: run .ci/install --extended, or set NEWEST_PYTHON" >&2; exit 1; }

@@ -163,6 +163,7 @@ def finish(cluster, running):
         assert not re.findall('Too many open files|.*"event": "unknown".*', log.read_text()), log.name
 
 
+@pytest.mark.exclusive  # beside other tests, the workers get so little CPU that they miss 30 s of polls
 @pytest.mark.parametrize("open_files", [UNIT_OPEN_FILES, CONTAINER_OPEN_FILES])
 def test_300_busy_instances_of_one_credential_survive_a_failover(tmp_path, open_files):
     with tls_cluster(tmp_path, open_files=open_files) as cluster:
