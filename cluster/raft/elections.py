@@ -13,6 +13,8 @@ from fencepost.cluster.ports import Timing
 
 STAGGER_S: Final = 0.08  # between voters' candidacies in a fast failover, to avoid split votes
 PRE_VOTE_RETRY_S: Final = 0.02  # other voters may not have noticed the leader's death yet
+CAMPAIGN_NOW: Final = float("-inf")
+"""The only election deadline that starts a candidacy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +44,7 @@ class ElectionStep:
     """The election decisions of one tick.
 
     Attributes:
-        deadline_s: the new election deadline; a past one starts a candidacy now.
+        deadline_s: the new election deadline, or `CAMPAIGN_NOW`.
         pre_vote: a request to broadcast, if any.
         by_leader_transfer: the leader requested this candidacy.
     """
@@ -149,8 +151,8 @@ class Elections:
     def tick(self, view: VoterView, *, may_campaign: bool, interval_s: float = 0.0) -> ElectionStep:
         """Advance the pre-vote and transfer state; return the election deadline and any pre-vote to send.
 
-        PySyncObj campaigns as soon as the election deadline passes, so this postpones the deadline until a majority
-        grants the pre-vote or the leader requests a transfer.
+        A deadline that has passed starts a pre-vote. The result is `CAMPAIGN_NOW` only once a majority has granted
+        that, or the leader has requested a transfer.
 
         Args:
             may_campaign: whether this voter may campaign at all.
@@ -175,7 +177,7 @@ class Elections:
             return ElectionStep(deadline_s, pre_vote)
         by_leader_transfer = self._transfer_term == view.term
         self._transfer_term = self._pre_vote_term = None
-        return ElectionStep(float("-inf"), pre_vote, by_leader_transfer)
+        return ElectionStep(CAMPAIGN_NOW, pre_vote, by_leader_transfer)
 
     def _may_become_candidate(self, view: VoterView) -> bool:
         """Return whether a majority granted pre-votes for the next term, or the leader asked for a transfer."""

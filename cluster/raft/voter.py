@@ -25,7 +25,7 @@ from fencepost.cluster.messages import (
 from fencepost.cluster.ports import Clock, Timing
 from fencepost.cluster.raft.append_entries import check_append
 from fencepost.cluster.raft.applying import ApplyScheduler
-from fencepost.cluster.raft.elections import Elections, VoterView
+from fencepost.cluster.raft.elections import CAMPAIGN_NOW, Elections, VoterView
 from fencepost.cluster.raft.leader_transfer import NO_QUORUM, LeaderTransfer
 from fencepost.cluster.raft.progress import Followers
 from fencepost.cluster.raft.proposals import Proposals, append_queued
@@ -156,7 +156,7 @@ class Voter(RaftCore):
             on_disk = sorted((self._log.synced_index, *self.followers.quorum_match_indices().values()))
             for peer in self._nodes.values():
                 self.match_index[peer] = on_disk[(len(on_disk) - 1) // 2]
-        self.doTick(0.0)
+        self._tick_library()
         self._send_if_due()
         if self.leader_transfer.active:
             self._transfer_leadership(successors())
@@ -314,6 +314,19 @@ class Voter(RaftCore):
             self.leader_node = None
             for peer in self._nodes.values():
                 self._send(peer, step.pre_vote)
+
+    def _tick_library(self) -> None:
+        """Run PySyncObj's tick, hiding the election deadline from it unless `Elections.tick` chose to campaign.
+
+        The library reads the clock again. If the deadline had passed meanwhile, it would campaign without a pre-vote or
+        voting rights.
+        """
+        deadline_s = self.election_deadline_s
+        if deadline_s != CAMPAIGN_NOW:
+            self.election_deadline_s = _NEVER
+        self.doTick(0.0)
+        if self.election_deadline_s == _NEVER:  # a step-down sets a new one
+            self.election_deadline_s = deadline_s
 
     def _transfer_leadership(self, successors: Collection[str]) -> None:
         """Send `TimeoutNow` to a successor among `successors` once one is ready, or resign if there is no quorum."""

@@ -37,10 +37,13 @@ def identity(name: str = "node1", voters: int = 3, cluster_id: str = CLUSTER) ->
 
 
 class ManualClock:
+    """Set `per_reading_s` to let time pass within a tick, as it does on a real clock."""
+
     def __init__(self) -> None:
-        self.mono, self.wall = 100.0, 1_700_000_000_000
+        self.mono, self.wall, self.per_reading_s = 100.0, 1_700_000_000_000, 0.0
 
     def mono_s(self) -> float:
+        self.mono += self.per_reading_s
         return self.mono
 
     def wall_ms(self) -> int:

@@ -4,6 +4,7 @@ import pytest
 
 from fencepost.cluster.entry import NO_OP
 from fencepost.cluster.errors import Applied, FailStop, NotApplied, OutcomeUnknown, Unfit
+from fencepost.cluster.membership.voting_rights import VotingRights
 from fencepost.cluster.messages import (
     Alive,
     Append,
@@ -219,6 +220,21 @@ def test_a_stalled_voter_processes_messages_before_campaigning(harness: ReplicaH
     harness.receive("node2", 1, Append(2, 2, 1, ()))
     harness.wait(0.2)
     assert not harness.links["node3"].sent(PreVote)
+
+
+@pytest.mark.parametrize("obstacle", ["a voter is missing", "no pre-vote is granted", "it has no voting rights"])
+def test_a_deadline_that_passes_within_a_tick_starts_no_candidacy(harness, monkeypatch, obstacle):
+    if obstacle != "a voter is missing":
+        announce_peers(harness)
+        become_follower(harness)
+    if obstacle == "it has no voting rights":
+        monkeypatch.setattr(VotingRights, "may_vote", False)
+    term = harness.replica.leadership.term
+    harness.clock.per_reading_s = 0.001
+    harness.wait(20.0, step_s=0.0001)
+    assert (harness.replica.leadership.term, harness.replica.leadership.role) == (term, "follower")
+    assert not harness.links["node3"].sent(RequestVote)
+    assert bool(harness.links["node3"].sent(PreVote)) == (obstacle == "no pre-vote is granted")
 
 
 # ---- starting again
