@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from fencepost.config.files import load_node
-from fencepost.config.packaged import Process, start_command
+from fencepost.config.packaged import Process, service_of, start_command
 from fencepost.provisioning.atomic_files import require_unused_path
 from fencepost.provisioning.local_worker import create_worker
 
@@ -50,7 +50,10 @@ class HostSetup:
     def start_or_hint(self) -> str:
         """Start the services and name them, or return the commands that start them."""
         if not self.starts:
-            return "next: " + "; ".join(start_command(process, config) for process, config in self._services)
+            commands = [start_command(process, config) for process, config in self._services]
+            if len(commands) == 1 or all(service_of(process, config) for process, config in self._services):
+                return "next: " + "; ".join(commands)
+            return "\n  ".join(["next: run each of these in its own terminal:", *commands])
         from fencepost.process import systemd  # noqa: PLC0415 - slow to load
 
         return "started " + ", ".join([systemd.start(process, config) for process, config in self._services])

@@ -68,6 +68,15 @@ def test_init_and_prepare_name_the_packaged_services(tmp_path, monkeypatch, caps
     assert "  systemctl enable --now fencepost-runner@node3\n" in capsys.readouterr().out
 
 
+def test_init_does_not_chain_commands_that_stay_in_the_foreground(tmp_path, capsys):
+    assert main(["init", str(tmp_path / "c"), "--voters=1", "--local-worker=web"]) == 0
+    assert capsys.readouterr().out.splitlines()[1:] == [
+        "next: run each of these in its own terminal:",
+        f"  fencepost runner --config {tmp_path / 'c' / 'node1.toml'}",
+        f"  fencepost worker --config {tmp_path / 'c-worker' / 'worker.toml'}",
+    ]
+
+
 async def test_a_registration_continues_after_a_restart(voter):
     assert [path for path, _ in await register(voter, 409, 200)] == [ADD, JOIN]
 
