@@ -34,7 +34,7 @@ ENDINGS = {
     Ending.PERMANENT: "It raised `PermanentError`",
     Ending.NO_RESULT: "It stopped, but its response or exit code was lost",
     Ending.NOT_STARTED: "It never started",
-    Ending.UNCONFIRMED: "It may still be running",
+    Ending.UNCONFIRMED: "Its end cannot be confirmed, so it may still be running",
 }
 
 State = AttemptState | RunState
