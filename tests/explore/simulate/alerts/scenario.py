@@ -49,19 +49,22 @@ class ScriptedWorker(Worker):
         self.works, self.behaviours, self.hanging, self.latest, self.down_until_s = {}, {}, {}, {}, 0
 
     async def run(self):
-        client = self._client
-        async with asyncio.TaskGroup() as jobs:
+        async with asyncio.TaskGroup() as self._jobs:
             while True:
-                reply = await self._cluster.admission.poll(client.principal, client.message(20))
-                if isinstance(reply, PollReply):
-                    client.epoch = reply.epoch
-                    for claim in reply.claims:
-                        if (claim.binding.run_id, claim.binding.attempt) not in client.held:
-                            client.hold(claim, "accepted")
-                            jobs.create_task(self._execute(claim))
-                    for stop in reply.stops:
-                        self.release(stop.run_id, "cancelled")
+                await self._poll(20)
                 await asyncio.sleep(0.02)
+
+    async def _poll(self, wait_s):
+        client = self._client
+        reply = await self._cluster.admission.poll(client.principal, client.message(wait_s))
+        if isinstance(reply, PollReply):
+            client.epoch = reply.epoch
+            for claim in reply.claims:
+                if (claim.binding.run_id, claim.binding.attempt) not in client.held:
+                    client.hold(claim, "accepted")
+                    self._jobs.create_task(self._execute(claim))
+            for stop in reply.stops:
+                self.release(stop.run_id, "cancelled")
 
     def release(self, run_id, outcome):
         if run_id in self.hanging:
@@ -73,7 +76,7 @@ class ScriptedWorker(Worker):
             report = self._deliver(claim) if isinstance(claim.target, WebhookTarget) else await self._work(claim)
             await self._retried(client.report, report)
         client.drop(claim)
-        await self._cluster.admission.poll(client.principal, client.message())
+        await self._poll(0)  # replaces the poll that lists it
 
     def _deliver(self, claim):
         if is_up := self._cluster.now_s() >= self.down_until_s:
