@@ -236,9 +236,10 @@ class PairScenario(Deployment):
             await self._operate(Operator.attest)
             if oracle.intent.call.task != TASK:
                 await self._operate(Operator.edit)
+            # A removed schedule cannot be resumed, and has no definition for a stranded run to follow.
+            if not oracle.intent.is_defined and (oracle.intent.pause or self.operator.project.first_task != TASK):
+                await self._operate(Operator.apply)
             if oracle.intent.pause:
-                if not oracle.intent.is_defined:  # a pruned schedule keeps its hold, and cannot be resumed
-                    await self._operate(Operator.apply)
                 await self._operate(Operator.resume)
             await self._wait_until(lambda: not oracle.owed, POSTPONE_S + PERIOD_S)
         await self._wait_until(lambda: not self._running(), PERIOD_S)
