@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
+from functools import cache
 from typing import TYPE_CHECKING
 
 from fencepost.cluster.storage.disk_space import unlimited_space
@@ -129,10 +130,11 @@ class Healing:
     def _outstanding(self) -> list[str]:
         """Describe each run, job, ledger row and voter that has yet to settle."""
         world, rows = self._world, self._world.checker.rows
+        is_full = cache(self._is_full)  # a catch-up can leave thousands of runs Pending
         found = [
             f"run {run_id} is {row['state']} {row['reason']}, attempts {rows.attempts_of(run_id)}"
             for run_id, row in rows.runs.items()
-            if row["state"] not in ENDED_RUN and not self._may_stay_unfinished(row)
+            if row["state"] not in ENDED_RUN and not self._may_stay_unfinished(row, is_full)
         ]
         found += [f"work {work.key} is alive" for work in world.running_jobs() if not self._may_keep_running(work.key)]
         found += outstanding_elsewhere(world)
@@ -157,7 +159,7 @@ class Healing:
         """Return whether a ledger row has pending reports or a job that must still finish."""
         return bool(pending_reports(row)) or not self._may_keep_running((row.binding.run_id, row.binding.attempt))
 
-    def _may_stay_unfinished(self, row: Row) -> bool:
+    def _may_stay_unfinished(self, row: Row, is_full: Callable[[str, str, bool], bool]) -> bool:
         """Return whether a run may wait indefinitely: for manual recovery, or for a slot held by a run that does."""
         rows = self._world.checker.rows
         if row["state"] == "Unknown":
@@ -170,13 +172,17 @@ class Healing:
         slot = schedule["slot_run_id"]
         if not row["beside"]:
             if slot not in {None, row["run_id"]}:
-                return self._may_stay_unfinished(rows.runs[slot])
-            lasting = sum(self._may_stay_unfinished(each) for each in rows.overlaps.concurrent_runs(row["schedule_id"]))
+                return self._may_stay_unfinished(rows.runs[slot], is_full)
+            lasting = sum(
+                self._may_stay_unfinished(each, is_full) for each in rows.overlaps.concurrent_runs(row["schedule_id"])
+            )
             if lasting >= limit_of(schedule["spec"]):
                 return True
-        return self._pool_is_full(row["pool"], row["namespace"]) or self._workers_are_full(
-            SlotDemand(row["endpoint"] is not None, row["pool"]), row["namespace"]
-        )
+        return is_full(row["pool"], row["namespace"], row["endpoint"] is not None)
+
+    def _is_full(self, pool: str, namespace: str, is_delivery: bool) -> bool:
+        """Return whether work that may last indefinitely leaves a namespace no slot, in the pool or on its workers."""
+        return self._pool_is_full(pool, namespace) or self._workers_are_full(SlotDemand(is_delivery, pool), namespace)
 
     def _may_keep_running(self, key: Key) -> bool:
         """Return whether a job may run indefinitely: its attempt is Unknown, unresolved, attested or lost in a restore.
@@ -235,6 +241,6 @@ class Healing:
         """Return whether the fresh run succeeded or is legitimately waiting for a slot."""
         runs = [run for run in self._world.checker.rows.runs.values() if run["schedule"] == FRESH]
         return any(
-            run["state"] == "Succeeded" or (run["state"] == "Pending" and self._may_stay_unfinished(run))
+            run["state"] == "Succeeded" or (run["state"] == "Pending" and self._may_stay_unfinished(run, self._is_full))
             for run in runs
         )
