@@ -4,7 +4,9 @@ A row remembers its former names, so that a rollback, whose definitions know not
 """
 
 import sqlite3
+from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -22,6 +24,7 @@ RENAME_CONFLICT: Final = "rename_conflict"
 FORMER_NAME: Final = "former_name"
 OTHER_SET: Final = "other_set"
 MAX_FORMER_NAMES: Final = 16
+MAX_OWNERS_PER_NAME: Final = 4
 
 
 def owner_of(op: Apply, index: int) -> Owner | None:
@@ -37,15 +40,33 @@ def declared_former_names(op: Apply, spec: ScheduleSpec) -> tuple[str, ...]:
 
 
 def former_names_after(op: Apply, spec: ScheduleSpec, stored: Schedule | None, owner: Owner | None) -> str | None:
-    """Return the column `former_names` after `owner` applies a definition: an `_entry` for each name, newest first."""
-    stated = declared_former_names(op, spec)
-    if not stated and (stored is None or stored.spec.name == spec.name):
-        return None if stored is None else stored.former_names
-    entries = {} if stored is None else {stored.spec.name: _entry(stored.spec.name, stored.owner or owner)}
-    for entry in (*((stored and stored.former_names) or "").split(), *(_entry(name, owner) for name in stated)):
-        entries.setdefault(entry.partition(":")[0], entry)
-    entries.pop(spec.name, None)
-    return " ".join([*entries.values()][:MAX_FORMER_NAMES]) or None
+    """Return the column `former_names` after `owner` applies a definition.
+
+    It has an `_entry` for each former name and each owner under that name, newest first. The owners who lost the
+    current name are kept too, because they may apply it again after someone else's rename.
+    """
+    known = None if stored is None else stored.former_names
+    ended = [] if stored is None else _ended_entries(stored, spec.name, owner)
+    stated = [_entry(name, owner) for name in declared_former_names(op, spec)]
+    if not (ended or stated):
+        return known
+    by_name = defaultdict[str, list[str]](list)
+    for entry in dict.fromkeys((*ended, *(known or "").split(), *stated)):
+        by_name[entry.partition(":")[0]].append(entry)
+    current = by_name.pop(spec.name, [])
+    groups = (current, *islice(by_name.values(), MAX_FORMER_NAMES))
+    return " ".join(entry for group in groups for entry in group[:MAX_OWNERS_PER_NAME])
+
+
+def _ended_entries(stored: Schedule, name: str, owner: Owner | None) -> list[str]:
+    """Return the entries for what a row loses when `owner` applies it under `name`: its name or its owner.
+
+    Whoever renames a row counts as an owner of the old name, since its previous release will have declared that.
+    """
+    if stored.spec.name != name:
+        return [_entry(stored.spec.name, each) for each in (owner, stored.owner or owner)]
+    is_taken_over = stored.deleted_ms is None and stored.owner not in {None, owner}
+    return [_entry(name, stored.owner)] if is_taken_over and stored.source != "client" else []
 
 
 def _entry(name: str, owner: Owner | None) -> str:

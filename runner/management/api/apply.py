@@ -28,7 +28,7 @@ from fencepost.runner.checkpoint.records import Head, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.apply_ownership import ownership_warnings, with_ownership
+from fencepost.runner.management.api.apply_ownership import ownership_warnings, reused_name_warnings, with_ownership
 from fencepost.runner.management.api.apply_preview import preview
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.ended_schedules import stays_ended
@@ -151,7 +151,7 @@ def _match(commit: Commit, op: Apply) -> tuple[Apply, Rows, list[str], list[str]
         for name, row in found.rows.items()
     }
     affected = (*found.new_names, *(row.spec.full_name for row in found.removed))
-    warnings = list(ownership_warnings(op, found, commit.now_ms))
+    warnings = [*ownership_warnings(op, found, commit.now_ms), *reused_name_warnings(commit.tables, op, found)]
     return replace(op, affected=affected or UNSET), rows, warnings, [row.schedule_id for row in found.remaining]
 
 

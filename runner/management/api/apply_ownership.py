@@ -1,5 +1,6 @@
 """The sources, sets and pruning of an apply request: their fields in its operation, and the warnings about them."""
 
+import sqlite3
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final
@@ -17,6 +18,7 @@ from fencepost.runner.checkpoint.apply.deployment import Deployment
 from fencepost.runner.checkpoint.apply.renames import owner_of
 from fencepost.runner.checkpoint.apply.write_schedules import pause_after
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
+from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.schedule_spec import Owner
@@ -103,6 +105,23 @@ def ownership_warnings(op: Apply, found: Deployment, now_ms: int) -> Iterator[st
         message = "not pruned, because an earlier release recorded no source; apply it again, or use `fencepost delete`"
         affected[message].append("/".join(each.full_name))
     return (f"{abbreviate(names)}: {message}" for message, names in affected.items())
+
+
+def reused_name_warnings(db: sqlite3.Connection, op: Apply, found: Deployment) -> Iterator[str]:
+    """Yield a warning for each new schedule under the former name of one that the apply leaves as it is."""
+    created = {
+        spec.full_name
+        for spec in op.schedules
+        if not spec.is_rule and ((row := found.rows.get(spec.full_name)) is None or row.deleted_ms is not None)
+    }
+    handled = {row.schedule_id for row in (*found.rows.values(), *found.removed)}
+    for (namespace, name), rows in sorted(schedule_lists.by_former_name(db, created).items()):
+        for row in rows:
+            if row.deleted_ms is None and row.schedule_id not in handled:
+                yield (
+                    f"{namespace}/{name}: a new schedule under a former name of {namespace}/{row.spec.name},"
+                    " which remains; if they do the same work, remove one with `fencepost delete`"
+                )
 
 
 def _describe(owner: Owner) -> str:

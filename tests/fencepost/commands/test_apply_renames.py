@@ -79,12 +79,33 @@ def test_a_rollback_may_skip_names_and_come_from_an_older_client(site):
 
 
 @pytest.mark.parametrize("source", ["client", "file"])
-def test_a_rollback_finds_a_schedule_that_was_edited_by_hand_after_its_rename(site, source):
+@pytest.mark.parametrize(
+    "history",
+    [
+        [(OLD, "code"), (NEW, "code"), (hourly("new", "fix"), "hand")],
+        [(OLD, "code"), (hourly("old", "fix"), "hand"), (NEW, "code"), (hourly("new", "fix"), "hand")],
+        [(OLD, "code"), (hourly("old", "fix"), "hand"), (NEW, "hand")],
+        [(OLD, None), (hourly("old", "fix"), "hand"), (NEW, "code"), (NEW, "hand")],
+    ],
+    ids=["edited after", "edited before and after", "edited and renamed", "from an earlier release"],
+)
+def test_a_rollback_finds_a_schedule_that_was_changed_by_hand(site, history, source):
+    for definition, applied_by in history:
+        site.send(definition, **({"source": applied_by.replace("hand", source)} if applied_by else {}))
     site.deploy(code=[OLD])
-    site.deploy(code=[NEW])
-    site.send(hourly("new", "hot fix"), source=source)
-    site.deploy(code=[OLD])
-    assert site.names() == {"old"}
+    site.advance(1)
+    assert (site.names(), launched(site), site.commands) == ({"old"}, [1], ["pay"])
+
+
+def test_a_row_remembers_a_bounded_number_of_names_and_owners(site):
+    site.deploy(code=[hourly("n0")])
+    for number in range(1, 20):
+        site.send(hourly(f"n{number}", renamed_from=f"n{number - 1}"), source="code")
+    for number in range(8):
+        site.send(hourly("n19"), source="code", set=f"s{number}")
+    row = site.row("n19")
+    assert row.earlier_names == [f"n{number}" for number in range(18, 2, -1)]
+    assert len(row.former_names.split()) == 16 + 4
 
 
 def test_a_schedule_that_was_created_under_its_new_name_can_be_rolled_back(site):
@@ -99,10 +120,19 @@ def test_a_schedule_that_was_created_under_its_new_name_can_be_rolled_back(site)
 def test_another_owner_can_reuse_the_old_name(site, owner):
     site.deploy(code=[OLD])
     site.deploy(code=[NEW])
-    assert site.send(hourly("old", "unrelated"), **owner)["schedules"][0]["outcome"] == "created"
+    response = site.send(hourly("old", "unrelated"), **owner)
+    assert response["schedules"][0]["outcome"] == "created"
+    assert "demo/old: a new schedule under a former name of demo/new, which remains" in response["warnings"][0]
     site.deploy(code=[NEW], options="--prune --dry-run")
     site.cli("delete demo/new")
     site.deploy(code=[NEW])
+    assert site.names() == {"old", "new"}
+
+
+def test_reusing_an_old_name_together_with_the_renamed_schedule_gives_no_warning(site):
+    site.deploy(code=[OLD])
+    site.deploy(code=[NEW])
+    assert "former name" not in site.deploy(code=[NEW, hourly("old", "unrelated")])
     assert site.names() == {"old", "new"}
 
 
