@@ -233,7 +233,7 @@ class PairScenario(Deployment):
             await self._operate(Operator.cancel_stranded_reruns)
         await self._run_next_occurrence()
         if oracle.owed:
-            await self._operate(Operator.attest)
+            await self._attest_all()
             if oracle.intent.call.task != TASK:
                 await self._operate(Operator.edit)
             # A removed schedule cannot be resumed, and has no definition for a stranded run to follow.
@@ -244,6 +244,13 @@ class PairScenario(Deployment):
             await self._wait_until(lambda: not oracle.owed, POSTPONE_S + PERIOD_S)
         await self._wait_until(lambda: not self._running(), PERIOD_S)
         oracle.check_effects()
+
+    async def _attest_all(self):
+        """Attest, and retry once as a refusal advises: each new owner first waits for the workers to poll."""
+        await self._operate(Operator.attest)
+        if (await self.cluster.get("/v1/unknown"))[1]:
+            await self.do_wait(self.timing.contact_s + 1)
+            await self._operate(Operator.attest)
 
     async def _run_next_occurrence(self):
         oracle = self.oracle
