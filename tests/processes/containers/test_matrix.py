@@ -139,16 +139,21 @@ GATE = [("short-drain", "init")]
 EXTENDED = [
     *(("stop-30s", program) for program in PROGRAMS),
     ("stop-10s", "pid-1"),
-    ("kill", "pid-1"),
-    ("kill", "embedded"),
     ("kill-in-pod", "pid-1"),
     ("kill-unconfirmed", "pid-1"),
     ("kill-worker-only", "pid-1"),
 ]
+EXCLUSIVE = [("kill", "pid-1"), ("kill", "embedded")]
+"""These wait for the kernel to reuse a namespace's number, which another test's container could take."""
 
 
 @pytest.mark.parametrize(
-    ("event", "program"), [*GATE, *(pytest.param(*each, marks=pytest.mark.extended) for each in EXTENDED)]
+    ("event", "program"),
+    [
+        *GATE,
+        *(pytest.param(*each, marks=pytest.mark.extended) for each in EXTENDED),
+        *(pytest.param(*each, marks=[pytest.mark.extended, pytest.mark.exclusive]) for each in EXCLUSIVE),
+    ],
 )
 def test_each_engine(tmp_path, event, program):
     scenario, expected = EVENTS[event]

@@ -47,12 +47,14 @@ def states(site):
     return [run["state"] for run in site.cluster.runs()]
 
 
+@pytest.mark.exclusive  # another test's container could take the namespace's number
 def test_one_instance_proves_the_stop_of_three(tmp_path):
     with running_site(tmp_path) as site, three_replaced_by_one(site, "prove"):
         assert states(site) == ["Quiesced"] * 9
         wait_for_instances(site, 1)
 
 
+@pytest.mark.exclusive  # another test's container could take the namespace's number
 def test_one_printed_command_attests_all_runs_that_their_policy_holds(tmp_path):
     with running_site(tmp_path) as site, three_replaced_by_one(site, "hold"):
         assert states(site) == ["Unknown"] * 9
