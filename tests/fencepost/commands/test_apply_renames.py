@@ -97,6 +97,15 @@ def test_a_rollback_finds_a_schedule_that_was_changed_by_hand(site, history, sou
     assert (site.names(), launched(site), site.commands) == ({"old"}, [1], ["pay"])
 
 
+def test_a_file_can_roll_back_its_implied_rename_of_a_schedule_that_it_never_owned(site):
+    site.send(OLD, source="client")
+    site.deploy(file=[hourly("new", "pay")])
+    site.send(hourly("new", "fix"), source="client")
+    site.deploy(file=[OLD], options="")
+    site.advance(1)
+    assert (site.names(), launched(site), site.commands) == ({"old"}, [1], ["pay"])
+
+
 def test_a_row_remembers_a_bounded_number_of_names_and_owners(site):
     site.deploy(code=[hourly("n0")])
     for number in range(1, 20):
