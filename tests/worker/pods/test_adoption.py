@@ -138,7 +138,19 @@ async def test_an_adopter_deletes_a_gated_pod_and_takes_none_without_its_uid(tmp
         assert await second.locate(recorded) == recorded.execution_id
 
         outcome = await second.reattach(recorded).observe()
+        await until(lambda: KEY in first.cache.pods and first.cache.pods[KEY].is_deleted)
         assert (outcome.reason, (await job.observe()).reason, kube.kubelet.starts) == ("not_started",) * 2 + ([],)
+
+
+async def test_a_gate_that_is_lifted_after_the_adopters_deletion_starts_nothing(tmp_path):
+    async with PodNamespace(tmp_path).running() as kube, kube.engine() as first, kube.engine(ledger_id="m") as second:
+        job = await submit(first, script("true"))
+        stale = await until(lambda: second.cache.is_synced(kube.name) and second.cache.pods.get(KEY))
+        await second.reattach(WorkRef(*KEY, job.receipt.execution_id, "pod")).observe()
+        await first.api.lift_gate(stale)
+        await until(lambda: KEY in first.cache.pods and not first.cache.pods[KEY].is_gated)
+        outcome = await job.observe()
+        assert (outcome.result, outcome.reason, kube.kubelet.starts) == ("not_started", "refused", [])
 
 
 async def test_a_released_pod_is_found_without_its_uid(tmp_path):
