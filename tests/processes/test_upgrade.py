@@ -354,6 +354,7 @@ CHARGES = {
     "use_everything": ["1", "-1", "-1", "4", "5"],
     "use_additions_of_0_3": ["7", "7"],
     "use_additions_of_0_4": ["-8", "-8", "-9", "-9"],
+    "use_additions_of_0_5": ["11"],
 }
 """The orders that each program of `shop_client.py` charges."""
 

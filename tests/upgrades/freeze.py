@@ -18,6 +18,7 @@ HERE = Path(__file__).parent
 RELEASES = HERE / "releases"
 MANIFEST = "SHA256SUMS"
 RECORDER = (
+    "deployment_scenarios",
     "formats",
     "log_recorder",
     "messages",

@@ -1,6 +1,6 @@
 """Records the commands that a build applies to its state machines. Runs under the current build and under a release.
 
-`python -m tests.upgrades.log_recorder FOLDER` writes the logs of `scenarios.py` alone.
+`python -m tests.upgrades.log_recorder FOLDER` writes the logs of the scenarios alone.
 """
 
 import sys
@@ -13,6 +13,7 @@ import pytest
 
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import restore
+from tests.upgrades.deployment_scenarios import DEPLOYMENT_SCENARIOS
 from tests.upgrades.replay import Log, replay, save_logs
 from tests.upgrades.scenarios import SCENARIOS
 
@@ -51,7 +52,7 @@ class LogRecorder:
         self.logs.setdefault(name, []).extend(by_database.values())
 
     def record_scenarios(self):
-        for scenario, cases in SCENARIOS.items():
+        for scenario, cases in (SCENARIOS | DEPLOYMENT_SCENARIOS).items():
             for case in cases:
                 with self.recording(f"scenarios::{scenario.__name__}({', '.join(map(str, case))})"):
                     scenario(*case)

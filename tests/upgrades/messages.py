@@ -52,6 +52,7 @@ def with_workers() -> Iterator[Any]:
             workers.WebhookTarget("shop", method="PUT", secret_fields={"key": workers.SecretName("key")}),
             workers.Endpoint(workers.SecretName("address"), 5),
         ),
+        (workers.TaskTarget("patch", {"row": {"id": 1, "name": "x"}}, unset={"row": {"name": "send"}}), None),
     )
     of: dict[str, Any] = {"run_id": "r1", "attempt": 1, "incarnation": "i", "ledger": "l", "evidence": "seen"}
     accepted = workers.Acceptance("x1", 1)
@@ -69,6 +70,7 @@ def with_workers() -> Iterator[Any]:
             permanent=True,
         ),
         workers.Finish(**of, succeeded=False, reason="raised", ended_ms=2, retry_in_ms=7),
+        workers.Finish(**of, succeeded=False, reason="raised", ended_ms=2, permanent=True, retry_excluded=True),
         workers.ConfirmStopped(**of, consumed=True, ended_ms=2, result="succeeded", in_flight=True),
         workers.ConfirmStopped(**of, consumed=True, exit_code=-15, ended_ms=2, accepted=accepted, result="failed"),
         workers.Forfeit(**of),

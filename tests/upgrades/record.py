@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shutil
+import subprocess
 import sys
 import tarfile
 import tempfile
@@ -11,6 +12,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import msgspec
+import pydantic
 import pytest
 
 import fencepost
@@ -39,7 +41,9 @@ SUITES = (
         f"tests/runner/management/test_{name}.py"
         for name in ("backfilling", "job_routes", "joining", "occurrence_rules", "params", "target_scope")
     ),
-    "tests/runner/management/test_condition_monitor.py",
+    *(f"tests/runner/owner/test_{name}.py" for name in ("forced_backfills", "rechecked_reruns", "stranded_reruns")),
+    *(f"tests/runner/management/test_{name}.py" for name in ("condition_monitor", "pages", "value_changes")),
+    "tests/fencepost/commands/test_apply_renames.py",
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
@@ -166,6 +170,21 @@ command.argv = ["sh", "-c", "{script}"]
 )
 
 
+DEPLOYED = """
+[[schedule]]
+namespace = "demo"
+every = "3650d"
+command.argv = ["echo", "deployed"]
+"""
+
+
+class Patch(pydantic.BaseModel):
+    id: int
+    name: str | None = None
+    email: str | None = None
+    plan: str = "free"
+
+
 def record_logs():
     recorder = LogRecorder()
     recorder.record_scenarios()
@@ -211,6 +230,9 @@ def submit_jobs(cluster, out):
         for name in ("Scheduled", "Cancelled"):
             job = client.submit("shop.charge", id=name, args={"order": 2}, delay=timedelta(days=3650), **KEPT)
         job.cancel()
+        # No worker has this task yet, so a later release delivers its arguments.
+        patch = fencepost.NewJob("shop.patch", {"rows": [Patch(id=1, name="x"), Patch(id=2, email=None)]})
+        client.submit_many({"Partial": patch}, **KEPT)
         postponed = client.submit("shop.charge", id="Postponed", args={"order": 3}, delay=60, **KEPT)
         postponed.reschedule(delay=timedelta(days=3650))
         assert client.submit("shop.poll", id="Interrupted", run_timeout=1, **KEPT).wait(60).state == "Quiesced"
@@ -221,6 +243,27 @@ def submit_jobs(cluster, out):
         wait_for("the retry", lambda: [each.state for each in client.get_run(waiting).attempts][:1] == ["Failed"])
         wait_for_launch(cluster, client.submit("shop.render", id="Isolated", **KEPT).status().run_id)
     wait_for("the isolated task", (cluster.folder / "rendering").exists)
+
+
+def deploy_and_rename(cluster):
+    """Leave a paused schedule of a set that has a former name."""
+    path = cluster.folder / "deployed.toml"
+    apply = ("apply", "-f", str(path), "--set", "shop", "--prune", "--yes")
+    path.write_text(f'{DEPLOYED}name = "first-name"')
+    assert cluster.cli(*apply).returncode == 0
+    assert cluster.cli("disable", "demo/first-name").returncode == 0
+    path.write_text(f'{DEPLOYED}name = "renamed"\nrenamed_from = ["first-name"]')
+    assert cluster.cli(*apply).returncode == 0
+
+
+def print_secrets(cluster):
+    """Return a client's and a worker's secret, which deployments keep in their environment."""
+    scope = ["--namespaces", "demo", "--targets", "task", "--url", f"http://127.0.0.1:{cluster.base + 201}"]
+    client = cluster.cli("credential", "issue", "shop-app", *scope, "--print-secret")
+    assert client.returncode == 0, client.stderr
+    invitation = cluster.cli("worker", "add", "shop", "--namespaces", "demo").stdout
+    worker = subprocess.check_output([*cluster.program, "join", "--print-secret"], input=invitation, text=True)
+    return {"client": client.stdout.strip(), "worker": worker.strip()}
 
 
 def record_cluster(folder, out):
@@ -236,6 +279,9 @@ def record_cluster(folder, out):
         cluster.apply(DEFINITIONS)
         assert cluster.cli("disable", "demo/paused", "--until", "3650d").returncode == 0
         submit_jobs(cluster, out)
+        deploy_and_rename(cluster)
+        assert cluster.cli("credential", "add", "support", "--role", "inspector").returncode == 0
+        write_json(out / "secrets.json", print_secrets(cluster))
         runs = [
             trigger(cluster, "succeeds", "Succeeded"),
             trigger(cluster, "fails", "Failed"),

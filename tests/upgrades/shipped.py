@@ -55,9 +55,9 @@ class Terminal:
             return [*(fencepost_on_reserved_ports() if words[0] == "dev" else FENCEPOST), *words]
         return [sys.executable, *([] if program == "python" else ["-m", program]), *words]
 
-    def run(self, line, exit_code=0):
+    def run(self, line, exit_code=0, stdin=""):
         """Check a command's exit code, and return its standard output."""
-        options = {"capture_output": True, "text": True, "timeout": HANG_S, "stdin": subprocess.DEVNULL}
+        options = {"capture_output": True, "text": True, "timeout": HANG_S, "input": stdin}
         done = subprocess.run(self._argv(line), cwd=self.folder, env=self.env, check=False, **options)
         assert done.returncode == exit_code, f"{line}: exit code {done.returncode}: {done.stdout}{done.stderr}"
         return done.stdout

@@ -130,6 +130,25 @@ def use_additions_of_0_4(config):
         assert [each.name for each in client.schedules(**SHOP)] == ["yearly"]
 
 
+def use_additions_of_0_5(config):
+    """Call what release 0.5.0 added, on a cluster as for `use_everything`."""
+    with fencepost.Client.from_config(config) as client:
+        now = fencepost.NewJob("shop.charge", {"order": 11})
+        later = fencepost.NewJob("shop.charge", {"order": 12}, delay="1h30m")
+        jobs = client.submit_many({"Now": now, "Later": later}, **SHOP)
+        assert (jobs["Now"].wait(WAIT_S).state, jobs["Later"].state) == ("Succeeded", "Scheduled")
+        with pytest.raises(fencepost.BatchError) as batch:
+            client.submit_many({"Now": now, "Later": now}, **SHOP)
+        assert not batch.value.jobs["Now"].created
+        assert isinstance(batch.value.errors["Later"], fencepost.Conflict)
+        assert [job.id for job in client.jobs(order="newest", **SHOP)] == ["Later", "Now"]
+
+        client.put_schedule("shop/yearly", task="shop.absent", every="365d")
+        client.pause("shop/yearly")
+        client.put_schedule("shop/annual", task="shop.absent", every="365d", renamed_from=["yearly"])
+        assert [(each.name, each.enabled) for each in client.schedules(**SHOP)] == [("annual", False)]
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -145,7 +164,6 @@ def submit_orders(config):
 
 
 if __name__ == "__main__":
-    programs = {
-        each.__name__: each for each in (use_everything, use_additions_of_0_3, use_additions_of_0_4, submit_orders)
-    }
+    additions = (use_additions_of_0_3, use_additions_of_0_4, use_additions_of_0_5)
+    programs = {each.__name__: each for each in (use_everything, *additions, submit_orders)}
     programs[sys.argv[1]](sys.argv[2])

@@ -85,6 +85,13 @@ VERSION_4_COMMANDS = (
     *("cancel --namespace ops --task charge --dry-run --json", "cancel --namespace ops --task charge"),
     *("schedules --allow-stale --json", "clock rewind", "voter invitations --json", "docs operate/tls"),
 )
+VERSION_5_COMMANDS = (
+    *("tasks --json", "jobs --order newest --json", "apply -f deployed.toml --set shop --prune --yes"),
+    "apply -f renamed.toml --set shop --prune --dry-run",
+    "apply -f deployed.toml --set shop --prune --namespace ops --yes",
+    "credential add support --role inspector",
+    "credential issue shop-app --namespaces ops --targets task --print-secret --url https://jobs.example.org",
+)
 CORRECTED_DEFAULTS = {
     "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced",
 }
@@ -202,6 +209,11 @@ def observed(build, folder):
                 yield from _stdin_replies(voter, VERSION_3_LINES, expand)
             if version >= 4:
                 yield from _commands(cluster, VERSION_4_COMMANDS, expand)
+            if version >= 5:
+                argv = '["echo", "deployed"]'
+                (folder / "deployed.toml").write_text(schedule("deployed", argv))
+                (folder / "renamed.toml").write_text(schedule("renamed", argv, more='renamed_from = ["deployed"]'))
+                yield from _commands(cluster, VERSION_5_COMMANDS, expand)
 
 
 def _commands(cluster, lines, expand):

@@ -11,6 +11,7 @@ import pytest
 
 from fencepost import Client, Refused
 from fencepost.cluster.storage.disk_identity import read_identity
+from fencepost.config.secret import ClientSecret, WorkerSecret
 from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
@@ -56,6 +57,51 @@ def assert_listed_as_before(cluster, release, listing, key, name, fields):
     then, now = (next(row for row in rows if row[key] == name) for rows in (listed[listing], cluster.json(listing)))
     fields = fields or then
     assert {field: now[field] for field in fields} == {field: then[field] for field in fields}
+
+
+PATCH_TASK = """
+import json, pathlib, fencepost, pydantic
+
+class Patch(pydantic.BaseModel):
+    id: int
+    name: str | None = None
+    email: str | None = None
+    plan: str = "changed since the submission"
+
+@fencepost.task("shop.patch")
+def patch(rows: list[Patch]):
+    received = [[row.model_dump(exclude_unset=True), row.plan] for row in rows]
+    pathlib.Path("patched.json").write_text(json.dumps(received))
+"""
+
+
+def assert_partial_update_delivered(cluster):
+    """Run the job that no worker of the release could, with its unset fields and its submitter's defaults."""
+    (cluster.folder / "shop.py").write_text(PATCH_TASK)
+    cluster.kill("worker")
+    cluster.start("worker", options=["--tasks", "shop"])
+    wait_for("the job", lambda: cluster.json("job", "show", "demo/Partial")["state"] == "Succeeded")
+    received = json.loads((cluster.folder / "patched.json").read_text())
+    assert received == [[{"id": 1, "name": "x"}, "free"], [{"id": 2, "email": None}, "free"]]
+
+
+def assert_version_5_features_kept(cluster, release):
+    """Check the inspector and the printed secrets, and roll back the rename of a paused schedule."""
+    assert_listed_as_before(cluster, release, "credentials", "name", "support", ("role",))
+    secrets = json.loads((fixtures_of(release) / "secrets.json").read_text())
+    assert WorkerSecret.decode(secrets["worker"], "the fixture").cluster_id == cluster.json("status")["cluster_id"]
+    token = ClientSecret.decode(secrets["client"], "the fixture").token
+    with Client([f"http://127.0.0.1:{cluster.base + 200 + n}" for n in (1, 2, 3)], token) as client:
+        assert client.job("Charged", namespace="demo").status().state == "Succeeded"
+
+    path = cluster.folder / "deployed.toml"
+    definition = 'namespace = "demo"\nname = "first-name"\nevery = "3650d"\ncommand.argv = ["echo", "deployed"]'
+    path.write_text(f"[[schedule]]\n{definition}")
+    done = cluster.cli("apply", "-f", str(path), "--set", "shop", "--prune", "--yes")
+    assert done.returncode == 0, done.stderr
+    enabled = {each["name"]: each["enabled"] for each in cluster.json("schedules")}
+    assert enabled["first-name"] is False
+    assert "renamed" not in enabled
 
 
 def assert_version_4_features_kept(cluster, release, saved):
@@ -125,6 +171,9 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
             assert_version_3_features_kept(cluster, release, saved)
         if CLUSTER_VERSIONS[release] >= 4:
             assert_version_4_features_kept(cluster, release, saved)
+        if CLUSTER_VERSIONS[release] >= 5:
+            assert_version_5_features_kept(cluster, release)
+            assert_partial_update_delivered(cluster)
 
 
 def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
@@ -143,3 +192,5 @@ def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
             assert_version_3_features_kept(cluster, release, saved)
         if CLUSTER_VERSIONS[release] >= 4:
             assert_version_4_features_kept(cluster, release, saved)
+        if CLUSTER_VERSIONS[release] >= 5:
+            assert_version_5_features_kept(cluster, release)

@@ -30,6 +30,7 @@ PINNED = {
     "releases/bd6db154": "c67b2bcad49764722c4d1f0eda05130047048d52b0b211a0bb9ab0d18ffbf25b",
     "releases/95503831": "59de7cb909515e5e09996e29228696e185860077ec8dcb204224fa0c152b7181",
     "releases/eab74386": "bc815221b2fb3162b67112ada92b761a6cb4fea8161e366302cd367c86767ec6",
+    "releases/75f278d1": "33c84e873d50ac3913caa963bd7a56021f0d551c96de42eb44e9ec546c91d9c7",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
@@ -127,7 +128,21 @@ def test_replay_detects_a_behavior_missing_from_version_4(monkeypatch, feature, 
         assert_same_replay(logs_of("0.4.0"), f"scenarios::{scenario}")
 
 
-@pytest.mark.parametrize(("release", "count"), [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43), ("0.4.0", 48)])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("feature", "scenario"),
+    [(Feature.VALUE_CHANGES, "edited_arguments"), (Feature.POSTPONED_ATTEMPTS, "backoff_after_chosen_delays")],
+)
+def test_replay_detects_a_behavior_missing_from_version_5(monkeypatch, feature, scenario):
+    monkeypatch.setattr(feature, "since", 6)
+    with pytest.raises(AssertionError, match=r": (result|rows) of"):
+        assert_same_replay(logs_of("0.5.0"), f"scenarios::{scenario}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("release", "count"), [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43), ("0.4.0", 48), ("0.5.0", 49)]
+)
 def test_the_logs_cover_every_operation_type(release, count):
     structs = json.loads((fixtures_of(release) / "formats.json").read_text())["structs"]
     released = {op.__name__ for op in get_args(ops.Op)} & structs.keys()

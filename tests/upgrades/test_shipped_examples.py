@@ -1,7 +1,8 @@
-"""The tutorials and Python examples of release 0.4.0 keep their effects and exit codes.
+"""The tutorials and Python examples of each release since 0.4.0 keep their effects and exit codes.
 
-The gate runs them on the current build. The host tier runs the same assertions on the release's own build, which shows
-that the expected values are the release's. Only what a page leaves to its reader is added here.
+The gate runs the last release's pages on the current build. The host tier adds the earlier pages, and runs the same
+assertions on each release's own build, which shows that the expected values are the release's. Only what a page leaves
+to its reader is added here.
 """
 
 import base64
@@ -17,13 +18,12 @@ import pytest
 
 from tests.support.processes import ROOT, Cluster, free_base_port, wait_for
 from tests.support.receiver import write_secret
-from tests.support.releases import release_build
+from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, release_build
 from tests.upgrades.shipped import Shipped, Terminal, pages_with_python, write
 
 pytestmark = [pytest.mark.host, pytest.mark.processes]
 
-RELEASE = "0.4.0"
-shipped = partial(Shipped, RELEASE)
+RELEASES = [name for name, version in CLUSTER_VERSIONS.items() if version >= 4]
 
 EFFECT = """
 def effect(text):
@@ -45,9 +45,27 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}}
 """
 
 
-@pytest.fixture(params=[pytest.param("current", marks=pytest.mark.gate), RELEASE])
-def build(request):
-    return ROOT if request.param == "current" else release_build(RELEASE)
+def pages_on_builds(releases):
+    for release in releases:
+        marks = [pytest.mark.gate] if release == PREVIOUS else []
+        yield pytest.param((release, "current"), id=f"{release}-on-current", marks=marks)
+        yield pytest.param((release, release), id=release)
+
+
+@pytest.fixture(params=list(pages_on_builds(RELEASES)))
+def versions(request):
+    """The release whose pages are run, and the one that runs them."""
+    return request.param
+
+
+@pytest.fixture
+def shipped(versions):
+    return partial(Shipped, versions[0])
+
+
+@pytest.fixture
+def build(versions):
+    return ROOT if versions[1] == "current" else release_build(versions[1])
 
 
 @pytest.fixture
@@ -70,6 +88,23 @@ def terminal(cluster, build):
     return Terminal(cluster.dir, build, FENCEPOST_CONFIG=str(cluster.dir / "operator.toml"))
 
 
+def set_secrets(cluster, terminal):
+    """Set the variables that the pages assume since 0.5.0, in place of configuration files."""
+    invitation = terminal.run("fencepost worker add shop")
+    terminal.env["FENCEPOST_WORKER_SECRET"] = terminal.run("fencepost join --print-secret", stdin=invitation).strip()
+    scope = f"--namespaces shop,billing,reports --targets task --url http://127.0.0.1:{cluster.base + 201}"
+    issue = f"fencepost credential issue shop-app {scope} --print-secret"
+    terminal.env["FENCEPOST_CLIENT_SECRET"] = terminal.run(issue).strip()
+    terminal.env["FENCEPOST_DATA_DIR"] = str(terminal.folder / "ledger")
+    del terminal.env["FENCEPOST_CONFIG"]
+
+
+@pytest.fixture
+def with_secrets(cluster, terminal, versions):
+    if versions[0] != "0.4.0":
+        set_secrets(cluster, terminal)
+
+
 def effects(terminal, name="effects"):
     path = terminal.folder / name
     return path.read_text().splitlines() if path.exists() else []
@@ -87,19 +122,20 @@ def sql(terminal, statement):
 
 
 @pytest.mark.gate
-def test_every_guide_with_a_python_example_is_run_here():
+@pytest.mark.parametrize("release", RELEASES)
+def test_every_guide_with_a_python_example_is_run_here(release):
     named = set(re.findall(r'shipped\("(.*?)"\)', (ROOT / "tests/upgrades/test_shipped_examples.py").read_text()))
-    assert set() < pages_with_python(RELEASE, "README.md", "docs/start", "docs/jobs", "docs/operate") <= named
+    assert set() < pages_with_python(release, "README.md", "docs/start", "docs/jobs", "docs/operate") <= named
 
 
-def test_the_readme(tmp_path, build):
+def test_the_readme(tmp_path, build, shipped):
     shipped("README.md").write_files(tmp_path)
     terminal = Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     assert "1 passed" in terminal.run("pytest -W error")
     assert "billing/payout" in terminal.run("fencepost validate --tasks jobs")
 
 
-def test_the_quickstart(tmp_path, build):
+def test_the_quickstart(tmp_path, build, shipped):
     page, terminal = shipped("docs/start/quickstart.md"), Terminal(tmp_path, build)
     page.write_files(tmp_path)
     start, trigger, runs, logs, *others = page.commands
@@ -115,7 +151,7 @@ def test_the_quickstart(tmp_path, build):
         assert schedule["cron"] == "* * * * *"
 
 
-def test_the_python_tutorial(tmp_path, build):
+def test_the_python_tutorial(tmp_path, build, shipped):
     page, terminal = shipped("docs/start/python.md"), Terminal(tmp_path, build, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
     page.write_files(tmp_path)
     start, trigger, order, show = page.commands
@@ -129,7 +165,7 @@ def test_the_python_tutorial(tmp_path, build):
     assert "2 passed" in terminal.run("pytest -W error")
 
 
-def test_the_shop(terminal):
+def test_the_shop(terminal, shipped):
     write(terminal.folder / "shop.py", shipped("examples/shop.py").text)
     with terminal.background("python shop.py work worker.toml"):
         assert terminal.run("python shop.py order app.toml 41") == "Order-41: Scheduled\n"
@@ -157,7 +193,8 @@ fencepost.schedule("billing/yearly", fencepost.call(report), every="365d")
 """
 
 
-def test_scheduling_from_python(cluster, terminal):
+@pytest.mark.usefixtures("with_secrets")
+def test_scheduling_from_python(cluster, terminal, shipped):
     page = shipped("docs/jobs/schedule-from-python.md")
     write(terminal.folder / "billing.py", BILLING)
     fails = 'client.submit("billing.charge", namespace="shop", id="Order-1", args={"order": 1}).wait(60)\n'
@@ -167,10 +204,10 @@ def test_scheduling_from_python(cluster, terminal):
     write(terminal.folder / "program.py", "".join(program))
     retired = 'import fencepost\nfencepost.schedule("billing/retired", "billing.report", every="365d")'
     write(terminal.folder / "earlier.py", retired)
-    terminal.run("fencepost apply --tasks earlier")
+    validate, preview, deploy = page.commands
+    terminal.run(deploy.replace("--tasks billing", "--tasks earlier"))
     with terminal.background("fencepost worker --config worker.toml --tasks billing", stop=signal.SIGTERM):
         assert terminal.run("python program.py") == "['Succeeded']\nSucceeded\n"
-        validate, preview, deploy = page.commands
         terminal.run(validate)
         assert "billing/retired" in terminal.run(preview, exit_code=10)
         terminal.run(deploy)
@@ -192,7 +229,7 @@ for closed, busy in ((True, False), (False, True), (False, False)):
 """
 
 
-def test_retries(tmp_path, build):
+def test_retries(tmp_path, build, shipped):
     task, _ = shipped("docs/jobs/retries-and-timeouts.md").python  # the other is one line of prose
     write(tmp_path / "payouts.py", f"import fencepost\n{task}{PAYOUTS}")
     outcomes = Terminal(tmp_path, build).run("python payouts.py").splitlines()
@@ -220,7 +257,8 @@ def ping():
     [("uvicorn with_fastapi:app --port 0", -signal.SIGTERM), ("gunicorn --bind 127.0.0.1:0 wsgi:app", 0)],
     ids=["uvicorn", "gunicorn"],
 )
-def test_an_embedded_worker(terminal, server, exit_code):
+@pytest.mark.usefixtures("with_secrets")
+def test_an_embedded_worker(terminal, server, exit_code, shipped):
     page = shipped("docs/jobs/embed-a-worker.md")
     page.write_files(terminal.folder)
     (terminal.folder / ".fencepost").symlink_to(".")
@@ -232,7 +270,8 @@ def test_an_embedded_worker(terminal, server, exit_code):
     assert effects(terminal) == effects(terminal, "spans") == ["shop.ping"]
 
 
-def test_a_deployed_application(terminal):
+@pytest.mark.parametrize("versions", list(pages_on_builds(["0.4.0"])), indirect=True)
+def test_a_deployed_application(terminal, shipped):
     shipped("docs/jobs/deploy-an-application.md").write_files(terminal.folder)
     write(terminal.folder / "tasks.py", f"{EFFECT}\nsend, unsent_invoices = effect, lambda: ['A-1', 'A-2']\n")
     app = terminal.folder / "app.py"  # it names a directory and a port of its container
@@ -244,17 +283,48 @@ def test_a_deployed_application(terminal):
     assert effects(terminal) == ["A-1", "A-2"]
 
 
-def write_django_project(folder):
+INVOICES = f"""
+{EFFECT}
+unsent_invoices = lambda: ["A-1", "A-2"]
+mark_sent = lambda invoice: effect("marked " + invoice)
+send = lambda invoice: effect("sent " + invoice)
+"""
+
+
+@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[1:])), indirect=True)
+def test_going_to_production(cluster, terminal, shipped):
+    page = shipped("docs/jobs/production.md")
+    page.write_files(terminal.folder)
+    write(terminal.folder / "shop" / "invoices.py", INVOICES)
+    jobs = terminal.folder / "jobs.py"
+    jobs.write_text(jobs.read_text().replace("0 6 * * *", "0 6 29 2 *"))  # not due during the test
+    add_and_join, issue, worker, _, deploy, _, *checks = page.commands[:9]
+    add, join = add_and_join.split(" | ")
+    issue = re.sub("--url .*", f"--url http://127.0.0.1:{cluster.base + 201}", issue)
+    terminal.env |= {
+        "FENCEPOST_WORKER_SECRET": terminal.run(join, stdin=terminal.run(add)).strip(),
+        "FENCEPOST_CLIENT_SECRET": terminal.run(issue).strip(),
+        "FENCEPOST_DATA_DIR": str(terminal.folder / "ledger"),
+    }
+    del terminal.env["FENCEPOST_CONFIG"]
+    with terminal.background(worker, stop=signal.SIGTERM):
+        for line in (deploy, *checks):
+            terminal.run(line)
+    assert effects(terminal) == ["marked A-1", "sent A-1", "marked A-2", "sent A-2"]
+
+
+def write_django_project(folder, shipped):
     write(folder / "manage.py", MANAGE)
     write(folder / "settings.py", SETTINGS)
     write(folder / "shop" / "__init__.py", "")
     shipped("docs/jobs/django.md").write_files(folder)
 
 
-def test_django(terminal):
-    write_django_project(terminal.folder)
+@pytest.mark.usefixtures("with_secrets")
+def test_django(terminal, shipped):
+    write_django_project(terminal.folder, shipped)
     page = shipped("docs/jobs/django.md")
-    deploy, validate, worker = (f"python {line}" for line in re.findall(r"`(manage\.py .*?)`", page.text))
+    deploy, validate, worker = (f"python {line}" for line in sorted(re.findall(r"`(manage\.py .*?)`", page.text)))
     for line in ("python manage.py migrate", validate, deploy):
         terminal.run(line)
     sql(terminal, "INSERT INTO django_session VALUES ('expired', '', '2020-01-01'), ('valid', '', '2999-01-01')")
@@ -272,8 +342,8 @@ print(outbox.cancel_charge(cancelled.pk))
 """
 
 
-def test_the_transactional_outbox(cluster, terminal):
-    write_django_project(terminal.folder)
+def test_the_transactional_outbox(cluster, terminal, shipped):
+    write_django_project(terminal.folder, shipped)
     page = shipped("docs/jobs/transactional-outbox.md")
     page.write_files(terminal.folder)
     write(terminal.folder / "shop" / "models.py", "class Order(models.Model):\n    pass\n")
@@ -300,7 +370,8 @@ app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out
 """
 
 
-def test_celery(cluster, terminal):
+@pytest.mark.usefixtures("with_secrets")
+def test_celery(cluster, terminal, shipped):
     page = shipped("docs/jobs/celery.md")
     page.write_files(terminal.folder)
     write(terminal.folder / "shop" / "celery.py", CELERY)
@@ -348,7 +419,7 @@ manual = true
 """
 
 
-def test_a_webhook_receiver(cluster, terminal, build):
+def test_a_webhook_receiver(cluster, terminal, build, shipped):
     page, port = shipped("docs/jobs/receive-webhooks.md"), free_base_port(1) + 1
     write(terminal.folder / "receiver.py", page.python[0] + RECEIVER)
     for statement in (re.search("CREATE TABLE .*", page.text)[0], "CREATE TABLE booking (n)"):
@@ -364,7 +435,7 @@ def test_a_webhook_receiver(cluster, terminal, build):
     assert sql(terminal, "SELECT n FROM booking") == [(1,)]
 
 
-def test_the_remote_engine(cluster, terminal, build):
+def test_the_remote_engine(cluster, terminal, build, shipped):
     port = free_base_port(1) + 1
     write(terminal.folder / "remote_engine.py", shipped("examples/remote_engine.py").text)
     write_secret(cluster.dir, "engine", "Bearer token")
@@ -377,7 +448,7 @@ def test_the_remote_engine(cluster, terminal, build):
     assert sql(terminal, "SELECT state FROM job") == [("succeeded",)]
 
 
-def test_reading_a_backup_without_fencepost(cluster, terminal):
+def test_reading_a_backup_without_fencepost(cluster, terminal, shipped):
     write(terminal.folder / "read.py", shipped("docs/operate/backup.md").python[0])
     cluster.apply('[[schedule]]\nnamespace = "ops"\nname = "nightly"\nmanual = true\ncommand.argv = ["true"]')
     terminal.run("fencepost backup --into backups")
