@@ -30,6 +30,8 @@ class StopRequest:
     Nothing waits for it, and a `threading.Event` is far more expensive to create.
 
     Attributes:
+        is_announced: something outside Fencepost sent SIGTERM, so a request follows unless the task finishes first.
+        is_timeout: the attempt's timeout made the request.
         was_seen: the task read `Run.cancelled` as true, or got `CancelledError`.
         reached_subprocesses: its SIGTERM may have killed a subprocess. That casts doubt on a return, but does not mean
             that the task gave up if it raises.
@@ -39,6 +41,8 @@ class StopRequest:
     """
 
     is_set = False
+    is_announced = False
+    is_timeout = False
     was_seen = False
     reached_subprocesses = False
     has_returned = False
@@ -112,8 +116,10 @@ class Run:
 
             raise CancelledError
 
-    def cancel(self) -> None:
-        """Set `cancelled`. For the worker, and for tests of a task."""
+    def cancel(self, *, timed_out: bool = False) -> None:
+        """Set `cancelled`, as a shutdown does or, with `timed_out`, a timeout. For the worker, and for tests of a task."""
+        if timed_out and not self._cancelled.is_set:
+            self._cancelled.is_timeout = True
         self._cancelled.is_set = True
 
 
@@ -135,16 +141,35 @@ def is_last_attempt(run: Run) -> bool | None:
 def may_retry(run: Run, fault: BaseException) -> bool:
     """Return whether the `retry_on` of a run's call or task lists an exception. Of a group, it must list every part.
 
-    Giving up at a stop request needs no listing, whatever the exception, or every deployment would fail running jobs for
-    good.
+    Giving up at a stop request needs no listing.
     """
-    from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and only failures need it
-
-    if stop_request(run).was_seen or (stop_request(run).is_set and isinstance(fault, CancelledError)):
+    if _has_given_up(stop_request(run), fault):
         return True
     if is_listed(fault, run.task, run._retry_on):  # noqa: SLF001 - hidden from task authors
         return True
     return isinstance(fault, BaseExceptionGroup) and all(may_retry(run, each) for each in fault.exceptions)
+
+
+def _has_given_up(request: StopRequest, fault: BaseException) -> bool:
+    """Return whether an exception only means that the task obeyed a stop request."""
+    from asyncio import CancelledError  # noqa: PLC0415 - slow to import, and only failures need it
+
+    if request.is_set and isinstance(fault, CancelledError):
+        return True
+    if not request.was_seen:
+        return False
+    if not request.is_timeout:
+        return True  # whatever the exception, or every deployment would fail running jobs for good
+    # A timeout recurs on every attempt, and so would the effects that preceded the exception.
+    return isinstance(fault.__cause__, CancelledError) and not _is_raised_by_asyncio(fault)
+
+
+def _is_raised_by_asyncio(fault: BaseException) -> bool:
+    """Recognize the error of `asyncio.timeout` and `wait_for`, whose cause is a cancellation of their own."""
+    trace = fault.__traceback__
+    while trace is not None and trace.tb_next is not None:
+        trace = trace.tb_next
+    return trace is not None and trace.tb_frame.f_globals.get("__package__") == "asyncio"
 
 
 def unresolved_retry_on(run: Run) -> list[str]:

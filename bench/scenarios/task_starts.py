@@ -8,10 +8,13 @@ from pathlib import Path
 
 from bench.support.table import table
 from fencepost.process.system import SystemClock
-from fencepost.process.task_engines import task_engines
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.base import Engine
+from fencepost.worker.engine.command import CommandEngine
+from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
+from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine
 from fencepost.worker.engine.keeper_pool import read_record
+from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.file import LOCK
@@ -32,7 +35,9 @@ async def _measure(folder: Path, rounds: int) -> list[tuple[str, str]]:
     from bench.support import start_tasks  # noqa: PLC0415 - registers tasks, which only this scenario needs
 
     tasks, clock, rows = signatures(registered()), SystemClock(), []
-    async with task_engines(tasks, TaskEngine(tasks, clock, folder), clock, folder) as engine:
+    with CommandEngine(folder, host_env=os.environ, clock=clock, secrets=SecretFiles(folder / "secrets")) as commands:
+        isolated = IsolatedTaskEngine(tasks, commands, clock, folder, folder / LOCK)
+        engine = Engines(commands, {"task": TaskEngine(tasks, clock, folder), ISOLATED_TASK: isolated}, isolated.names)
         for name, count in start_tasks.STARTS_PER_ROUND.items():
             await _call(engine, name, f"{name}-warm")
             costs_ms = []

@@ -9,7 +9,7 @@ from typing import Self
 from unittest.mock import patch
 
 from fencepost.config import files
-from fencepost.process import worker_process
+from fencepost.process import worker_process, worker_startup
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import HostEngine, Liveness, WorkRef
 from fencepost.worker.outcome import Outcome, Receipt
@@ -82,7 +82,7 @@ class StubEngine(HostEngine):
 
 def main() -> int:
     """Run a worker with the stub engine and the configuration in argv, until stopped; return the exit code."""
-    with patch.object(worker_process, "CommandEngine", StubEngine):  # raises if that name no longer exists
+    with patch.object(worker_startup, "CommandEngine", StubEngine):  # raises if that name no longer exists
         return worker_process.run(files.load_worker(Path(sys.argv[1])))
 
 

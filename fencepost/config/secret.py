@@ -15,6 +15,7 @@ from fencepost.cluster.token_file import check_token
 from fencepost.config.address import parse_base_url
 from fencepost.config.nearest import ANY_SECRET
 from fencepost.errors import InputError
+from fencepost.worker.withheld_secrets import CLIENT_FILE_VARIABLE, CLIENT_VARIABLE, WORKER_VARIABLE
 
 MAX_BYTES: Final = 1 << 17
 """Maximum size of a secret, encoded or not. Linux passes no longer environment variable."""
@@ -79,7 +80,7 @@ class WorkerSecret(Secret, frozen=True, kw_only=True):
     """
 
     KIND = "worker"
-    VARIABLE = "FENCEPOST_WORKER_SECRET"
+    VARIABLE = WORKER_VARIABLE
     FILE_VARIABLE = "FENCEPOST_WORKER_SECRET_FILE"
     PRINTED_BY = "fencepost join --print-secret"
 
@@ -91,8 +92,8 @@ class ClientSecret(Secret, frozen=True, kw_only=True):
     """Configures the CLI and the Python clients."""
 
     KIND = "client"
-    VARIABLE = "FENCEPOST_CLIENT_SECRET"
-    FILE_VARIABLE = "FENCEPOST_CLIENT_SECRET_FILE"
+    VARIABLE = CLIENT_VARIABLE
+    FILE_VARIABLE = CLIENT_FILE_VARIABLE
     PRINTED_BY = "fencepost credential issue --print-secret"
 
 

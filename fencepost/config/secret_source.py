@@ -6,14 +6,13 @@ import stat
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TypeVar
 
-from fencepost.config.secret import MAX_BYTES, ClientSecret, Secret, WorkerSecret, refuse_secret_as
+from fencepost.config.secret import MAX_BYTES, Secret, refuse_secret_as
 from fencepost.errors import InputError
+from fencepost.worker.withheld_secrets import WITHHELD
 
 S = TypeVar("S", bound=Secret)
-
-_withheld: Final[dict[str, str]] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,17 +48,13 @@ def find_secret(kind: type[Secret], environ: Mapping[str, str]) -> SecretSource 
     return None if text is None else SecretSource(kind.VARIABLE, text)
 
 
-def withhold_secrets() -> None:
-    """Move both secrets from this process's environment to its memory, so that no child process inherits them."""
-    for variable in (WorkerSecret.VARIABLE, ClientSecret.VARIABLE):
-        if text := os.environ.get(variable):
-            _withheld[variable] = text
-            os.environ.pop(variable, None)
-
-
 def process_variables() -> dict[str, str]:
     """Return this process's environment, including the secrets that were withheld from it."""
-    return dict(os.environ) | {name: text for name, text in [*_withheld.items()] if not os.environ.get(name)}
+    variables = dict(os.environ)
+    for name, text in WITHHELD.variables.copy().items():
+        if not variables.get(name):
+            variables[name] = text
+    return variables
 
 
 def _read_file(path: Path, source: str) -> str:

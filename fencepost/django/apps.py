@@ -12,9 +12,6 @@ from fencepost.worker.task import around_task, defer_import, process_setup
 
 if sys.argv[1:2] == ["fencepost_worker"]:  # loading the project's models and running its checks can take seconds
     remember_sigterm()
-    from fencepost.config.secret_source import withhold_secrets
-
-    withhold_secrets()  # before the project's modules can copy the environment or start a process
     if sys.platform != "win32":
         from fencepost.process.crash_dumps import enable_crash_dumps
 

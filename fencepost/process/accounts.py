@@ -2,6 +2,7 @@
 
 import pwd
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -73,3 +74,9 @@ def _root_required(setting: str) -> Unfit:
         f"{setting}, but only a worker that runs as root can switch users; its systemd unit needs User=root,"
         f" which `fencepost worker allow-users USER,...` sets safely for the Debian package (see {_GUIDE})"
     )
+
+
+def as_application_worker(config: WorkerConfig, uid: int) -> WorkerConfig:
+    """Return the configuration for one of an application's workers, which runs only tasks, as its own user."""
+    users = config.users & {"root"} if uid == 0 else frozenset[str]()  # only affects the root warning
+    return replace(config, serves=("task",), copies=True, users=users, default_user=None)

@@ -1,9 +1,7 @@
-"""What a worker does differently under `fencepost dev`: prompt task output, and exiting for a reload."""
+"""What a worker does differently under `fencepost dev`: marking its log lines, and exiting for a reload."""
 
 import asyncio
-import io
 import os
-import sys
 from concurrent.futures import Future
 from threading import Timer
 from typing import Final
@@ -18,12 +16,10 @@ from fencepost.worker.worker import Worker
 _EXIT_S: Final = 3.0
 
 
-def prepare_output() -> None:
-    """Flush printed lines at once, and mark the worker's own log lines. Tasks may log through the same structlog."""
+def mark_own_log_lines() -> None:
+    """Mark the worker's own log lines. Tasks may log through the same structlog."""
     if reload_request() is None:
         return
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(line_buffering=True)
     structlog.get_config()["processors"].insert(0, _mark_own_line)
 
 

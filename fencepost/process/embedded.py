@@ -1,49 +1,37 @@
-"""Wires a task-only worker that runs inside an application, without changing its process-wide settings."""
+"""Wires a task-only worker that runs inside an application."""
 
 import asyncio
 import logging
 import os
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
-from typing import Final
 
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import refuse_root_by_hand
-from fencepost.config.secret_source import process_variables, withhold_secrets
+from fencepost.config.secret_source import process_variables
 from fencepost.config.worker_variables import configure_worker
 from fencepost.log import ROOT, get_logger
-from fencepost.process.accounts import root_warnings
-from fencepost.process.adopted_workers import AdoptedWorkers
-from fencepost.process.certificates import open_admission
-from fencepost.process.client_secret_file import share_client_secret
+from fencepost.process.accounts import as_application_worker
 from fencepost.process.host_identity import identify_host
-from fencepost.process.host_shutdown import SHELL_WARNING, is_behind_shell, stop_scope
+from fencepost.process.host_shutdown import stop_scope
 from fencepost.process.other_systems import supported_tasks
+from fencepost.process.server_reloaders import pass_secrets_to_reloaders
 from fencepost.process.system import SystemClock
-from fencepost.process.task_engines import task_engines
+from fencepost.process.worker_startup import WorkerSetup, open_worker
 from fencepost.worker import errors
-from fencepost.worker.engine.code_version import code_version
-from fencepost.worker.engine.isolated_tasks import check_importable, isolated_names
+from fencepost.worker.engine.isolated_tasks import check_importable
 from fencepost.worker.engine.signature import Signature, signatures
 from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.ledger import Ledger
-from fencepost.worker.output_log import OutputLog
-from fencepost.worker.output_retention import OutputRetention
-from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.task import registered
-from fencepost.worker.unused_instances import UnusedInstances
-from fencepost.worker.unused_output import UnusedOutput
-from fencepost.worker.worker import Worker
-
-KINDS: Final[tuple[Kind, ...]] = ("task",)
+from fencepost.worker.withheld_secrets import WITHHELD
 
 _log = get_logger("fencepost.embedded")
 
@@ -54,8 +42,8 @@ async def run_embedded(
 ) -> AsyncIterator[None]:
     """Run a worker on the current event loop, and drain it when the block exits.
 
-    Opens a ledger, which stays locked if tasks outlive the drain, adds a log handler if there is none, and moves
-    Fencepost's secrets out of the environment. Calls `on_failure` if the worker stops unexpectedly.
+    Opens a ledger, which stays locked if tasks outlive the drain, adds a log handler if there is none, and prepares
+    the process as `open_worker` does. Calls `on_failure` if the worker stops unexpectedly.
     `hands_over` is asked when the block exits.
 
     Raises:
@@ -68,34 +56,13 @@ async def run_embedded(
     with _as_startup_error():
         tasks = _find_tasks()
         ledger, folder = await _open_ledger(settings, clock, randomness)
-    engine, unused_output = TaskEngine(tasks, clock, folder), UnusedOutput(folder, ledger, clock, randomness)
+    setup = WorkerSetup(settings, tasks, ledger, folder, host, clock, _stopping(scope, hands_over=False))
+    engine = TaskEngine(tasks, clock, folder)
     try:
-        share_client_secret(folder)
-        async with (
-            task_engines(tasks, engine, clock, folder) as engines,
-            open_admission(settings, folder.name, clock) as admission,
-        ):
-            worker = Worker(
-                places=settings.slots,
-                ledger=ledger,
-                engine=engines,
-                admission=admission,
-                clock=clock,
-                randomness=randomness,
-                timing=settings.timing,
-                pools=settings.pools,
-                serves=KINDS,
-                tasks=[each.form for each in tasks.values()],
-                isolated_tasks=isolated_names(tasks),
-                code_version=code_version(),
-                host_id=settings.host_id,
-                host=host,
-                output_log=OutputLog(folder, ledger, clock) if settings.log_output else None,
-                output_retention=OutputRetention(folder, ledger, settings.output_limits, clock, unused=unused_output),
-                unused=UnusedInstances(folder, ledger, admission.as_instance, clock, randomness, settings.timing),
-                siblings=AdoptedWorkers(settings, admission, host, clock, randomness).beside(folder, ledger),
-            )
-            _log_start(settings, ledger.worker, tasks, scope)
+        async with open_worker(setup, engine, others={}) as worker:
+            if WITHHELD.variables:
+                pass_secrets_to_reloaders()
+            _log_start(settings, ledger.worker, tasks)
             worker_task, stop_requested = asyncio.get_running_loop().create_task(worker.run()), asyncio.Event()
             worker_task.add_done_callback(partial(_report_failure, stop_requested, on_failure))
             try:
@@ -143,20 +110,15 @@ async def _open_ledger(settings: WorkerConfig, clock: SystemClock, randomness: S
         raise
 
 
-def _log_start(settings: WorkerConfig, worker: str, tasks: Iterable[str], scope: Stopping) -> None:
-    if scope is Stopping.CONTAINER and is_behind_shell():
-        _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
+def _log_start(settings: WorkerConfig, worker: str, tasks: Iterable[str]) -> None:
     cluster = " ".join(settings.admission_urls)
     _log.info("serving tasks", worker=worker, host=settings.host_id, tasks=sorted(tasks), cluster=cluster)
 
 
 def _load_settings(path: Path | None) -> WorkerConfig:
-    """Load the configuration, and warn if the tasks would run as root. Raises as `run_embedded`."""
-    settings = replace(configure_worker(path, process_variables()), serves=KINDS)
-    withhold_secrets()
+    """Load the configuration. Raises as `run_embedded`."""
+    settings = as_application_worker(configure_worker(path, process_variables()), os.geteuid())
     refuse_root_by_hand("worker", settings.name, settings.data_dir)
-    for warning in root_warnings(settings, os.geteuid(), has_tasks=True):
-        _log.warning("runs_as_root", why=warning)
     return settings
 
 

@@ -3,8 +3,7 @@
 import asyncio
 import logging
 import os
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
@@ -15,17 +14,14 @@ import structlog
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import refuse_root_by_hand
-from fencepost.config.secret_source import SecretSource, withhold_secrets
+from fencepost.config.secret_source import SecretSource
 from fencepost.config.worker_variables import restart_variables
-from fencepost.process.accounts import check_accounts, root_warnings, user_to_switch_to
-from fencepost.process.adopted_workers import AdoptedWorkers
-from fencepost.process.certificates import open_admission
-from fencepost.process.client_secret_file import share_client_secret
+from fencepost.process.accounts import check_accounts
 from fencepost.process.crash_dumps import enable_crash_dumps, report_freezes
-from fencepost.process.dev_worker import prepare_output, run_until_reload
+from fencepost.process.dev_worker import mark_own_log_lines, run_until_reload
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_limits import ensure_limits
-from fencepost.process.host_shutdown import SHELL_WARNING, drain_for_signal, is_behind_shell, notify_systemd, stop_scope
+from fencepost.process.host_shutdown import drain_for_signal, notify_systemd, stop_scope
 from fencepost.process.ledger_upgrade import await_migrated_voters
 from fencepost.process.orphans import adopt_orphans
 from fencepost.process.other_systems import supported_tasks, with_supported_kinds
@@ -35,49 +31,27 @@ from fencepost.process.shutdown import exit_now, exit_on, log_failures, on_signa
 from fencepost.process.stuck_tasks import LastReport, end_stuck_tasks
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
 from fencepost.process.task_modules import discover_tasks, warn_if_django_is_not_set_up
+from fencepost.process.worker_startup import WorkerSetup, open_worker
 from fencepost.startup_signal import remember_sigterm, seconds_since_sigterm
 from fencepost.worker import errors
 from fencepost.worker.engine import cgroup, forks
 from fencepost.worker.engine.base import Engine
-from fencepost.worker.engine.code_version import code_version
-from fencepost.worker.engine.command import CommandEngine
-from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
-from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable
+from fencepost.worker.engine.isolated_tasks import check_importable
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.disk_thread import DiskThread
-from fencepost.worker.ledger.file import LOCK, legacy_lineage
+from fencepost.worker.ledger.file import legacy_lineage
 from fencepost.worker.ledger.ledger import Ledger
-from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.recovery import stuck_tasks
-from fencepost.worker.output_log import OutputLog
-from fencepost.worker.output_retention import OutputRetention
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS
 from fencepost.worker.shutdown_plan import Stopping
-from fencepost.worker.unused_instances import UnusedInstances
-from fencepost.worker.unused_output import UnusedOutput
 from fencepost.worker.worker import Worker
 
 _log = structlog.get_logger("fencepost.worker")
-
-
-@dataclass(frozen=True, slots=True)
-class _StopPolicy:
-    """How this process stops.
-
-    Attributes:
-        config_file: needed to report tasks that ignore the shutdown; "" for a worker secret, and None if they cannot be
-            proved to have ended.
-    """
-
-    hands_over: bool
-    scope: Stopping
-    config_file: str | None
 
 
 def run(
@@ -106,8 +80,8 @@ def run(
     """
     remember_sigterm()
     notify_systemd(os.environ, b"READY=1")  # for units with Type=notify: the signal is no longer fatal
-    withhold_secrets()
-    policy = _StopPolicy(hands_over, stop_scope(hands_over=hands_over), _file_to_reload(config, config_file))
+    scope = stop_scope(hands_over=hands_over)
+    file_to_reload = _file_to_reload(config, config_file)
     forks.reset_signals_in_children()
     _configure_logging(config.name)
     enable_crash_dumps()
@@ -128,11 +102,11 @@ def run(
     except errors.Unfit as error:
         raise Unfit(str(error)) from error
     warn_if_django_is_not_set_up()
-    for warning in root_warnings(config, os.geteuid(), has_tasks=bool(tasks)):
-        _log.warning("runs_as_root", why=warning)
+    if not tasks:  # user code may rely on the collector to close connections and files
+        raise_gc_threshold()
+    setup = WorkerSetup(config, tasks, ledger, folder, this_host, clock, scope, hands_over)
     try:
-        _prepare_process(folder, has_tasks=bool(tasks))
-        asyncio.run(_run_worker(config, ledger, folder, tasks, this_host, clock, randomness, policy))
+        asyncio.run(_run_worker(setup, file_to_reload))
     except BaseExceptionGroup as error_group:
         log_failures(error_group)
         return 1
@@ -141,14 +115,8 @@ def run(
     return 0
 
 
-def _prepare_process(folder: Path, *, has_tasks: bool) -> None:
-    if has_tasks:
-        share_client_secret(folder)
-    else:  # user code may rely on the collector to close connections and files
-        raise_gc_threshold()
-
-
 def _file_to_reload(config: WorkerConfig, config_file: Path | None) -> str | None:
+    """Return the configuration with which `stuck_tasks` can report: "" for a worker secret, and None if it cannot."""
     if isinstance(config.credential, SecretSource):
         return ""
     return None if config_file is None else str(config_file.absolute())
@@ -159,7 +127,7 @@ def _configure_logging(name: str) -> None:
         log_to_stderr(worker=name)
     if logging.lastResort:  # prints task tracebacks unless a task module configures logging
         logging.lastResort.setFormatter(EscapingFormatter())
-    prepare_output()
+    mark_own_log_lines()
 
 
 def _await_ledger_upgrade(config: WorkerConfig, clock: SystemClock) -> bool:
@@ -197,95 +165,47 @@ def _open_ledger(config: WorkerConfig, clock: SystemClock, randomness: SystemRan
     return ledger, config.data_dir
 
 
-def _command_engine(config: WorkerConfig, folder: Path, clock: SystemClock, secrets: SecretFiles) -> CommandEngine:
-    default_user = user_to_switch_to(config, os.geteuid())
-    return CommandEngine(
-        folder, host_env=os.environ, clock=clock, secrets=secrets, users=config.users, default_user=default_user
-    )
-
-
-async def _run_worker(
-    config: WorkerConfig,
-    ledger: Ledger,
-    folder: Path,
-    tasks: Mapping[str, Signature],
-    this_host: Host,
-    clock: SystemClock,
-    randomness: SystemRandom,
-    policy: _StopPolicy,
-) -> None:
-    """Run the worker until SIGTERM or SIGINT drains it. Exit the process if the ledger breaks or tasks do not stop."""
-    if (tasks or os.getpid() == 1) and not adopt_orphans():
-        policy = replace(policy, config_file=None)
+async def _run_worker(setup: WorkerSetup, file_to_reload: str | None) -> None:
+    """Run the worker until it is drained. Exit the process if the ledger breaks or tasks do not stop."""
+    config, ledger, clock = setup.config, setup.ledger, setup.clock
+    if (setup.tasks or os.getpid() == 1) and not adopt_orphans():
+        file_to_reload = None  # the processes of stuck tasks could not be proved to have exited
     secrets = SecretFiles(config.secrets)
-    task_engine = TaskEngine(tasks, clock, folder)
-    if tasks:
+    task_engine = TaskEngine(setup.tasks, clock, setup.folder)
+    if setup.tasks:
         report_freezes(task_engine.calls.running_since)
-    with _command_engine(config, folder, clock, secrets) as commands:
-        async with (
-            WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
-            open_remote_engine(config, secrets, clock) as remote,
-            open_pod_engine(config, ledger.id, folder, clock) as pods,
-            open_admission(config, folder.name if config.copies else "", clock) as admission,
-        ):
-            isolated = IsolatedTaskEngine(tasks, commands, clock, folder, folder / LOCK if config.copies else None)
-            others: dict[str, Engine] = {"webhook": webhooks, "task": task_engine, "remote": remote}
-            others[ISOLATED_TASK] = isolated
-            if pods is not None:
-                others["pod"] = pods
-            unused = UnusedInstances(folder, ledger, admission.as_instance, clock, randomness, config.timing)
-            unused_output = UnusedOutput(folder, ledger, clock, randomness) if config.copies else None
-            siblings = AdoptedWorkers(config, admission, this_host, clock, randomness).beside(folder, ledger)
-            worker = Worker(
-                places=config.slots,
-                ledger=ledger,
-                engine=Engines(commands, others, isolated.names),
-                admission=admission,
-                clock=clock,
-                randomness=randomness,
-                timing=config.timing,
-                pools=config.pools,
-                serves=config.serves,
-                tasks=[each.form for each in tasks.values()],
-                isolated_tasks=isolated.names,
-                users=config.users,
-                code_version=code_version() if tasks else "",
-                host_id=config.host_id,
-                hands_over=policy.hands_over,
-                host=this_host,
-                pods=pods,
-                output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
-                output_retention=OutputRetention(folder, ledger, config.output_limits, clock, unused=unused_output),
-                unused=unused if config.copies else None,
-                siblings=siblings if config.copies else None,
-            )
-            _drain_on_signal(worker, config, policy.scope)
+    async with (
+        WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
+        open_remote_engine(config, secrets, clock) as remote,
+        open_pod_engine(config, ledger.id, setup.folder, clock) as pods,
+    ):
+        others: dict[str, Engine] = {"webhook": webhooks, "remote": remote}
+        if pods is not None:
+            others["pod"] = pods
+        async with open_worker(setup, task_engine, others, pods) as worker:
+            _drain_on_signal(worker, config, setup.scope)
             _log.info("working", incarnation=worker.incarnation, host=config.host_id, slots=config.slots.total)
             await exit_on(run_until_reload(worker), LedgerBroken)
     if task_engine.calls or stuck_tasks(ledger.unanswered(), worker.incarnation):
-        _end_tasks(worker, ledger, folder, config, policy, sorted(map(str, task_engine.calls)))
+        _end_tasks(worker, setup, file_to_reload, sorted(map(str, task_engine.calls)))
 
 
 def _drain_on_signal(worker: Worker, config: WorkerConfig, scope: Stopping) -> None:
     """Install the signal handlers. After a SIGTERM during startup, the worker only adopts its jobs and drains."""
     drain = partial(drain_for_signal, worker, os.environ, config.timing, scope)
     on_signal(drain)
-    if scope is Stopping.CONTAINER and is_behind_shell():
-        _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
     if (elapsed_s := seconds_since_sigterm()) is not None:
         drain(elapsed_s)
 
 
-def _end_tasks(
-    worker: Worker, ledger: Ledger, folder: Path, config: WorkerConfig, policy: _StopPolicy, calls: Sequence[str]
-) -> NoReturn:
+def _end_tasks(worker: Worker, setup: WorkerSetup, file: str | None, calls: Sequence[str]) -> NoReturn:
     """End this process's threads, for which the interpreter could wait forever, and report their tasks if possible."""
     why = f"killing tasks that did not stop: {', '.join(calls)}"
-    if policy.config_file is None:
+    if file is None:
         exit_now(why)
     _log.error("tasks_did_not_stop", why=why)
+    config, ledger, folder = setup.config, setup.ledger, setup.folder
     ledger.close(keep_lock=True)
     instance = folder.name if config.copies else ""
-    file, flush_s = policy.config_file, worker.plan.flush_s
-    report = LastReport(file, str(folder.absolute()), ledger.worker, instance, worker.incarnation, flush_s)
+    report = LastReport(file, str(folder.absolute()), ledger.worker, instance, worker.incarnation, worker.plan.flush_s)
     end_stuck_tasks(report, restart_variables(config))

@@ -7,7 +7,7 @@ import pytest
 from bench.support import noop_worker, product
 from fencepost.config.files import WorkerConfig
 from fencepost.config.layout import Layout
-from fencepost.process import worker_process
+from fencepost.process import worker_process, worker_startup
 from fencepost.provisioning import init
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.engine.command import CommandEngine
@@ -40,11 +40,11 @@ def test_the_stub_worker_replaces_only_the_engine(monkeypatch: pytest.MonkeyPatc
     seen = []
 
     def run(config: WorkerConfig) -> int:
-        seen.append((config.name, worker_process.CommandEngine))
+        seen.append((config.name, worker_startup.CommandEngine))
         return 3
 
     monkeypatch.setattr(worker_process, "run", run)
     monkeypatch.setattr(sys, "argv", ["noop_worker", str(tmp_path / "c" / "worker.toml")])
     assert noop_worker.main() == 3
     assert seen == [("worker1", noop_worker.StubEngine)]
-    assert worker_process.CommandEngine is CommandEngine
+    assert worker_startup.CommandEngine is CommandEngine

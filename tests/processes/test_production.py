@@ -52,6 +52,7 @@ import os, subprocess, time
 from pathlib import Path
 import fencepost
 
+SETTING = os.environ["FENCEPOST_CLIENT_SECRET"]
 client = fencepost.Client.from_env()
 
 def probe(name):
@@ -59,6 +60,7 @@ def probe(name):
     Path(f"{name}.env").write_text(f"{os.environ}{child}")
     subprocess.run(["fencepost", "schedules"], check=True, capture_output=True)
     client.submit("noop", namespace=os.environ["SHOP_NAMESPACE"], id=f"from-{name}")
+    os.environ["FENCEPOST_CLIENT_SECRET"] = SETTING  # as a late `load_dotenv()` does
 
 @fencepost.task("noop")
 def noop():
@@ -87,6 +89,24 @@ from django.core.management import execute_from_command_line
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "settings")
 execute_from_command_line(sys.argv)
+"""
+SETTINGS = """
+import os, dotenv
+
+dotenv.load_dotenv()
+SECRET_KEY = os.environ["FENCEPOST_CLIENT_SECRET"]
+DEBUG, ROOT_URLCONF, urlpatterns = True, "settings", []
+INSTALLED_APPS = ["fencepost.django", "shop"]
+"""
+APP_CONFIG = """
+import sys, django.apps, fencepost
+
+class Shop(django.apps.AppConfig):
+    name = "shop"
+
+    def ready(self):
+        if "runserver" in sys.argv:
+            fencepost.serving().start()
 """
 READ_ONLY = """
 mount --bind "$HOME" "$HOME"
@@ -165,13 +185,12 @@ def test_four_steps_reach_production_and_staging_stays_apart(app):
 
 @pytest.mark.host
 def test_a_django_project_takes_the_same_steps(app):
-    app.write({"shop/tasks.py": (app.folder / "jobs.py").read_text() + 'os.system("env > at-import")'})
+    app.write({"shop/tasks.py": (app.folder / "jobs.py").read_text()})
     app.write(
         {"manage.py": MANAGE, "shop/__init__.py": "", "settings.py": 'INSTALLED_APPS = ["shop", "fencepost.django"]'}
     )
     secrets, namespace = app.issue("django"), {"SHOP_NAMESPACE": "django"}
     app.start_worker(RUN_DJANGO_WORKER, **namespace, **{WORKER: secrets[WORKER]})
-    assert WORKER not in (app.folder / "at-import").read_text()
     app.run(APPLY_DJANGO, **namespace, **{CLIENT: secrets[CLIENT]})
     assert attempts_of(app, app.trigger("django/invoices"), "Succeeded") == ["Succeeded"]
     assert app.lines("sent") == ["django"]
@@ -242,15 +261,30 @@ def test_no_process_of_a_task_inherits_a_secret_but_each_can_submit(app, name, l
     assert any("fencepost-task-server" in each for each, _ in processes.values())
     seen = [command_line, str(processes), app.log.read_text(), app.cluster.log("node1").read_text()]
     seen += [(app.folder / f"{task}.env").read_text() for task in ("thread", "isolated")]
-    seen += [
-        each.read_text("latin-1")
-        for each in app.temporary.rglob("*")
-        if each.is_file() and each.name != "client-secret"
-    ]
+    seen += [each.read_text("latin-1") for each in app.temporary.rglob("*") if each.is_file()]
     tokens = [WorkerSecret.decode(variables[WORKER], "").token, ClientSecret.decode(variables[CLIENT], "").token]
     for secret in (variables[WORKER][20:60], variables[CLIENT][20:60], *tokens):
         assert secret not in "".join(seen)
-    assert [each.stat().st_mode & 0o777 for each in app.temporary.rglob("client-secret")] == [0o600]
+
+
+@pytest.mark.host
+@pytest.mark.parametrize(("command", "source"), [("runserver", "environment"), ("fencepost_worker", "dotenv")])
+def test_django_settings_read_a_secret_that_tasks_do_not_inherit(app, command, source):
+    app.write({"jobs.py": PROBES, "manage.py": MANAGE, "settings.py": SETTINGS})
+    app.write({"shop/__init__.py": "", "shop/apps.py": APP_CONFIG, "shop/tasks.py": "import jobs"})
+    variables = deploy(app, source)
+    app.write({".env": ""})
+    if source == "dotenv":
+        app.write({".env": "".join(f"{name}={variables.pop(name)}\n" for name in (WORKER, CLIENT))})
+    if command == "runserver":
+        app.start_worker(f"python manage.py runserver 127.0.0.1:{app.cluster.base + 402}", **variables)
+        wait_for("the reloader's child", lambda: "Starting development server" in app.log.read_text())
+    else:
+        app.start_worker(RUN_DJANGO_WORKER, **variables)
+    for task in ("thread", "isolated"):
+        assert attempts_of(app, app.trigger(f"{source}/{task}"), "Succeeded") == ["Succeeded"]
+        assert app.cluster.json("show", f"{source}/from-{task}")
+        assert "_SECRET" not in (app.folder / f"{task}.env").read_text().replace(f"{CLIENT}_FILE", "")
 
 
 @pytest.mark.extended

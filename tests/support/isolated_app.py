@@ -183,3 +183,25 @@ def selective(how: str):
     if how == "crash":
         os.kill(os.getpid(), signal.SIGKILL)
     raise {"listed": ConnectionError(), "unlisted": ValueError(), "later": RetryLater(7200)}[how]
+
+
+def steps_until_released(run, place):
+    """Write `started`, and `announced` after a SIGTERM from outside; yield until the file `release` exists."""
+    (place / "started").write_text(f"{os.getpid()}\n")
+    while not (place / "release").exists():
+        if run._cancelled.is_announced:
+            (place / "announced").touch()
+        yield
+
+
+@task("patient", isolation="process")
+def patient(run, place: Path):
+    for _ in steps_until_released(run, place):
+        time.sleep(0.01)
+        run.raise_if_cancelled()
+
+
+@task("patient-async", isolation="process")
+async def patient_async(run, place: Path):
+    for _ in steps_until_released(run, place):
+        await asyncio.sleep(0.01)

@@ -4,11 +4,13 @@ import os
 import signal
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from fencepost.worker.engine import host
 from fencepost.worker.engine.output import Stream, tail_text
-from fencepost.worker.engine.record import MAX_MESSAGE_CHARS, Job, Limits, Record
+from fencepost.worker.engine.record import MAX_MESSAGE_CHARS, UNSTOPPED, Job, Limits, Record
 from fencepost.worker.engine.script_hints import script_hint
 
 _MIN_SCAN_S: Final = 0.01
@@ -131,7 +133,10 @@ class CommandTree:
         else:
             return
         self._stop_mono_s, self._stop_ticks = now_s, host.now_ticks()
-        self._record.stopped_mono_s = None if self._record.cause == "exited" else now_s
+        if self._record.cause != "exited":
+            self._record.stopped_mono_s = now_s
+            with suppress(OSError):  # a command has no marker
+                Path(self._job.output, UNSTOPPED).rename(Path(self._job.output, self._record.cause))
 
     def _terminate(self, now_s: float) -> float:
         """Send descendants SIGTERM, or SIGKILL after the grace period; return the seconds until the next scan.

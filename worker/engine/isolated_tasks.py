@@ -19,7 +19,7 @@ from fencepost.worker.engine.command import CommandEngine, CommandWork, command_
 from fencepost.worker.engine.fork_server import command_server_argv
 from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdict
 from fencepost.worker.engine.output_folder import OutputFolder
-from fencepost.worker.engine.record import Record
+from fencepost.worker.engine.record import UNSTOPPED, Record
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_attempt import accept_arguments, log_if_failed, task_outcome
 from fencepost.worker.engine.task_exit import EXIT_EXCLUDED, EXIT_PERMANENT, EXIT_SAW_STOP, RESULT, RETURNED
@@ -32,6 +32,7 @@ from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
 from fencepost.worker.task import Function, isolated_modules, job_id_of, registered_hooks, registered_setups
 from fencepost.worker.task_policy import MAX_RETRY_IN_MS, policy_of
+from fencepost.worker.withheld_secrets import WITHHELD, delete_secret_files
 
 _SCRIPTS: Final = frozenset({"__main__", "__mp_main__"})
 
@@ -94,14 +95,17 @@ class IsolatedTaskEngine:
         clock: Clock,
         data_dir: Path,
         lock: Path | None = None,
+        *,
+        drain_s: float = 0.0,
     ) -> None:
-        """Start serving the isolated ones among `tasks`. `data_dir` is that of `commands`; for `lock`, see `Request`."""
+        """Serve the isolated ones among `tasks`. `data_dir` is that of `commands`; for the rest, see `Request`."""
         self.names = isolated_names(tasks)
         self._tasks = tasks
         self._commands = commands
         self._clock = clock
         self._output = OutputFolder(data_dir.absolute() / "output")
         self._lock = None if lock is None else str(lock.absolute())
+        self._drain_s = drain_s
         if self.names:
             commands.start_task_server(*server_command(command_server_argv()))
 
@@ -113,6 +117,7 @@ class IsolatedTaskEngine:
         target, key = claim.target, (claim.binding.run_id, claim.binding.attempt)
         assert isinstance(target, TaskTarget), "engines get targets of their kind"
         folder = self._output.directory(*key)
+        WITHHELD.withhold_again()
         try:
             self._write_request(
                 claim, target, task_log.AttemptName(*key, target.task, job_id_of(claim.schedule)), folder
@@ -159,6 +164,8 @@ class IsolatedTaskEngine:
             hooks=hooks,
             deadline_ms=None if target.timeout_ms is None else self._clock.wall_ms() + target.timeout_ms,
             lock=self._lock,
+            drain_s=self._drain_s,
+            client_secret_file=WITHHELD.client_file,
             job_id=run.job_id,
             dropped=dropped,
             has_retry_on=policy_of(target.task).retry_on is not None or target.retry_on is not msgspec.UNSET,
@@ -169,6 +176,7 @@ class IsolatedTaskEngine:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             with suppress(FileExistsError), (folder / REQUEST).open("x", encoding="ascii") as file:
                 json.dump(request, file)
+                (folder / UNSTOPPED).touch()
                 (folder / UNCALLED).write_text(host.boot_id(), encoding="ascii")
         except OSError as fault:
             raise TemporarilyRefused(f"cannot write to {folder}: {fault.strerror}") from fault
@@ -210,6 +218,7 @@ class IsolatedWork:
 
 def _conclude(record: Record, folder: Path, key: tuple[str, int]) -> Outcome:
     """Return the outcome with any note on dropped fields, and log a failure unless the task's process has."""
+    delete_secret_files(folder)
     outcome, request = isolated_outcome(record, folder), _read_request(folder)
     outcome = replace(outcome, evidence="; ".join(filter(None, (outcome.evidence, request.dropped))))
     if not outcome.succeeded and not ((stored := _read_result(folder)) and stored.logged):

@@ -18,6 +18,11 @@ STOP: Final = getattr(signal, "SIGRTMIN", 0) + 7  # macOS lacks SIGRTMIN, but ne
 
 A signalled keeper is never reused, since a delayed signal could stop the wrong command.
 """
+UNSTOPPED: Final = "unstopped"
+"""A marker file in an isolated task's output directory. Before its first signal, the keeper renames it to the `Cause`.
+
+Python cannot see who sent a signal, and a rename works on a full disk.
+"""
 
 
 @dataclass(frozen=True, slots=True)

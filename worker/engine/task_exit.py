@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from fencepost.worker.engine.open_files import flush_open_files
 from fencepost.worker.engine.task_result import Result
+from fencepost.worker.engine.task_signals import is_stopped_by_keeper
 from fencepost.worker.task import Run, detached, stop_request
 
 if TYPE_CHECKING:
@@ -128,9 +129,11 @@ class TaskExit:
         """Write the result file atomically, ignoring I/O errors. Only the first call records the stop request."""
         if self._stop_facts is None:
             now_s, request = time.monotonic(), stop_request(self._run)
+            # If the keeper's later signal set no request, the application has taken over the handler.
+            is_draining = request.is_announced and not is_stopped_by_keeper(self._folder)
             self._stop_facts = {
                 "finished_mono_s": now_s,
-                "signalled": request.is_set,
+                "signalled": request.is_set or is_draining,
                 "saw_stop": request.has_reached_task,
             }
         if self._tracker is not None:

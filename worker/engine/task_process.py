@@ -8,8 +8,6 @@ import faulthandler
 import fcntl
 import json
 import os
-import resource
-import signal
 import sys
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -18,13 +16,14 @@ from functools import partial
 from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, NotRequired, TypedDict
+from typing import Final, NamedTuple, NoReturn, NotRequired, TypedDict
 
 from fencepost.worker.engine import forks, task_result
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.task_exit import TaskExit
-from fencepost.worker.engine.task_hooks import call_async, call_blocking, cancel_async, cancel_blocking
+from fencepost.worker.engine.task_hooks import call_async, call_blocking
 from fencepost.worker.engine.task_log import IN_TASK_PROCESS
+from fencepost.worker.engine.task_signals import TaskSignals
 from fencepost.worker.task import (
     CURRENT_TRACKER,
     Function,
@@ -34,11 +33,8 @@ from fencepost.worker.task import (
     registered,
     registered_hooks,
     run_deferred_imports,
-    stop_request,
 )
-
-if TYPE_CHECKING:
-    from fencepost.worker.engine.tracking import Tracker
+from fencepost.worker.withheld_secrets import CLIENT_VARIABLE, WITHHELD
 
 REQUEST: Final = "request.json"
 UNCALLED: Final = "uncalled"
@@ -59,6 +55,8 @@ class Request(TypedDict):
         retry_on: the call's own list.
         is_last_attempt: as in the claim.
         unset: as in the target.
+        drain_s: how long the task may continue after a SIGTERM from outside Fencepost.
+        client_secret_file: has the client secret, if the worker took one from its environment.
     """
 
     task: str
@@ -74,6 +72,8 @@ class Request(TypedDict):
     retry_on: NotRequired[list[str] | None]
     is_last_attempt: NotRequired[bool | None]
     unset: NotRequired[dict[str, object] | None]
+    drain_s: NotRequired[float]
+    client_secret_file: NotRequired[str | None]
 
 
 class _Call(NamedTuple):
@@ -95,7 +95,7 @@ def main(folder: str) -> NoReturn:
     except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
         failure = task_result.from_exception(fault, run, called=False)
         sys.exit(TaskExit(Path(folder), run).finish(failure))
-    sys.exit(_call(call, run, Path(folder)))
+    sys.exit(_call(call, run, Path(folder), request.get("drain_s", 0.0)))
 
 
 def import_object(reference: str) -> Function:
@@ -129,6 +129,8 @@ def _load(request: Request, run: Run, marker: Path) -> _Call:
     """
     if request["lock"] is not None:
         fcntl.flock(os.open(request["lock"], os.O_RDONLY), fcntl.LOCK_SH | fcntl.LOCK_NB)
+    if secret_file := request.get("client_secret_file"):  # the application's settings may read it
+        os.environ[CLIENT_VARIABLE] = os.fsdecode(Path(secret_file).read_bytes())
     for setup in request["setups"]:
         import_object(setup)()
     run_deferred_imports()
@@ -140,6 +142,7 @@ def _load(request: Request, run: Run, marker: Path) -> _Call:
         )
     hooks = list(dict.fromkeys([*map(import_object, request["hooks"]), *registered_hooks()]))
     hooks.append(partial(_delete_marker, marker))
+    WITHHELD.withhold(marker.parent)
     task = signatures({run.task: registered()[run.task]})[run.task]
     function = task.bind(run, task.convert_arguments(request["args"], request.get("unset")))
     return _Call(function, task.is_async, hooks, task.package)
@@ -151,7 +154,7 @@ def _delete_marker(marker: Path, _run: Run) -> nullcontext[None]:
     return nullcontext()
 
 
-def _call(call: _Call, run: Run, folder: Path) -> int:
+def _call(call: _Call, run: Run, folder: Path, drain_s: float) -> int:
     """Call the task and its hooks with work tracking and SIGTERM handlers; return the status once its work is done.
 
     Imports late: a setup function must be able to patch `ssl` before asyncio loads it, as gevent does.
@@ -164,39 +167,13 @@ def _call(call: _Call, run: Run, folder: Path) -> int:
     tracker = tracking.Tracker(call.package)
     CURRENT_TRACKER.set(tracker)
     ending = TaskExit(folder, run, tracker)
+    signals = TaskSignals(run, tracker, folder, drain_s)
     if not call.is_async:
-        _cancel_on_sigterm(run, tracker)
+        signals.install()
         return ending.finish(call_blocking(call.function, run, call.hooks))
     with asyncio.Runner() as runner:  # closing it waits for leftover asyncio tasks, which may ignore cancellation
         loop = runner.get_loop()
         body = loop.create_task(call_async(call.function, run, call.hooks))
         instrumentation.install_on_loop(loop)
-        loop.add_signal_handler(signal.SIGTERM, cancel_async, body, run, tracker)  # through the wakeup descriptor
-        _cancel_on_sigterm(run, tracker)  # works even while the task blocks the loop
+        signals.install(body)
         return ending.finish(loop.run_until_complete(body), loop)
-
-
-def _cancel_on_sigterm(run: Run, tracker: "Tracker") -> None:
-    """Make SIGTERM set `run.cancelled`.
-
-    The signal also goes to the task's subprocesses, and a task may return only because one of them died. By the time
-    the handler runs, that one may have been reaped, so any subprocess that the task has had counts.
-    """
-    reaped_before = resource.getrusage(resource.RUSAGE_CHILDREN)
-
-    def on_sigterm(*_: object) -> None:
-        request = stop_request(run)
-        if not request.is_set and (_has_children() or resource.getrusage(resource.RUSAGE_CHILDREN) != reaped_before):
-            request.reached_subprocesses = True
-        cancel_blocking(run, tracker)
-
-    signal.signal(signal.SIGTERM, on_sigterm)
-
-
-def _has_children() -> bool:
-    """Return whether this process has a child, running or not yet reaped."""
-    try:
-        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-    except ChildProcessError:
-        return False
-    return True

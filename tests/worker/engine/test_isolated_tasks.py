@@ -46,9 +46,9 @@ def application(tmp_path, monkeypatch):
     del sys.modules["isolated_jobs"], sys.modules["isolated_setup"]
 
 
-def engine(folder, grace_s=30.0):
+def engine(folder, grace_s=30.0, drain_s=0.0):
     keepers = commands.engine(folder, Limits(stop_grace_s=grace_s))
-    return IsolatedTaskEngine(signatures(registry.registered()), keepers, commands.HostClock(), folder)
+    return IsolatedTaskEngine(signatures(registry.registered()), keepers, commands.HostClock(), folder, drain_s=drain_s)
 
 
 async def run(folder, name, **args):
@@ -328,3 +328,28 @@ async def test_a_subprocess_does_not_exempt_an_exception_at_a_shutdown_from_retr
     os.kill((await started(folder))[0], signal.SIGTERM)
     outcome = await work.observe()
     assert (outcome.succeeded, outcome.permanent) == (False, not looks)
+
+
+@pytest.mark.parametrize("name", ["patient", "patient-async"])
+@pytest.mark.parametrize(("then", "reason"), [("finish", None), ("cancel", "raised"), ("overrun", "raised")])
+async def test_a_platforms_sigterm_leaves_the_task_its_drain_time(folder, name, then, reason):
+    isolated = engine(folder, drain_s=0.05 if then == "overrun" else 3600)
+    work = await submit(isolated, name, folder.name, place=str(folder))
+    process = await started(folder)
+    host.send_signal(process, signal.SIGTERM)
+    if then != "overrun":
+        await until((folder / "announced").exists)
+        host.send_signal(process, signal.SIGTERM)
+    if then == "finish":
+        (folder / "release").touch()
+    if then == "cancel":
+        work.stop()
+    outcome = await work.observe()
+    assert (outcome.reason, outcome.before_stop) == (reason, then != "cancel")
+
+
+async def test_a_return_after_a_platform_killed_the_tasks_subprocess_is_interrupted(folder):
+    work = await submit(engine(folder, drain_s=3600), "unaware", folder.name, place=str(folder), how="subprocess")
+    pid, _ = await started(folder)
+    os.killpg(os.getpgid(pid), signal.SIGTERM)
+    assert (await work.observe()).reason == "interrupted"

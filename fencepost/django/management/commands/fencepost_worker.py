@@ -3,7 +3,6 @@
 import os
 import platform
 from argparse import ArgumentParser
-from dataclasses import replace
 from pathlib import Path
 
 from django import db
@@ -40,14 +39,12 @@ class Command(BaseCommand):
         run_deferred_imports()
         if not registered():
             raise CommandError("no tasks found; define a @fencepost.task in the tasks.py of an installed app")
-        from fencepost.process import worker_process  # noqa: PLC0415 - cannot be imported on Windows
+        from fencepost.process import accounts, worker_process  # noqa: PLC0415 - cannot be imported on Windows
 
         db.connections.close_all()  # system checks may have connected, and no task runs its queries in this thread
         try:
             file = None if config is None else Path(config)
-            loaded = configure_worker(file, process_variables())
-            users = loaded.users & {"root"} if os.geteuid() == 0 else frozenset[str]()  # only affects the root warning
-            settings = replace(loaded, serves=("task",), copies=True, users=users, default_user=None)
+            settings = accounts.as_application_worker(configure_worker(file, process_variables()), os.geteuid())
             status = worker_process.run(settings, config_file=file, hands_over=hand_over)
         except InputError as error:
             raise CommandError("\n".join(error.lines), returncode=Exit.USAGE) from error

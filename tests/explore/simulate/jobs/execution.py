@@ -16,6 +16,7 @@ class Execution:
         body: of a request; None for a task.
         completed: the work took full effect.
         saw_stop: the task noticed a stop request.
+        raised_unlisted: it then raised an exception that `retry_on` does not list.
         end: "returned" (for a request, a 2xx response), "failed" (its own error), "stopped" (CancelledError),
             "abandoned" (CancelledError, but a job that it had handed off completed), "unanswered", "killed" or
             "ended by its worker"; None while it runs.
@@ -33,6 +34,7 @@ class Execution:
     body: dict | None = None
     completed: bool = False
     saw_stop: bool = False
+    raised_unlisted: bool = False
     end: str | None = None
     ended_s: float = math.inf
     cancelled_s: float = math.inf
@@ -42,3 +44,11 @@ class Execution:
     @property
     def failed_permanently(self):
         return self.end == "failed" and self.behaviour in {"fails permanently", "fails unlisted"}
+
+    def raised_unlisted_after(self, timeout_s, margin_s):
+        """Whether it raised an unlisted exception, and its timeout preceded any other stop request by `margin_s`."""
+        if not self.raised_unlisted or timeout_s is None:
+            return False
+        expired_s = self.started_s + timeout_s
+        is_first = expired_s + margin_s <= min(self.shutdown_s, self.cancelled_s)
+        return is_first and expired_s + min(margin_s, 0) <= self.ended_s

@@ -236,6 +236,7 @@ class Oracle:
         else:
             is_retry = 0 < job.launches < job.attempts and last.end in {"failed", "stopped"}
             is_retry = is_retry and not last.failed_permanently
+            is_retry = is_retry and not last.raised_unlisted_after(job.timeout_s, RACE_S)
             if is_retry and last.end == "failed" and last.behaviour == "retries later":
                 self.counts["retries after a chosen delay"] += 1
                 self.require(self._now_s() >= last.ended_s + RETRY_LATER_S - 1, f"{job_id} was retried too early")
@@ -306,7 +307,8 @@ class Oracle:
             self.require(had_no_other, f"{job_id} was refused although a worker accepts its arguments")
         elif job.launches or not job.reruns:  # a rerun that expires returns to the earlier result
             is_final = job.launches == job.attempts or any(
-                each.failed_permanently for each in self._executions[job.token][-1:]
+                each.failed_permanently or each.raised_unlisted_after(job.timeout_s, -RACE_S)
+                for each in self._executions[job.token][-1:]
             )
             self.require(is_final, f"{job_id} is Failed after {job.launches} of its attempts")
 

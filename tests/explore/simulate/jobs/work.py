@@ -241,8 +241,8 @@ class Application:
         execution.saw_stop = True
         if behaviour.on_stop in {"raise", None}:
             self._end(execution, "stopped")
-            is_own_error = behaviour.on_stop and execution.token % 2  # which `retry_on` does not list
-            raise KeyError("aborted") if is_own_error else asyncio.CancelledError
+            execution.raised_unlisted = bool(behaviour.on_stop and execution.token % 2)
+            raise KeyError("aborted") if execution.raised_unlisted else asyncio.CancelledError
         if behaviour.on_stop == "return":
             self._end(execution, "returned")
         return behaviour.on_stop == "return"

@@ -1,0 +1,166 @@
+"""The start-up that all workers share once the application is imported: standalone, `dev`, Django and embedded."""
+
+import io
+import os
+import sys
+from collections.abc import AsyncIterator, Iterator, Mapping, Sized
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from secrets import SystemRandom
+
+from fencepost.cluster.errors import Unfit
+from fencepost.config.files import WorkerConfig
+from fencepost.log import get_logger
+from fencepost.process.accounts import root_warnings, user_to_switch_to
+from fencepost.process.adopted_workers import AdoptedWorkers
+from fencepost.process.certificates import open_admission
+from fencepost.process.host_shutdown import SHELL_WARNING, is_behind_shell
+from fencepost.process.system import SystemClock
+from fencepost.worker.admission.http_client import HttpAdmission
+from fencepost.worker.engine.base import Engine, HostEngine
+from fencepost.worker.engine.code_version import code_version
+from fencepost.worker.engine.command import CommandEngine
+from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
+from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, isolated_names
+from fencepost.worker.engine.pods.engine import PodEngine
+from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.signature import Signature
+from fencepost.worker.engine.tasks import TaskEngine
+from fencepost.worker.ledger.file import LOCK
+from fencepost.worker.ledger.ledger import Ledger
+from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.output_log import OutputLog
+from fencepost.worker.output_retention import OutputRetention
+from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
+from fencepost.worker.unused_instances import UnusedInstances
+from fencepost.worker.unused_output import UnusedOutput
+from fencepost.worker.withheld_secrets import WITHHELD, delete_secret_files
+from fencepost.worker.worker import Worker
+
+_log = get_logger("fencepost.worker")
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerSetup:
+    """What a worker is assembled from.
+
+    Attributes:
+        folder: the ledger's directory.
+        scope: what stops together with this process.
+        hands_over: at a shutdown, leave the work that survives it to the next incarnation.
+    """
+
+    config: WorkerConfig
+    tasks: Mapping[str, Signature]
+    ledger: Ledger
+    folder: Path
+    host: Host
+    clock: SystemClock
+    scope: Stopping
+    hands_over: bool = False
+
+
+@asynccontextmanager
+async def open_worker(
+    setup: WorkerSetup, in_process: TaskEngine, others: Mapping[str, Engine], pods: PodEngine | None = None
+) -> AsyncIterator[Worker]:
+    """Prepare this process for jobs, and yield a worker that is ready to run.
+
+    Args:
+        others: the engines, by kind, for anything but tasks and commands. An embedded worker has none.
+
+    Raises:
+        Unfit: the ledger's directory is not writable.
+    """
+    _log_warnings(setup)
+    _flush_printed_lines()
+    instance = setup.folder.name if setup.config.copies else ""
+    with _withhold_secrets(setup, in_process.calls), _open_engines(setup, in_process, others) as engine:
+        async with open_admission(setup.config, instance, setup.clock) as admission:
+            yield _assemble(setup, engine, admission, pods)
+
+
+def _log_warnings(setup: WorkerSetup) -> None:
+    for warning in root_warnings(setup.config, os.geteuid(), has_tasks=bool(setup.tasks)):
+        _log.warning("runs_as_root", why=warning)
+    if setup.scope is Stopping.CONTAINER and is_behind_shell():
+        _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
+
+
+def _flush_printed_lines() -> None:
+    """Write each printed line at once. After a crash, those lines show how far a task got."""
+    for stream in (sys.stdout, sys.__stdout__):  # the application may have wrapped the original
+        if isinstance(stream, io.TextIOWrapper):
+            with suppress(OSError, ValueError):  # it is closed, or its reader is gone
+                stream.reconfigure(line_buffering=True)
+
+
+@contextmanager
+def _withhold_secrets(setup: WorkerSetup, running_calls: Sized) -> Iterator[None]:
+    folder = setup.folder.absolute()
+    if not setup.ledger.unanswered_count:  # a task that release 0.5 handed over still reads its worker's file
+        delete_secret_files(folder)
+    try:
+        WITHHELD.withhold(folder)
+    except OSError as error:
+        raise Unfit(f"{folder} cannot be written: {error.strerror}") from None
+    try:
+        yield
+    finally:
+        if not running_calls:  # a task that ignored the shutdown can still start a subprocess
+            WITHHELD.restore(folder)
+
+
+@contextmanager
+def _open_engines(setup: WorkerSetup, in_process: TaskEngine, others: Mapping[str, Engine]) -> Iterator[HostEngine]:
+    """Combine the engines. An embedded worker starts no supervisor unless it has, or may inherit, isolated tasks."""
+    config, folder = setup.config, setup.folder
+    if not (others or isolated_names(setup.tasks) or (folder / "keepers").exists()):
+        yield in_process
+        return
+    with CommandEngine(
+        folder,
+        host_env=os.environ,
+        clock=setup.clock,
+        secrets=SecretFiles(config.secrets),
+        users=config.users,
+        default_user=user_to_switch_to(config, os.geteuid()),
+    ) as commands:
+        lock = folder / LOCK if config.copies else None
+        plan = plan_shutdown(config.timing, setup.scope, hands_over=setup.hands_over)
+        isolated = IsolatedTaskEngine(setup.tasks, commands, setup.clock, folder, lock, drain_s=plan.drain_s or 0.0)
+        yield Engines(commands, {**others, "task": in_process, ISOLATED_TASK: isolated}, isolated.names)
+
+
+def _assemble(setup: WorkerSetup, engine: HostEngine, admission: HttpAdmission, pods: PodEngine | None) -> Worker:
+    config, ledger, folder, clock = setup.config, setup.ledger, setup.folder, setup.clock
+    randomness = SystemRandom()
+    unused = unused_output = siblings = None
+    if config.copies:
+        unused = UnusedInstances(folder, ledger, admission.as_instance, clock, randomness, config.timing)
+        unused_output = UnusedOutput(folder, ledger, clock, randomness)
+        siblings = AdoptedWorkers(config, admission, setup.host, clock, randomness).beside(folder, ledger)
+    return Worker(
+        places=config.slots,
+        ledger=ledger,
+        engine=engine,
+        admission=admission,
+        clock=clock,
+        randomness=randomness,
+        timing=config.timing,
+        pools=config.pools,
+        serves=config.serves,
+        tasks=[each.form for each in setup.tasks.values()],
+        isolated_tasks=isolated_names(setup.tasks),
+        users=config.users,
+        code_version=code_version() if setup.tasks else "",
+        host_id=config.host_id,
+        hands_over=setup.hands_over,
+        host=setup.host,
+        pods=pods,
+        output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
+        output_retention=OutputRetention(folder, ledger, config.output_limits, clock, unused=unused_output),
+        unused=unused,
+        siblings=siblings,
+    )
