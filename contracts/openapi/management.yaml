@@ -8548,6 +8548,7 @@ components:
       - notifies_conditions
       - checked_at
       - conditions
+      - ca
       properties:
         caller:
           description: the request's credential.
@@ -8785,6 +8786,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/ConditionForm'
+        ca:
+          description: the CA certificates that this voter trusts, in PEM; null without TLS.
+          type:
+          - string
+          - 'null'
     StrandedForm:
       description: The work of a namespace that cannot start for one reason. In a large cluster, the counts lag.
       type: object

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
+from fencepost.cli.secret_contents import build_client_secret, read_ca, require_room_for_ca
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.cli.stdio import warn, write_stdout
 from fencepost.client import api
@@ -19,11 +20,10 @@ from fencepost.client.formatting import format_worker_scope, plural
 from fencepost.client.sync import http_client
 from fencepost.conditions.health import is_out_of_contact
 from fencepost.config.address import BadAddress, is_loopback, parse_base_url
-from fencepost.config.client_file import ClientConfig, client_context
-from fencepost.config.invitation import Invitation
+from fencepost.config.client_file import ClientConfig
+from fencepost.config.invitation import MAX_CHARS, Invitation
 from fencepost.config.nearest import quoted
 from fencepost.config.secret import ClientSecret, Secret, only_certificates
-from fencepost.config.tls import read_pem
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.calls import Change
@@ -201,6 +201,8 @@ def _invite(
     """Send the request built from a secret's digest, and print the invitation."""
     client = shell.client
     key, secret = invitation_secret(arguments, shell)
+    status = shell.client.read(api.status()).value
+    require_room_for_ca(status.ca)
     result = client.change(build_request(hashlib.sha256(secret.encode()).hexdigest()), key, arguments.because)
     invited = result.value
     invitation = Invitation(
@@ -210,8 +212,8 @@ def _invite(
         admission_urls=invited.admission_urls,
         management_urls=[] if invited.role == "worker" else list(client.voters),
         pools=invited.pools,
-        ca=invited.ca,
-        cluster_id=_find_cluster_id(shell) if invited.role == "worker" else None,
+        ca=only_certificates(invited.ca),
+        cluster_id=status.cluster_id if invited.role == "worker" else None,
         revokes_older=revokes_older,
     )
     if invited.role == "worker":
@@ -225,12 +227,6 @@ def _invite(
     return print_invitation(shell, invitation, key, result.json)
 
 
-def _find_cluster_id(shell: Shell) -> str | None:
-    with suppress(Failure):  # the invitation works without it
-        return shell.client.read(api.status()).value.cluster_id
-    return None
-
-
 def _describe_worker_scope(invited: Invited) -> str:
     scope = f"{invited.credential} serves {format_worker_scope(invited.namespaces, invited.pools)}"
     if invited.namespaces is not None:
@@ -240,6 +236,10 @@ def _describe_worker_scope(invited: Invited) -> str:
 
 def print_invitation(shell: Shell, invitation: Invitation, key: str, response: object) -> Exit:
     """Print only the invitation on standard output, or how to print it again if that fails."""
+    if len(invitation.encode()) > MAX_CHARS:  # an earlier release's status has no CA to check beforehand
+        fix = "keep only the cluster's own CA in each voter's ca.pem, restart them"
+        shell.warn(f"done, but the invitation is too long to be redeemed; {fix}, and repeat with --key {key}")
+        return Exit.REFUSED
     try:
         shell.write(invitation.encode(), response)
     except (OutputError, KeyboardInterrupt) as error:
@@ -413,8 +413,9 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
     urls = arguments.url or list(client.voters)
     if arguments.print_secret:
         token, digest = join.new_token(secrets.token_hex)
+        client_secret = build_client_secret(arguments.name, urls, ca, token)
         register(digest)
-        return print_secret(ClientSecret(name=arguments.name, urls=tuple(urls), ca=only_certificates(ca), token=token))
+        return print_secret(client_secret)
     invitation = Invitation(
         name=arguments.name, role=join.APP, secret=secret, admission_urls=[], management_urls=urls, ca=ca
     )
@@ -462,12 +463,3 @@ def _secure_url(text: str) -> str:
     if url.startswith("http://") and not is_loopback(host):
         raise ArgumentTypeError(f"{url} would send the token unencrypted; use https://")
     return url
-
-
-def read_ca(path: Path) -> str:
-    """Return the text of a valid CA file. Raises `InputError` if handing it out would disclose a private key."""
-    client_context(path)
-    text = read_pem(path).decode("ascii", "ignore")
-    if "PRIVATE KEY" in text:
-        raise InputError(f"{path} contains a private key; pass a file with certificates only")
-    return text

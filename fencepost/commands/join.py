@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 
 from fencepost.cli.invitation_input import read_invitation
 from fencepost.cli.parser import Commands, Parser, add_command
+from fencepost.cli.secret_contents import build_client_secret, read_ca
 from fencepost.cli.stdio import report_done, warn
 from fencepost.client.sync import FileSink, RetryPolicy, http_client
 from fencepost.commands.credentials import (
@@ -21,7 +22,6 @@ from fencepost.commands.credentials import (
     name_argument,
     print_secret,
     prints_secret,
-    read_ca,
 )
 from fencepost.config.address import WILDCARDS, advertised_host_error
 from fencepost.config.client_file import ClientConfig
@@ -140,12 +140,13 @@ def _redeem_as_secret(
         raise InputError(f"a client secret needs --url for each console that serves the API, or on this host {local}")
     ca = None if arguments.ca is None else read_ca(arguments.ca)
     token, digest = join.new_token(secrets.token_hex)
+    client_secret = None if is_worker else build_client_secret(name, arguments.url, ca, token)
     try:
         certificate = _registrar(invitation, retry, new_key)(digest)
     except Uncertain as error:
         raise SecretLost(name, str(error)) from error
-    if not is_worker:
-        return ClientSecret(name=name, urls=tuple(arguments.url), ca=only_certificates(ca), token=token)
+    if client_secret is not None:
+        return client_secret
     return WorkerSecret(
         name=name,
         urls=tuple(invitation.admission_urls),

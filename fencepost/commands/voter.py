@@ -10,12 +10,15 @@ from urllib.parse import urlsplit
 from fencepost.cli.declared import Option, add_mutation
 from fencepost.cli.output import Page, Table, Warn
 from fencepost.cli.parser import Commands, add_command, between
+from fencepost.cli.secret_contents import require_room_for_ca
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.cli.stdio import report_done, warn
+from fencepost.client import api
 from fencepost.commands.credentials import invitation_secret, name_argument, print_invitation
 from fencepost.commands.join import address_argument
 from fencepost.config.files import load_node
 from fencepost.config.invitation import VOTER, Invitation
+from fencepost.config.secret import only_certificates
 from fencepost.errors import Exit
 from fencepost.models.cluster import REPLACE_VOTER
 from fencepost.models.voter_invitations import (
@@ -56,6 +59,7 @@ def register(commands: Commands) -> None:
 
 def invite_voter(arguments: Namespace, shell: Shell) -> Exit:
     key, secret = invitation_secret(arguments, shell)
+    require_room_for_ca(shell.client.read(api.status()).value.ca)
     body = InviteVoterBody(arguments.voter, hashlib.sha256(secret.encode()).hexdigest(), arguments.host)
     result = shell.client.change(INVITE_VOTER.call(body), key, arguments.because)
     invited = result.value
@@ -64,7 +68,7 @@ def invite_voter(arguments: Namespace, shell: Shell) -> Exit:
         role=VOTER,
         secret=secret,
         admission_urls=[invited.admission_url],
-        ca=invited.ca,
+        ca=only_certificates(invited.ca),
         cluster_id=invited.cluster_id,
         host=urlsplit(invited.url).hostname,
     )

@@ -12,6 +12,8 @@ from fencepost.models.common import Name
 PREFIX: Final = "fencepost-invitation-"
 MAX_CHARS: Final = 1 << 16
 """Maximum length of an encoded invitation."""
+MAX_CA_BYTES: Final = 47_000
+"""Leaves 2 KiB for the other fields. A secret has room for more, so every invitation can be redeemed as one."""
 VOTER: Final = "voter"
 """The role in the invitation of a voter's host."""
 

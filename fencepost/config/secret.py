@@ -49,6 +49,11 @@ class Secret(msgspec.Struct, frozen=True, kw_only=True):
         packed = zlib.compress(msgspec.json.encode(self), 9)  # also adds a checksum
         return f"fencepost-{self.KIND}-{base64.urlsafe_b64encode(packed).decode('ascii').rstrip('=')}"
 
+    def fits(self) -> bool:
+        """Return whether the secret is small enough for `decode` and for an environment variable."""
+        variable = f"{self.VARIABLE}={self.encode()}"
+        return max(len(msgspec.json.encode(self)), len(variable)) < MAX_BYTES
+
     @classmethod
     def decode(cls, text: str, source: str) -> Self:
         """Decode a secret, ignoring whitespace, invisible characters, and a dotenv file's `VARIABLE=`, quotes and comments.

@@ -318,6 +318,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         rule_endpoints: the endpoints of those rules, by `NAMESPACE/NAME` of the rule.
         trouble: why this voter is not ready; null if it is ready.
         certificates: days until this voter's certificate and the CA certificate (`authority`) expire.
+        ca: the CA certificates that this voter trusts, in PEM; null without TLS.
         unresolved_hosts: the attempts of `unresolved` by host, except those in `past_timeout`.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
         notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
@@ -377,6 +378,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     notifies_conditions: bool | None = None
     checked_at: str | None = None
     conditions: list[ConditionForm] = []
+    ca: str | None = None
 
 
 class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):

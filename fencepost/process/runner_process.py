@@ -31,6 +31,7 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Clock, Randomness, Status
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.config.files import NodeConfig, load_node
+from fencepost.config.secret import only_certificates
 from fencepost.config.voter_addresses import open_address_book
 from fencepost.models.calls import Change
 from fencepost.process.certificates import load_voter_tls
@@ -147,23 +148,7 @@ async def _serve(
         credentials = FileCredentials(config, partial(load_node, config_file), relay, peers)
         credentials.reload_on_sighup()
         shared = CredentialSync(node=node, memory=machine, clock=clock, bearers=credentials.callers)
-        management = Management(
-            name=config.name,
-            node=node,
-            memory=machine,
-            owner=runner,
-            relay=relay,
-            clock=clock,
-            randomness=randomness,
-            timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
-            bearers=credentials.callers,
-            log_url=config.log_url,
-            console_url=config.console_url,
-            job_quotas=JobQuotas(config.job_quotas, lambda: shutil.disk_usage(config.data_dir).total),
-            dropped_log_lines=dropped_log_lines,
-            join_config=_join_terms(config, addresses.admission_urls, tls),
-            certificates=dict if tls is None else tls.expiry_times_ms,
-        )
+        management = _build_management(config, node, machine, runner, relay, credentials, addresses, tls, clock)
         admission = Admission(
             runner=runner,
             node=node,
@@ -183,6 +168,37 @@ async def _serve(
         await _run_components(
             config, node, peers, runner, management, shared, refusals, invitations, listeners, stdin, tls
         )
+
+
+def _build_management(
+    config: NodeConfig,
+    node: Node,
+    machine: Checkpoint,
+    runner: Runner,
+    relay: RelayClient,
+    credentials: FileCredentials,
+    addresses: AddressBook,
+    tls: "VoterTls | None",
+    clock: Clock,
+) -> Management:
+    return Management(
+        name=config.name,
+        node=node,
+        memory=machine,
+        owner=runner,
+        relay=relay,
+        clock=clock,
+        randomness=secrets.SystemRandom(),
+        timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
+        bearers=credentials.callers,
+        log_url=config.log_url,
+        console_url=config.console_url,
+        job_quotas=JobQuotas(config.job_quotas, lambda: shutil.disk_usage(config.data_dir).total),
+        dropped_log_lines=dropped_log_lines,
+        join_config=_join_terms(config, addresses.admission_urls, tls),
+        certificates=dict if tls is None else tls.expiry_times_ms,
+        ca=None if config.tls is None else only_certificates(config.tls.ca.decode("ascii")),
+    )
 
 
 def _build_runner(config: NodeConfig, node: Node, machine: Checkpoint, clock: Clock, *, trust_clock: bool) -> Runner:

@@ -85,6 +85,7 @@ class Management:
         submissions: the one for jobs of credentials that have no limit of their own.
         read_budget: shares read time fairly between credentials.
         certificates: returns each certificate's expiry time, by holder.
+        ca: the trusted CA certificates in PEM; None without TLS.
     """
 
     name: str
@@ -101,6 +102,7 @@ class Management:
     submissions: RateLimiter = field(default_factory=partial(RateLimiter, SUBMISSION_BURST))
     read_budget: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
+    ca: str | None = None
     log_url: str | None = None
     console_url: str | None = None
     job_quotas: JobQuotas = field(default_factory=JobQuotas)
