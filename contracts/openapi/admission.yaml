@@ -2048,6 +2048,28 @@ components:
           type: string
           maxLength: 64
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+    SharedDefaults:
+      description: The values of the unset fields that one argument omits.
+      type: object
+      required:
+      - classes
+      - objects
+      additionalProperties: false
+      properties:
+        classes:
+          description: for each class of model, the JSON text of its defaults by field.
+          type: array
+          items:
+            type: object
+            additionalProperties:
+              type: string
+        objects:
+          description: an index into `classes` for each JSON object in the argument, depth first and by sorted key.
+          type: array
+          items:
+            type: integer
+            minimum: 0
+            maximum: 9007199254740991
     Sighting:
       description: The work of another ledger's attempt, which this worker can see.
       type: object
@@ -2192,6 +2214,12 @@ components:
           description: 'written by the Python client: the fields of pydantic models in `args` that the task receives
             as unset.'
           type: object
+        defaults:
+          description: 'written by the Python client instead of `unset`: the unset fields that `args` omits, by
+            argument.'
+          type: object
+          additionalProperties:
+            $ref: '#/components/schemas/SharedDefaults'
     ValueType:
       description: One alternative of a type. Each index refers to `Parameter.types`, and None accepts anything.
       type: object

@@ -8297,6 +8297,28 @@ components:
           type: string
           maxLength: 64
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+    SharedDefaults:
+      description: The values of the unset fields that one argument omits.
+      type: object
+      required:
+      - classes
+      - objects
+      additionalProperties: false
+      properties:
+        classes:
+          description: for each class of model, the JSON text of its defaults by field.
+          type: array
+          items:
+            type: object
+            additionalProperties:
+              type: string
+        objects:
+          description: an index into `classes` for each JSON object in the argument, depth first and by sorted key.
+          type: array
+          items:
+            type: integer
+            minimum: 0
+            maximum: 9007199254740991
     ShowForm:
       description: A run with its attempts and audit log.
       type: object
@@ -9015,6 +9037,12 @@ components:
           description: 'written by the Python client: the fields of pydantic models in `args` that the task receives
             as unset.'
           type: object
+        defaults:
+          description: 'written by the Python client instead of `unset`: the unset fields that `args` omits, by
+            argument.'
+          type: object
+          additionalProperties:
+            $ref: '#/components/schemas/SharedDefaults'
     TriggerBody:
       description: A trigger; set exactly one field.
       type: object

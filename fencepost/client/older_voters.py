@@ -1,38 +1,39 @@
-"""Sends a request again without `TaskTarget.unset` and `ApplyBody.checked_tasks` if the cluster is too old for them."""
+"""Handles the refusals of voters that are too old for a field of the request."""
 
 import json
+import re
 from collections.abc import Generator
 from dataclasses import replace
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from fencepost.client.failover import Request, Response
 
+_UNKNOWN_CALL_FIELD: Final = re.compile(rb"Object contains unknown field `(?:unset|defaults)`(?= - at `[^`]*\.call`)")
+"""The wording of released voters, which give this refusal no code."""
+_UPGRADE_ADVICE: Final = b"this release cannot keep a model's fields unset; upgrade the voters, or pass a dictionary"
+
 
 def exchange(request: "Request") -> Generator["Request", "Response | None", "Response | None"]:
-    """Yield a request and return its response. Neither refusal that causes a second request is stored under its key."""
+    """Yield a request and return its response. The refusal that causes a second request is not stored under its key."""
     response = yield request
-    if response is None or response.status < HTTPStatus.BAD_REQUEST or response.problem.certainty != "not_done":
+    is_rejected = (
+        response is not None and response.status == HTTPStatus.BAD_REQUEST and response.problem.certainty == "not_done"
+    )
+    if is_rejected and (body := _without_checked_tasks(request.body)) is not None:
+        response = yield replace(request, body=body)
+    if response is None or not request.body:
         return response
-    is_old_voter = response.status == HTTPStatus.BAD_REQUEST
-    if is_old_voter or response.problem.code == "upgrade_pending":
-        body = _without_new_fields(request.body, is_old_voter=is_old_voter)
-        return response if body is None else (yield replace(request, body=body))
-    return response
+    # Whatever the status: a batch succeeds, and lists the refusal of each job.
+    return replace(response, body=_UNKNOWN_CALL_FIELD.sub(_UPGRADE_ADVICE, response.body))
 
 
-def _without_new_fields(body: bytes, *, is_old_voter: bool) -> bytes | None:
-    """Return the body of a submission or apply as release 0.4 takes it; None if that is no different."""
-    from fencepost.worker.protocol.unset_fields import arguments_for_older_release  # noqa: PLC0415 - rarely needed
-
+def _without_checked_tasks(body: bytes) -> bytes | None:
+    """Return an apply as release 0.4 takes it, or None if that is no different. The voter then only refuses more."""
     try:
-        decoded: Any = json.loads(body)
-        calls = [each.get("call") or {} for each in (decoded, *decoded.get("schedules", ()), *decoded.get("jobs", ()))]
-        marked = [each for each in calls if "unset" in each]
-        checked = decoded.pop("checked_tasks", None) if is_old_voter else None
-        for call in marked:
-            call["args"] = arguments_for_older_release(call["args"], call.pop("unset"))
-    except (ValueError, AttributeError, TypeError, KeyError):  # the caller's own invalid body
+        decoded = json.loads(body)
+        del decoded["checked_tasks"]
+    except (ValueError, TypeError, KeyError):
         return None
-    return json.dumps(decoded, ensure_ascii=False, separators=(",", ":")).encode() if marked or checked else None
+    return json.dumps(decoded, ensure_ascii=False, separators=(",", ":")).encode()

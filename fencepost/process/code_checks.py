@@ -12,6 +12,7 @@ from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.workers.task_fit import first_argument_error
 from fencepost.worker.engine.signature import BadArguments, Signature, signatures
 from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import registered
 from fencepost.worker.task_policy import describe_unresolved, unresolved_names
 from fencepost.worker.task_warnings import task_warnings
@@ -51,7 +52,7 @@ def _check_calls(body: ApplyBody, tasks: Mapping[str, Signature]) -> Iterator[tu
 
 def _argument_error(call: TaskTarget, task: Signature) -> str | None:
     try:
-        task.convert_arguments(call.args, call.unset or None)
+        task.convert_arguments(call.args, unset_tree(call))
     except BadArguments as error:
         return str(error)
     return first_argument_error(call, task.form)

@@ -21,12 +21,12 @@ from fencepost.runner.schedule_spec import at_times
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.run_order import NamespaceQueue, Overtakers
 from fencepost.runner.workers.sharing import NO_COMPETITION, SlotDemand, WorkerSlotHolders, pool_slots
-from fencepost.runner.workers.task_fit import accepts_arguments, has_unset_fields
+from fencepost.runner.workers.task_fit import accepts_arguments
 from fencepost.worker.protocol import Target, TaskTarget
 from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.kinds import TARGET_KINDS, Kind, required_capability, user_of
 from fencepost.worker.protocol.slots import Occupancy
-from fencepost.worker.protocol.targets import UNSET_FIELDS, extensions_of
+from fencepost.worker.protocol.targets import extensions_of
 
 # A worker that has missed two polls gets no new claims, since they would only be fenced.
 FRESH_POLLS = 2.0
@@ -319,5 +319,4 @@ def _claim_op(candidate: Claimable, contact: Contact) -> ClaimOp:
         authorities=tuple(sorted(pools)),
         namespaces=None if contact.namespaces is None else tuple(sorted(contact.namespaces)),
         host=UNSET if contact.host is None or TARGET_KINDS[candidate.kind].runs_elsewhere else contact.host,
-        without_unset=(UNSET_FIELDS not in contact.extensions and has_unset_fields(candidate.call)) or UNSET,
     )

@@ -88,11 +88,6 @@ def nested_fit(task: TaskForm, call: bytes) -> Fit:
     return fit_arguments(_decoder.decode(call).args, task)
 
 
-def has_unset_fields(call: bytes | None) -> bool:
-    """Return whether `call`, a JSON-encoded `TaskTarget` or None, sets `unset`."""
-    return call is not None and b'"unset":' in call and _decoder.decode(call).unset is not msgspec.UNSET
-
-
 def first_argument_error(call: TaskTarget, task: TaskForm) -> str | None:
     """Return the first mismatch between a call's arguments and a task's signature, or None."""
     return next(_argument_errors(call, task), None)

@@ -1,4 +1,4 @@
-"""A model's default values, with the real clients, workers and voters of earlier releases."""
+"""A model's default values, with the real clients of earlier releases."""
 
 import json
 from contextlib import contextmanager
@@ -24,7 +24,6 @@ def pay(run: fencepost.Run, p: Pay):
     with open("payments", "a") as file:
         print(run.job_id or "scheduled", p.currency, *sorted(p.model_fields_set), file=file)
 """
-DECLARATION = 'fencepost.schedule("shop/pay", fencepost.call(pay, Pay(amount=5)), every="1s", max_runs=1)'
 SUBMIT = """
 import json, sys
 
@@ -45,12 +44,12 @@ def build(release):
 
 
 @contextmanager
-def shop(folder, voter, worker, currency="EUR", isolation=""):
+def shop(folder, currency="EUR", isolation=""):
     (folder / "shop.py").write_text(MODEL.replace("EUR", currency) + TASK.format(isolation=isolation))
-    cluster = Cluster(folder, voters=1, init_with=None if voter == worker else build("0.4.0"))
+    cluster = Cluster(folder, voters=1)
     try:
-        cluster.set_timing(poll_s=0.5, **STABLE_OWNER).start("node1", program=build(voter))
-        cluster.start("worker", program=build(worker), options=["--tasks", "shop"])
+        cluster.set_timing(poll_s=0.5, **STABLE_OWNER).start("node1")
+        cluster.start("worker", options=["--tasks", "shop"])
         wait_for("the worker", lambda: (cluster.json("status") or {}).get("workers"))
         yield cluster
     finally:
@@ -71,7 +70,7 @@ def payments(cluster, count):
 
 
 def test_every_client_recognizes_the_jobs_of_every_other(tmp_path):
-    with shop(tmp_path, "current", "current") as cluster:
+    with shop(tmp_path) as cluster:
         for release in RELEASES:
             assert submit(cluster, release, [(release, {})]) == [True]
         for release in RELEASES:
@@ -82,22 +81,6 @@ def test_every_client_recognizes_the_jobs_of_every_other(tmp_path):
 
 
 def test_an_isolated_task_gets_the_default_of_its_submitter(tmp_path):
-    with shop(tmp_path, "current", "current", "USD", ', isolation="process"') as cluster:
+    with shop(tmp_path, "USD", ', isolation="process"') as cluster:
         submit(cluster, "current", [("a", {})], imported=True)
         assert payments(cluster, 1) == ["a EUR amount"]
-
-
-@pytest.mark.parametrize(
-    ("voter", "worker"),
-    [("current", "0.4.0"), ("0.4.0", "current"), pytest.param("current", "0.3.0", marks=pytest.mark.extended)],
-)
-def test_an_older_worker_or_voter_runs_what_a_new_client_sends(tmp_path, voter, worker):
-    with shop(tmp_path, voter, worker) as cluster:
-        assert submit(cluster, "current", [("imported", {}), ("imported", {})], imported=True) == [True, False]
-        *answers, conflict = submit(cluster, "current", [("named", {}), ("imported", {}), ("named", {"note": "x"})])
-        assert (answers, "another id" in conflict) == ([True, False], False)
-        (tmp_path / "declared.py").write_text(MODEL + TASK.format(isolation="") + DECLARATION)
-        for options, code in ((["--dry-run"], 10), ([], 0), (["--dry-run"], 0)):
-            done = cluster.call("apply", "--tasks", "declared", *options)
-            assert done.returncode == code, done.stderr
-        assert payments(cluster, 3) == ["imported EUR amount", "named EUR amount currency note", "scheduled EUR amount"]

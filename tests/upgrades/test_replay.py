@@ -179,7 +179,7 @@ def test_existing_targets_keep_their_bytes_and_digests(release):
     for digest, text in saved.items():
         target = msgspec.json.decode(text, type=Target)
         assert (target_bytes(target).decode(), target_digest(target)) == (text, digest)
-        extensions = ("webhook.method", "webhook.secret_fields", "task.retry_on")
+        extensions = ("webhook.method", "webhook.secret_fields", "task.retry_on", "task.unset")
         assert extensions_of(target) == {name for name in extensions if name.partition(".")[2] in text}
 
 

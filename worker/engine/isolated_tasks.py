@@ -30,6 +30,7 @@ from fencepost.worker.errors import Unfit
 from fencepost.worker.outcome import Outcome, Receipt, refused_outcome
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
+from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import Function, isolated_modules, job_id_of, registered_hooks, registered_setups
 from fencepost.worker.task_policy import MAX_RETRY_IN_MS, policy_of
 from fencepost.worker.withheld_secrets import WITHHELD, delete_secret_files
@@ -158,7 +159,7 @@ class IsolatedTaskEngine:
         request = Request(
             task=target.task,
             args=target.args,
-            unset=target.unset or None,
+            unset=unset_tree(target),
             module=module,
             setups=setups,
             hooks=hooks,

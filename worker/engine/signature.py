@@ -101,7 +101,7 @@ class Signature:
         return f"dropped undeclared fields: {paths}" if fit.dropped else ""
 
     def convert_arguments(self, args: Mapping[str, object], unset: Tree | None = None) -> dict[str, object]:
-        """Convert JSON arguments to the annotated types. `unset` is that of the `TaskTarget`.
+        """Convert JSON arguments to the annotated types. `unset` is the call's `unset_tree`.
 
         Raises:
             BadArguments: an argument is missing, unknown or invalid.

@@ -13,6 +13,7 @@ from fencepost.worker.engine.signature import BadArguments, Signature
 from fencepost.worker.engine.task_result import Result, one_line
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import MAX_RETRY_AFTER_MS, PERMANENT, Claim, TaskTarget
+from fencepost.worker.protocol.shared_defaults import unset_tree
 from fencepost.worker.task import Run, job_id_of
 
 
@@ -39,7 +40,7 @@ def build_run(claim: Claim, token: int, now_ms: int) -> Run:
 def accept_arguments(task: Signature, target: TaskTarget, run: task_log.Attempt) -> tuple[dict[str, object], str]:
     """Return the converted arguments and a note on any dropped fields, or raise Refused. Both problems are logged."""
     try:
-        arguments = task.convert_arguments(target.args, target.unset or None)
+        arguments = task.convert_arguments(target.args, unset_tree(target))
     except BadArguments as fault:
         task_log.log_failure(run, "refused", str(fault), fault=fault.__cause__ or fault)
         raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault

@@ -30,6 +30,7 @@ from fencepost.worker.protocol.targets import Ordinal as Ordinal
 from fencepost.worker.protocol.targets import PodTarget as PodTarget
 from fencepost.worker.protocol.targets import RemoteTarget as RemoteTarget
 from fencepost.worker.protocol.targets import SecretName as SecretName
+from fencepost.worker.protocol.targets import SharedDefaults as SharedDefaults
 from fencepost.worker.protocol.targets import Target as Target
 from fencepost.worker.protocol.targets import TaskTarget as TaskTarget
 from fencepost.worker.protocol.targets import Value as Value

@@ -80,6 +80,18 @@ def method_of(target: WebhookTarget) -> str:
 ClassName = Annotated[str, Meta(max_length=256, pattern=r"^[^\s.]+(\.[^\s.]+)*\Z")]
 
 
+class SharedDefaults(Struct, frozen=True, forbid_unknown_fields=True):
+    """The values of the unset fields that one argument omits.
+
+    Attributes:
+        classes: for each class of model, the JSON text of its defaults by field.
+        objects: an index into `classes` for each JSON object in the argument, depth first and by sorted key.
+    """
+
+    classes: list[dict[str, str]]
+    objects: list[Annotated[int, Meta(ge=0, le=LARGEST)]]
+
+
 class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="task"):
     """A Python function to call on a worker that has registered it.
 
@@ -89,6 +101,7 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
         timeout_ms: how long it may run, milliseconds, or None for no limit.
         retry_on: replaces the task's list of exceptions to retry, such as `OSError` or `requests.Timeout`.
         unset: written by the Python client: the fields of pydantic models in `args` that the task receives as unset.
+        defaults: written by the Python client instead of `unset`: the unset fields that `args` omits, by argument.
     """
 
     task: Name
@@ -96,6 +109,7 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
     timeout_ms: Ordinal | None = None
     retry_on: Annotated[tuple[ClassName, ...], Meta(max_length=64)] | UnsetType = UNSET
     unset: dict[str, Any] | UnsetType = UNSET
+    defaults: dict[str, SharedDefaults] | UnsetType = UNSET
 
 
 class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="remote"):
@@ -166,10 +180,6 @@ _EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
 }
 
 
-UNSET_FIELDS: Final = "task.unset"
-"""The one extension that no run waits for: an older worker gets the call without it."""
-
-
 def supported_extensions() -> frozenset[str]:
     """Return the optional target fields added after 0.1.0 that this build supports, each as `KIND.FIELD`."""
     return frozenset(f"{kind}.{name}" for kind, names in _EXTENSION_FIELDS.items() for name in names)
@@ -178,5 +188,4 @@ def supported_extensions() -> frozenset[str]:
 def extensions_of(target: Target) -> frozenset[str]:
     """Return the optional fields added after 0.1.0 that a target sets and its worker must support."""
     kind = cast("str", target.__struct_config__.tag)
-    used = (f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)
-    return frozenset(each for each in used if each != UNSET_FIELDS)
+    return frozenset(f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)

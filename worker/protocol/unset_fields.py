@@ -1,7 +1,7 @@
 """Reads `TaskTarget.unset`, which marks the fields of pydantic models that held their default when a call was made.
 
-It is a tree with the keys of `args`, and list indexes as text. A leaf says what a release up to 0.4 gets, which cannot
-mark a field as unset. The state machine calls these functions, so their results must never change.
+It is a tree with the keys of `args`, and list indexes as text. A leaf is `OMIT` or `SEND` if `args` has the field's
+value, and otherwise that value as JSON. The state machine calls these functions, so their results must never change.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -12,12 +12,14 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.worker.protocol.frozen_target import target_digest
+from fencepost.worker.protocol.shared_defaults import expanded_bytes, unset_tree, without_defaults
 from fencepost.worker.protocol.targets import Target, TaskTarget
 
 OMIT: Final = "omit"
-"""The submitter had imported the task, whose own default was this value."""
 SEND: Final = "send"
-"""The task's default may differ. Any other leaf is the field's value as JSON: a schedule's `args` cannot hold null."""
+"""Only an owner of release 0.5 tells the two apart (`for_older_release`)."""
+_MAX_COMPARED_BYTES: Final = 1 << 20
+"""Far more than an earlier release could store, and little enough to expand while a command is applied."""
 
 Tree = Mapping[str, Any]
 Path = tuple[str, ...]
@@ -68,23 +70,50 @@ def with_all_fields(value: Any, unset: object) -> Any:  # noqa: ANN401 - JSON
     return {key: msgspec.json.decode(leaf) for key, leaf in moved.items()} | present
 
 
-def arguments_for_older_release(args: Mapping[str, Any], unset: Tree) -> dict[str, Any]:
-    """Return the arguments for a voter or worker that does not know `unset`."""
-    remaining: dict[str, Any] = without_fields(args, unset, lambda _, leaf: leaf == OMIT)
-    return remaining
+def contains_null(value: object) -> bool:
+    """Return whether JSON has a null at any depth, which a schedule's `args` cannot hold."""
+    if isinstance(value, dict):
+        value = [*value.values()]
+    return any(map(contains_null, value)) if isinstance(value, list) else value is None
 
 
 def for_older_release(call: TaskTarget) -> TaskTarget:
-    """Return a call that a worker without this extension can run."""
+    """Return the call that a 0.5 owner gave to an older worker. It loses meaning, and serves only that owner's claims."""
     if call.unset is UNSET:
         return call
-    return replace(call, args=arguments_for_older_release(call.args, call.unset), unset=UNSET)
+    return replace(call, args=without_fields(call.args, call.unset, lambda _, leaf: leaf == OMIT), unset=UNSET)
 
 
 def equivalent_digests(target: Target) -> list[str]:
-    """Return a target's digest, and those under which releases 0.3 and 0.4 stored the same call."""
-    if not isinstance(target, TaskTarget) or target.unset is UNSET:
-        return [target_digest(target)]
-    earlier = (target.args, without_fields(target.args, target.unset, lambda *_: True))
-    forms = (target, *(replace(target, args=args, unset=UNSET) for args in earlier))
+    """Return a target's digest, and those under which earlier releases stored the same schedule's call."""
+    forms = [target, *_earlier_forms(target)] if isinstance(target, TaskTarget) else [target]
     return list(dict.fromkeys(map(target_digest, forms)))
+
+
+def _earlier_forms(call: TaskTarget) -> Iterator[TaskTarget]:
+    if call.unset is not UNSET:
+        yield replace(call, unset=UNSET)
+        yield replace(call, args=without_fields(call.args, call.unset, lambda *_: True), unset=UNSET)
+    elif call.defaults is not UNSET:
+        yield without_defaults(call)
+        if expanded_bytes(call) <= _MAX_COMPARED_BYTES:
+            yield from _forms_with_defaults_in_args(call)
+
+
+def _forms_with_defaults_in_args(call: TaskTarget) -> Iterator[TaskTarget]:
+    tree = unset_tree(call)
+    whole = with_all_fields(call.args, tree)
+    args = without_fields(whole, _with_leaf(tree, OMIT), lambda _, leaf: leaf != OMIT)
+    for unset in (UNSET, _with_leaf(tree, OMIT), _with_leaf(tree, SEND)):
+        yield replace(call, args=args, unset=unset, defaults=UNSET)
+
+
+def _with_leaf(unset: Tree, leaf: str) -> dict[str, Any]:
+    """Return a tree of JSON leaves with `leaf` in place of each value that a schedule's `args` can hold."""
+    replaced: dict[str, Any] = {}
+    for key, each in unset.items():
+        if isinstance(each, Mapping):
+            replaced[key] = _with_leaf(each, leaf)
+        else:
+            replaced[key] = each if contains_null(msgspec.json.decode(each)) else leaf
+    return replaced

@@ -209,7 +209,7 @@ class Operations:
             if job.call is not None and call["timeout_ms"] is None and policy_of(call["task"]).timeout:
                 call = {**call, "timeout_ms": job.call.timeout_ms}  # the task's default may have changed since
             if job.call is None or not equals_json(
-                call, _set_fields(msgspec.structs.replace(job.call, unset=msgspec.UNSET))
+                call, _set_fields(msgspec.structs.replace(job.call, unset=msgspec.UNSET, defaults=msgspec.UNSET))
             ):
                 raise
         found = {name: getattr(job, name) for name in ("namespace", "id", "state", "run_id", "at")}

@@ -6,6 +6,7 @@ a value tells which library reads it, and the owner checks any other bytes again
 """
 
 import sys
+from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
@@ -17,7 +18,16 @@ from typing import TYPE_CHECKING, Any, Final, Literal, get_args, get_origin
 
 import msgspec
 
-from fencepost.client.application.values import Encoded, comparable, encode, flatten, is_model, would_change
+from fencepost.client.application.values import (
+    Encoded,
+    comparable,
+    encode,
+    flatten,
+    is_model,
+    mark_unset,
+    without_unset,
+    would_change,
+)
 from fencepost.worker.task import Function, registered
 
 if TYPE_CHECKING:
@@ -26,6 +36,7 @@ if TYPE_CHECKING:
 # ruff: noqa: ANN401 - pydantic is optional, so its types cannot be named
 _BYTES: Final = (bytes, bytearray, memoryview)
 _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
+_NOT_ENTERED_BY_0_5: Final = (set, frozenset, deque)
 
 _Fields = Collection[tuple[type, str]]
 """Fields by model class and name."""
@@ -35,11 +46,11 @@ _Encoding = Callable[[_Fields], object]
 
 
 class _Defaults(Enum):
-    """Which unset fields of a model the task sees as set, because it could not rebuild the value otherwise."""
+    """Which unset fields of a model the task needs to rebuild it."""
 
     NONE = auto()
     TAGS = auto()
-    """Those with one possible value, by which a union may tell its members apart."""
+    """Those with one possible value, by which a union may tell its members apart. They arrive set."""
     ALL = auto()
 
 
@@ -113,10 +124,16 @@ def _with_defaults(encoded: Encoded, encoding: _Encoding, decoder: "Decoder | No
         for each in unset:
             if (larger := attempt({*included, each})) is not None:
                 flat, included = larger, {*included, each}
-    if encode(flat) == encode(encoded.flat):
-        return encoded
     is_same = decoder is not None and _read_as_equal(flat, encoded.flat, decoder)
-    return replace(encoded, flat=flat, partial=encoded.flat, has_same_defaults=is_same)
+    # Release 0.5 finds the set fields only by converting an argument without the others.
+    needs_unset_fields = without_unset(flat) != encoded.flat
+    is_misread = needs_unset_fields or _has_models_in_set(encoded.value)
+    return replace(encoded, flat=flat, partial=encoded.flat, has_same_defaults=is_same, is_misread_by_0_5=is_misread)
+
+
+def _has_models_in_set(value: object) -> bool:
+    sets = (each for each in _parts(value) if isinstance(each, _NOT_ENTERED_BY_0_5))
+    return any(is_model(part) for each in sets for part in _parts(each))
 
 
 def _read_as_equal(one: object, other: object, decoder: "Decoder") -> bool:
@@ -134,7 +151,7 @@ def _encodings(value: object, decoder: "Decoder") -> Iterator[_Encoding]:
     for defaults, text_bytes in product(_Defaults, (True, False)):
         yield partial(_flatten_by_class, value, defaults, text_bytes=text_bytes)
     # For serializers in the annotation.
-    yield lambda also: _flatten_dump(decoder, _with_fields_to_send(value, _Defaults.NONE, also), "json", by_alias=True)
+    yield partial(_flatten_marked, value, partial(_flatten_dump, decoder, mode="json", by_alias=True), _Defaults.NONE)
 
 
 def _flatten_by_class(value: object, defaults: _Defaults, also: _Fields, *, text_bytes: bool) -> object:
@@ -161,8 +178,9 @@ def _flatten_instance(value: object, decoder: "Decoder", defaults: _Defaults, al
     # Python mode keeps sets and decimals, which can then be sorted and compared.
     for level, by_alias, mode in product(levels, (True, False), ("python", "json")):
         with suppress(TypeError, ValueError):
-            flat = _flatten_dump(decoder, _with_fields_to_send(value, level, also), mode, by_alias=by_alias)
-            if _arrives_equal(value, flat, decoder):
+            flat = _flatten_marked(value, partial(_flatten_dump, decoder, mode=mode, by_alias=by_alias), level, also)
+            forms = [flat, without_unset(flat)] if also and level is not _Defaults.ALL else [flat]
+            if all(_arrives_equal(value, each, decoder) for each in forms):
                 return flat
     raise would_change(type(value).__name__)
 
@@ -175,35 +193,42 @@ def _flatten_dump(decoder: "Decoder", value: Any, mode: str, *, by_alias: bool) 
     raise would_change(type(value).__name__)
 
 
-def _with_fields_to_send(value: object, defaults: _Defaults, also: _Fields) -> object:
-    """Return a value, or a copy in whose models the unset fields that must be sent are marked as set."""
-    if not any(_unset_fields_to_send(each, defaults, also) for each in _parts(value) if is_model(each)):
-        return value
+def _flatten_marked(value: object, dump: Callable[[object], object], defaults: _Defaults, also: _Fields) -> object:
+    """Dump a value with the unset fields that `defaults` or `also` selects, and mark those that the task gets as unset."""
+    models = filter(is_model, _parts(value))
+    if not also and defaults is not _Defaults.ALL and not any(_fields_sent_as_set(each, defaults) for each in models):
+        return dump(value)
+    # Both dumps are of one copy, so its sets have the same order in each.
+    copied = _copy_models(value)
+    copies = [each for each in _parts(copied) if is_model(each)]
+    for model in copies:
+        model.model_fields_set.update(_fields_sent_as_set(model, defaults))
+    set_fields = dump(copied)
+    for model in copies:
+        selected = [name for name in _unset_fields(model) if defaults is _Defaults.ALL or (type(model), name) in also]
+        model.model_fields_set.update(selected)
+    return mark_unset(dump(copied), set_fields)
+
+
+def _copy_models(value: object) -> object:
     # Private attributes are not sent, and may hold what cannot be copied, such as a lock.
     private = (
         each for model in filter(is_model, _parts(value)) for each in (model.__pydantic_private__ or {}).values()
     )
-    copied = deepcopy(value, {id(each): each for each in private if not any(map(is_model, _parts(each)))})
-    for each in filter(is_model, _parts(copied)):
-        each.model_fields_set.update(_unset_fields_to_send(each, defaults, also))
-    return copied
+    return deepcopy(value, {id(each): each for each in private if not any(map(is_model, _parts(each)))})
 
 
 def _unset_fields(model: Any) -> dict[str, Any]:
-    return {name: field for name, field in type(model).model_fields.items() if name not in model.model_fields_set}
+    set_fields = model.model_fields_set
+    return {name: field for name, field in type(model).model_fields.items() if name not in set_fields}
 
 
-def _unset_fields_to_send(model: Any, defaults: _Defaults, also: _Fields) -> list[str]:
-    """Return the unset fields that `defaults` or `also` selects, and those that are computed or were changed."""
+def _fields_sent_as_set(model: Any, defaults: _Defaults) -> list[str]:
+    """Return the unset fields that are computed or were changed in place, and the tags if `defaults` has them."""
 
     def is_sent(name: str, field: Any) -> bool:
-        if defaults is _Defaults.ALL or (type(model), name) in also:
-            return True
-        if (
-            defaults is _Defaults.TAGS
-            and get_origin(field.annotation) is Literal
-            and not get_args(field.annotation)[1:]
-        ):
+        is_tag = get_origin(field.annotation) is Literal and len(get_args(field.annotation)) == 1
+        if is_tag and defaults is not _Defaults.NONE:
             return True
         if field.default_factory is None:
             return bool(getattr(model, name, field.default) != field.default)
@@ -279,7 +304,7 @@ def _parts(value: Any, stop_at: Callable[[object], object] = lambda _: False) ->
     elif isinstance(value, Mapping):
         inner = [*value, *value.values()]
     else:
-        inner = [*value] if isinstance(value, list | tuple | set | frozenset) else []
+        inner = [*value] if isinstance(value, list | tuple | set | frozenset | deque) else []
     for each in inner:
         yield from _parts(each, stop_at)
 

@@ -32,11 +32,12 @@ _BASE_CLASSES: Final[tuple[tuple[type, Callable[[Any], object]], ...]] = (
 """Each with a function that copies an instance of a subclass."""
 
 
-class _Key(NamedTuple):
-    """A dictionary key, with the text that JSON has for it."""
+class Key(NamedTuple):
+    """A dictionary key, with the text that JSON has for it. `is_unset` marks a model's field that holds its default."""
 
     text: str
     value: object
+    is_unset: bool = False
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -45,8 +46,9 @@ class Encoded:
 
     Attributes:
         assumes_base64: it has bytes as Base64, although it is not known how the task reads them.
-        partial: `flat` without the unset fields of its models, as release 0.4 sent it; None if that is no different.
+        partial: what release 0.4 sent for it; None if it has no unset fields.
         has_same_defaults: the task, which this process has imported, reads `partial` and `flat` as equal values.
+        is_misread_by_0_5: a worker of that release would pass its unset fields as set.
     """
 
     value: object
@@ -54,6 +56,7 @@ class Encoded:
     assumes_base64: bool = False
     partial: object = None
     has_same_defaults: bool = False
+    is_misread_by_0_5: bool = False
 
 
 def to_json(value: object) -> str:
@@ -89,7 +92,7 @@ def equals_json(value: object, stored: object) -> bool:
 
 
 def flatten(value: object, override: Callable[[object], object] = lambda _: NotImplemented) -> object:
-    """Reduce a value to lists, dictionaries by `_Key`, JSON scalars and `_SPELLED_MANY_WAYS`.
+    """Reduce a value to lists, dictionaries by `Key`, JSON scalars and `_SPELLED_MANY_WAYS`.
 
     Args:
         override: flattens any part of the value in another way, or returns NotImplemented.
@@ -107,7 +110,7 @@ def _flatten_container(value: object, inner: Callable[[object], object]) -> obje
     """Flatten a collection or dataclass, using `inner` for its members. msgspec flattens anything else."""
     if isinstance(value, Mapping):
         keyed = {
-            _Key(_key_text(inner(k) if isinstance(k, bytes) else k), _to_base_class(k)): inner(v)
+            Key(_key_text(inner(k) if isinstance(k, bytes) else k), _to_base_class(k)): inner(v)
             for k, v in value.items()
         }
         if len({key.text for key in keyed}) < len(keyed):
@@ -117,7 +120,7 @@ def _flatten_container(value: object, inner: Callable[[object], object]) -> obje
         return _flatten_set(value, inner) if isinstance(value, set | frozenset) else list(map(inner, value))
     if is_dataclass(value) and not isinstance(value, type):
         named = ((each.name, getattr(value, each.name, msgspec.UNSET)) for each in fields(value))
-        return {_Key(name, name): inner(each) for name, each in named if each is not msgspec.UNSET}
+        return {Key(name, name): inner(each) for name, each in named if each is not msgspec.UNSET}
     return _with_keys(
         msgspec.to_builtins(
             value, str_keys=True, order="deterministic", builtin_types=_SPELLED_MANY_WAYS, enc_hook=_encode_other
@@ -127,7 +130,7 @@ def _flatten_container(value: object, inner: Callable[[object], object]) -> obje
 
 def _with_keys(plain: object) -> object:
     if isinstance(plain, dict):
-        return {_Key(_key_text(key), _to_base_class(key)): _with_keys(each) for key, each in plain.items()}
+        return {Key(_key_text(key), _to_base_class(key)): _with_keys(each) for key, each in plain.items()}
     return list(map(_with_keys, plain)) if isinstance(plain, list | tuple) else plain
 
 
@@ -137,6 +140,25 @@ def _flatten_set(members: Iterable[Any], inner: Callable[[object], object]) -> l
     with suppress(TypeError):
         flat = sorted(flat, key=lambda pair: pair[0])
     return [each for _, each in flat]
+
+
+def mark_unset(whole: object, set_fields: object) -> object:
+    """Return `whole` with the keys marked that `set_fields` lacks. Both are flattened dumps of one value."""
+    if isinstance(whole, list) and isinstance(set_fields, list) and len(whole) == len(set_fields):
+        return list(map(mark_unset, whole, set_fields))
+    if not (isinstance(whole, dict) and isinstance(set_fields, dict)):
+        return whole
+    return {
+        key._replace(is_unset=key not in set_fields): mark_unset(each, set_fields.get(key))
+        for key, each in whole.items()
+    }
+
+
+def without_unset(flat: object) -> object:
+    """Return a result of `flatten` without the fields that `mark_unset` marked."""
+    if isinstance(flat, dict):
+        return {key: without_unset(each) for key, each in flat.items() if not key.is_unset}
+    return list(map(without_unset, flat)) if isinstance(flat, list) else flat
 
 
 def is_model(value: object) -> bool:
@@ -236,7 +258,7 @@ def _equals(flat: object, stored: object) -> bool:
     return flat == stored and isinstance(flat, bool) == isinstance(stored, bool)
 
 
-def _equal_items(flat: dict[_Key, object], stored: dict[str, object]) -> bool:
+def _equal_items(flat: dict[Key, object], stored: dict[str, object]) -> bool:
     unmatched = dict(stored)
     for key, each in flat.items():
         text: str | None = key.text

@@ -19,6 +19,7 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.params import ParamError, bind_values, default_target, has_required_params, resolve_values
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
+from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
 _TRIGGER_EVENT: Final = f"{events.SELECT_EVENTS} WHERE run_id = ? AND op = 'trigger' ORDER BY revision, ordinal LIMIT 1"
 
@@ -59,7 +60,7 @@ def edited_target(db: sqlite3.Connection, run: Run, schedule: Schedule) -> Targe
         return None
     target = bind_values(spec.target, values)
     is_unchanged = given.items() <= values.items()  # a new type may have converted one
-    return target if is_unchanged and len(target_bytes(target)) <= MAX_TARGET_BYTES else None
+    return target if is_unchanged and len(target_bytes(target)) - defaults_bytes(target) <= MAX_TARGET_BYTES else None
 
 
 def _never_had_permit(db: sqlite3.Connection, run: Run) -> bool:

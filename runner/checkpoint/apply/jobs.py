@@ -38,6 +38,7 @@ from fencepost.runner.ids import MAX_TIMESTAMP_MS, NAME, format_timestamp, job_i
 from fencepost.runner.schedule_spec import At, ScheduleSpec
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
+from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
 RECHECK_MS: Final = 60_000
 """Minimum delay between retention checks of an unfinished job."""
@@ -248,7 +249,7 @@ def _refusal_reason(commit: Commit, job: Job) -> str | None:
         "bad_name": NAME.fullmatch(spec.namespace) is None or not spec.is_job,
         "malformed_plan": not isinstance(spec.target, TaskTarget | WebhookTarget),
         "out_of_range": not isinstance(spec.trigger, At) or not 0 <= job.at_ms <= MAX_TIMESTAMP_MS,
-        "target_too_large": job.size > MAX_TARGET_BYTES,
+        "target_too_large": job.size - defaults_bytes(spec.target) > MAX_TARGET_BYTES,
         "unknown_pool": commit.cache.pool(spec.pool) is None,
         endpoints.UNKNOWN_ENDPOINT: endpoints.names_unknown_endpoint(commit, spec, ()),
         "schedule_id_taken": queries.has_schedule(commit.cache.db, spec.schedule_id),
@@ -272,7 +273,10 @@ def _check_quota(commit: Commit, job: Job, op: SubmitJob) -> OpResult | None:
 
 def _encode_compactly(spec: ScheduleSpec) -> bytes:
     """Encode a job's definition without its payload and unused settings, so that its row needs no overflow page."""
-    target = replace(spec.target, args={}) if isinstance(spec.target, TaskTarget) else replace(spec.target, body="")
+    payload: dict[str, object] = (
+        {"args": {}, "defaults": msgspec.UNSET} if isinstance(spec.target, TaskTarget) else {"body": ""}
+    )
+    target = replace(spec.target, **payload)
     return _encoder.encode({key: getattr(spec, key) for key in _STORED_KEYS} | {"target": target})
 
 

@@ -38,6 +38,7 @@ from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
 from fencepost.runner.schedule_spec import EndpointSpec, FullName, Owner, PoolSpec, ScheduleSpec, changed_keys
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
+from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
 NO_SUCH_SCHEDULE: Final = "no_such_schedule"
 
@@ -228,7 +229,7 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     if commit.tables.execute(used, (schedule.schedule_id, key)).fetchone() is not None:
         return OpResult("refused", "trigger_exists")
     target = target_bytes(bind_values(schedule.spec.target, values)) if values else b""
-    if len(target) > MAX_TARGET_BYTES:
+    if len(target) - defaults_bytes(schedule.spec.target) > MAX_TARGET_BYTES:
         return OpResult("refused", "target_too_large")
     decision, affected = (
         (Placement(beside=True, apart=True), {}) if op.beside else _place_manual_run(commit, schedule, op)
@@ -353,7 +354,7 @@ def _check_names(spec: ScheduleSpec, is_duplicate: bool, pools: Container[str]) 
 
 def _check_edit(commit: Commit, edit: Edit, ids: Container[str]) -> str | None:
     """Return a reason code if the edit exceeds a limit, changes kind, reuses an id or has only past times."""
-    if len(edit.target) > MAX_TARGET_BYTES:
+    if len(edit.target) - defaults_bytes(edit.spec.target) > MAX_TARGET_BYTES:
         return "target_too_large"
     if first_watermark.has_too_many_times(edit.spec):
         return first_watermark.TOO_MANY_INSTANTS

@@ -27,7 +27,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
         namespaces: the credential's namespaces; None for all.
         notification: required for the first claim of a notification, from cluster version 2.
         host: the worker's host, if the work will run there.
-        without_unset: the worker is too old for the call's `unset`, so the attempt is bound to the call without it.
+        without_unset: set only by an owner of release 0.5: the attempt is bound to the call without its `unset`.
     """
 
     run_id: str

@@ -175,3 +175,5 @@ class Feature(Enum):
     """An edit that only removes past times from `at` is accepted."""
     ADOPTED_CANCELLATIONS = 5
     """Adopted work that fails after a cancellation is Cancelled, whichever of its workers reports first."""
+    SHARED_DEFAULTS = 6
+    """A call can store the defaults of its pydantic models once per class, outside the limit on its arguments."""

@@ -46,8 +46,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 )
 from fencepost.runner.schedule_spec import CONDITION, STRANDED, Manual, OnNews, Retry, ScheduleSpec
 from fencepost.worker.protocol import AnyReport, ConfirmStopped, Finish, Interruption, Quiet
-from fencepost.worker.protocol.targets import PodTarget, TaskTarget, WebhookTarget
-from fencepost.worker.protocol.unset_fields import for_older_release
+from fencepost.worker.protocol.targets import PodTarget, SharedDefaults, TaskTarget, WebhookTarget
 
 FIRST_VERSION: Final = 1
 
@@ -114,6 +113,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (TaskTarget, "retry_on"): Feature.TASK_RETRIES,
     (TaskTarget, "unset"): Feature.UNSET_FIELDS,
     (ClaimOp, "without_unset"): Feature.UNSET_FIELDS,
+    (TaskTarget, "defaults"): Feature.SHARED_DEFAULTS,
+    SharedDefaults: Feature.SHARED_DEFAULTS,
     (Retry, "jitter_ms"): Feature.TASK_RETRIES,
     (ConfirmStopped, "in_flight"): Feature.WORK_IN_FLIGHT,
     (Quiet, "in_flight"): Feature.WORK_IN_FLIGHT,
@@ -144,8 +145,6 @@ def downgrade(op: Op, version: int) -> Op:
     """Remove dispensable fields that a cluster version lacks, so that the operation need not wait for the upgrade."""
     if (name := _DISPENSABLE.get(type(op))) is not None and not SINCE[type(op), name].is_in(version):
         op = replace(op, **{name: UNSET})
-    if not Feature.UNSET_FIELDS.is_in(version):
-        op = _without_unset(op)
     if type(op) is ReportOp:
         kind = type(op.report)
         names = ("host", *_DISPENSABLE_IN_REPORTS.get(kind, ()))
@@ -160,13 +159,6 @@ def downgrade(op: Op, version: int) -> Op:
             return Note(tuple(replace(line, fields=UNSET) for line in lines))
         case _:
             return op
-
-
-def _without_unset(op: Op) -> Op:
-    """Return a submission as release 0.4 would store it, and a claim for that job. A batch cannot be sent again whole."""
-    if type(op) is SubmitJob and isinstance(op.spec.target, TaskTarget):
-        return replace(op, spec=replace(op.spec, target=for_older_release(op.spec.target)))
-    return replace(op, without_unset=UNSET) if type(op) is ClaimOp else op
 
 
 def required_version(value: object) -> int:

@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol.shared_defaults import without_defaults
 from fencepost.worker.protocol.task_form import NestedField, TaskForm, ValueType, default_digest
 
 
@@ -48,6 +49,7 @@ def is_same_call(one: TaskTarget, other: TaskTarget, forms: Iterable[TaskForm]) 
     Args:
         forms: versions of the task. They know the defaults in a call that does not mark them.
     """
+    one, other = without_defaults(one), without_defaults(other)
     if replace(one, args={}, unset=UNSET) != replace(other, args={}, unset=UNSET) or {*one.args} != {*other.args}:
         return False
     first, second = _Side(one.args, one.unset), _Side(other.args, other.unset)

@@ -38,6 +38,12 @@ from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskT
 from fencepost.worker.protocol.kinds import TARGET_KEYS, TARGET_KINDS, kind_of
 from fencepost.worker.protocol.login_sessions import login_session_warning
 from fencepost.worker.protocol.pod_rules import first_violation, probe_warning
+from fencepost.worker.protocol.shared_defaults import (
+    MAX_EXPANDED_BYTES,
+    defaults_bytes,
+    expanded_bytes,
+    without_defaults,
+)
 from fencepost.worker.protocol.targets import PodTarget
 from fencepost.worker.protocol.unset_fields import is_valid_leaf, leaves
 
@@ -182,8 +188,24 @@ def check_call(call: TaskTarget, *, allow_null: bool = False) -> None:
         _check_argument(call.unset, MAX_ARGUMENT_DEPTH, ("call", "unset"))
         if not all(is_valid_leaf(leaf) for _, leaf in leaves(call.unset)):
             raise InvalidDefinition(("call", "unset"), "is not as the Python client writes it; remove it")
-    if len(msgspec.msgpack.encode(call)) > MAX_TARGET_BYTES:
+    if len(msgspec.msgpack.encode(without_defaults(call))) > MAX_TARGET_BYTES:
         raise InvalidDefinition(("call", "args"), f"they are longer than {MAX_TARGET_BYTES} bytes; put them in a file")
+    if call.defaults is not msgspec.UNSET:
+        _check_defaults(call)
+
+
+def _check_defaults(call: TaskTarget) -> None:
+    keys = ("call", "defaults")
+    if call.unset is not msgspec.UNSET:
+        raise InvalidDefinition(keys, "cannot be combined with `unset`; remove one")
+    if defaults_bytes(call) > MAX_TARGET_BYTES:
+        raise InvalidDefinition(keys, f"they are longer than {MAX_TARGET_BYTES} bytes; shorten the models' defaults")
+    try:
+        size = expanded_bytes(call)
+    except ValueError as error:
+        raise InvalidDefinition(keys, f"{error}; write every field in `args`, and remove `defaults`") from None
+    if size > MAX_EXPANDED_BYTES:
+        raise InvalidDefinition(keys, f"they add more than {MAX_EXPANDED_BYTES} bytes to the models; pass fewer models")
 
 
 def _check_pod(pod: PodTarget) -> None:

@@ -9,13 +9,8 @@ import pytest
 
 import fencepost
 from fencepost.client import api
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
-from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
-from fencepost.runner.checkpoint.ops.versions import downgrade, required_version
 from fencepost.schedules.file_text import file_text
 from fencepost.worker import task as registry
-from fencepost.worker.protocol import TaskTarget
-from tests.support.checkpoint import owned_checkpoint, spec
 
 JOB = {"namespace": "shop", "id": "a"}
 
@@ -34,6 +29,12 @@ class PayInDollars(Pay):
 class Address(pydantic.BaseModel):
     street: str | None = None
     country: str = pydantic.Field("DE", alias="countryCode")
+
+
+class Account(pydantic.BaseModel, frozen=True):
+    id: int
+    currency: str = "EUR"
+    note: str | None = None
 
 
 class Order(pydantic.BaseModel):
@@ -128,13 +129,6 @@ def test_a_strict_model_ignores_an_unset_field_that_it_lacks_but_never_replaces_
     assert job.wait().state == state
 
 
-@pytest.mark.slow
-def test_a_call_that_fitted_without_its_defaults_still_does(client, caplog):
-    received = deploy(list[Pay])
-    assert submit(client, [Pay(amount=n) for n in range(2_000)]).wait().state == "Succeeded"
-    assert (received[0][-1].model_fields_set, "too large" in caplog.text) == ({"amount"}, True)
-
-
 FULL = {"amount": 5, "currency": "EUR", "note": None, "tags": []}
 SAME = {"0.3": FULL, "0.4": {"amount": 5}, "current": Pay(amount=5)}
 
@@ -201,16 +195,48 @@ def test_a_batch_recognizes_an_earlier_submission(client):
     assert [each.model_fields_set for each in received] == [{"amount"}] * 2
 
 
-def test_a_submission_and_its_claim_need_not_wait_for_cluster_version_5():
-    call = TaskTarget("pay", {"p": {"a": 1, "b": 2, "c": 3}}, unset={"p": {"b": "omit", "c": "send"}})
-    submission = SubmitJob(owned_checkpoint().operation(), spec(target=call), 0, bounded=False)
-    assert downgrade(submission, 4).spec.target == TaskTarget("pay", {"p": {"a": 1, "c": 3}})
-    assert downgrade(submission, 5) == submission
-    assert required_version(downgrade(ClaimOp("r", 1, "w", "i", "l", (), without_unset=True), 4)) <= 4
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"defaults": {"q": {"classes": [{}], "objects": [0]}}}, "do not match the objects"),
+        ({"args": {"p": [{}, {}]}}, "do not match the objects"),
+        ({"defaults": {"p": {"classes": [{}], "objects": [1]}}}, "a class is missing"),
+        ({"defaults": {"p": {"classes": [{"a": "omit"}], "objects": [0]}}}, "not JSON"),
+        ({"defaults": {"p": {"classes": [{"a" * 70_000: "1"}], "objects": [0]}}}, "longer than 65536"),
+        (
+            {"args": {"p": [{}] * 999}, "defaults": {"p": {"classes": [{"a" * 50_000: "1"}], "objects": [0] * 999}}},
+            "fewer",
+        ),
+        ({"unset": {}}, "cannot be combined"),
+    ],
+)
+def test_malformed_or_excessive_shared_defaults_are_refused(client, change, message):
+    call = {"task": "pay", "args": {"p": {}}, "defaults": {"p": {"classes": [{"a": "1"}], "objects": [0]}}} | change
+    with pytest.raises(fencepost.Refused, match=rf"call\.defaults.*{message}"):
+        client.apply({"schedules": [{"namespace": "shop", "name": "pay", "every": "1h", "call": call}]})
 
 
-def test_a_schedule_with_unset_fields_is_exported_as_it_was_applied(client, tmp_path):
-    as_schedule(client, Order(lines={7: [Pay(amount=1)]}))
+@pytest.mark.parametrize(
+    "earlier",
+    [
+        {"args": {"p": [{"id": 5}]}},
+        {"args": {"p": [{"id": 5, "currency": "EUR"}]}},
+        {"args": {"p": [{"id": 5, "currency": "EUR"}]}, "unset": {"p": {"0": {"currency": "send", "note": "null"}}}},
+    ],
+)
+def test_a_one_shot_does_not_run_again_once_its_defaults_are_shared(client, earlier):
+    once = {"at": "2026-01-01T00:01:00Z"}
+    received = deploy(frozenset[Account])
+    client.put_schedule("shop/old", call={"task": "pay", **earlier}, **once)
+    client.advance(120)
+    with pytest.raises(fencepost.Conflict) as raised:
+        client.put_schedule("shop/new", task="pay", args={"p": {Account(id=5)}}, **once)
+    assert (raised.value.code, len(received)) == ("already_ran", 1)
+
+
+@pytest.mark.parametrize("argument", [Order(lines={7: [Pay(amount=1)]}), {"accounts": {Account(id=1)}}])
+def test_a_schedule_with_unset_fields_is_exported_as_it_was_applied(client, tmp_path, argument):
+    as_schedule(client, argument)
     stored = client._run(client._operations.retrier.read(api.definition("shop/pay"))).json
     (tmp_path / "pay.toml").write_text(file_text(stored))
     assert client.load_schedules(tmp_path / "pay.toml").schedules[0].outcome == "unchanged"

@@ -88,3 +88,16 @@ async def test_a_batch_waits_for_one_batch_of_each_other_credential():
 
     await asyncio.gather(*map(submit, ["flood"] * 100 + ["operator"]))
     assert order.index("operator") == 1
+
+
+@pytest.mark.parametrize(
+    ("version", "fields"),
+    [(4, {"unset": {"p": {"a": "1"}}}), (5, {"defaults": {"p": {"classes": [{"a": "1"}], "objects": [0]}}})],
+)
+async def test_a_job_that_needs_a_later_cluster_version_is_refused_alone(version, fields):
+    owner, _, live = live_cluster()
+    owner.node.cluster_version = live.version = version
+    (newer,) = batch([1], call={"task": "mail", "args": {"p": {}}, **fields})["jobs"]
+    reply = await change(owner, PATH, {"jobs": [*batch([0])["jobs"], newer]}, 1)
+    assert outcomes(reply) == [(True, False), "upgrade_pending"]
+    assert decoded(await change(owner, "/v1/jobs", newer, 2))["code"] == "upgrade_pending"

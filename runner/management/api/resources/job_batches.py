@@ -39,11 +39,12 @@ from fencepost.runner.management.api.idempotency_key import operation_of
 from fencepost.runner.management.api.parameters import decode_body, decode_query
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.ports import Voter
-from fencepost.runner.management.api.replies import json_reply, refusal_problem
+from fencepost.runner.management.api.replies import json_reply, not_applied, refusal_problem
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest
 from fencepost.runner.management.api.resources.jobs import checked_submission, review_conflict, submission_warnings
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
+from fencepost.runner.owner.proposer import version_error
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import TaskTarget
@@ -104,6 +105,7 @@ async def _submit(
     valid = [each for each in items if isinstance(each, _Job)]
     async with voter.batch_turns.take(principal.account):
         await voter.node.read(lambda db: _decide_known(db, valid, base64_args, voter.owner.fleet()))
+        _refuse_unsupported(valid, voter.node.status().cluster_version)
         if new := [each for each in valid if each.outcome is None]:
             allowed = voter.enforce_rate_limit(principal, jobs=len(new))
             detail = f"Rate limit: only {allowed} of {len(new)} new jobs were accepted; send the others again."
@@ -134,6 +136,14 @@ def _decide_known(db: sqlite3.Connection, valid: Sequence[_Job], base64_args: Co
                 job.warning = check_base64(fleet, spec.target, spec.pool, spec.namespace, base64_args)
             except Problem as problem:
                 job.outcome = problem
+
+
+def _refuse_unsupported(valid: Sequence[_Job], version: int) -> None:
+    """Give each job that needs a later cluster version its own error, so that the others have definite results."""
+    for job in valid:
+        op = SubmitJob(job.operation, job.spec, job.delay_ms, bounded=False)
+        if job.outcome is None and (error := version_error(op, version)) is not None:
+            job.outcome = not_applied(error)
 
 
 def _result_of_repeat(db: sqlite3.Connection, job: _Job, digest: str, first: OpResult) -> OpResult:

@@ -4,7 +4,6 @@ import re
 from urllib.parse import parse_qsl
 
 import pytest
-from pydantic import BaseModel
 
 from fencepost import NewJob, OutcomeUnknown
 from fencepost.client.application.operations import Operations
@@ -86,19 +85,6 @@ async def test_an_interruption_names_only_the_key_of_the_whole_call():
     with pytest.raises(OutcomeUnknown) as raised:
         await site.submit_many()
     assert re.findall("key='(.*?)'", str(raised.value)) == [key(1)]
-
-
-async def test_models_with_defaults_are_submitted_before_the_upgrade_is_complete():
-    class Payment(BaseModel):
-        amount: int
-        currency: str = "EUR"
-
-    site, jobs = Site(), {"a": NewJob("mail"), "b": NewJob("pay", {"payment": Payment(amount=5)})}
-    site.live.version = 4
-    assert (await site.submit_many(jobs))["b"].created
-    site.live.version = 5
-    assert (await site.submit_many(jobs))["b"].again
-    assert await site.count_jobs() == 2
 
 
 async def test_a_low_rate_limit_slows_a_batch_beyond_the_timeout_without_failing_it(monkeypatch):

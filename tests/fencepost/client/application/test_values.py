@@ -30,6 +30,7 @@ from fencepost.worker.engine.signature import signatures
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.argument_fit import EXACT, Fit, fit_arguments
 from fencepost.worker.protocol.frozen_target import target_bytes
+from fencepost.worker.protocol.shared_defaults import unset_tree
 
 BERLIN = ZoneInfo("Europe/Berlin")
 
@@ -145,7 +146,7 @@ def assert_round_trip(kind, value, *, has_task=True):
     task, call = signatures({"work": work})["work"], submitted(value, work if has_task else None)
     assert first_argument_error(call, task.form) is None
     assert fit_arguments(call.args, task.form) == (Fit(doubtful=1) if kind is Any else EXACT)
-    received = task.convert_arguments(call.args, call.unset or None)["value"]
+    received = task.convert_arguments(call.args, unset_tree(call))["value"]
     assert (type(received), received) == (type(value), value)
     with patch.dict(registry._tasks, {"work": work} if has_task else {}, clear=True):
         assert equals_json(encode_arguments("work", {"value": value}), call.args)

@@ -1,0 +1,83 @@
+"""Reads `TaskTarget.defaults`, which stores the values of unset fields once per class instead of once per model.
+
+The state machine calls these functions, so their results must never change.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.worker.protocol.targets import SharedDefaults, Target, TaskTarget
+
+MAX_EXPANDED_BYTES: Final = 32 << 20
+"""Bounds a worker's memory: a long default in thousands of models is small only while it is shared."""
+
+
+def defaults_bytes(target: Target) -> int:
+    """Return the bytes that `defaults` adds to a target's JSON. They do not count toward the limit on a target."""
+    if not isinstance(target, TaskTarget) or target.defaults is UNSET:
+        return 0
+    return len(',"defaults":') + len(msgspec.json.encode(target.defaults))
+
+
+def expanded_bytes(call: TaskTarget) -> int:
+    """Return about how many bytes the defaults take once every model has its own. Raises ValueError if they are invalid."""
+    total = 0
+    for name, defaults in (call.defaults or {}).items():
+        sizes = [_class_bytes(each) for each in defaults.classes]
+        if name not in call.args or len(defaults.objects) != _count_objects(call.args[name]):
+            raise ValueError("they do not match the objects in `args`")
+        if max(defaults.objects, default=0) >= len(sizes):
+            raise ValueError("a class is missing")
+        total += sum(sizes[index] for index in defaults.objects)
+    return total
+
+
+def _class_bytes(fields: Mapping[str, str]) -> int:
+    for text in fields.values():
+        try:
+            msgspec.json.decode(text)
+        except (msgspec.DecodeError, RecursionError):
+            raise ValueError("a default is not JSON") from None
+    return len(msgspec.json.encode(fields))
+
+
+def _count_objects(value: object) -> int:
+    if isinstance(value, dict):
+        return 1 + sum(map(_count_objects, value.values()))
+    return sum(map(_count_objects, value)) if isinstance(value, list) else 0
+
+
+def unset_tree(call: TaskTarget) -> dict[str, Any]:
+    """Return a call's unset fields in the form of `TaskTarget.unset`, whichever way it stores them."""
+    if call.defaults is UNSET:
+        return call.unset or {}
+    return {name: _argument_tree(call.args[name], each) for name, each in call.defaults.items()}
+
+
+def _argument_tree(value: object, defaults: SharedDefaults) -> dict[str, object]:
+    return _missing_fields(value, (defaults.classes[index] for index in defaults.objects))
+
+
+def _missing_fields(value: object, classes: Iterator[Mapping[str, str]]) -> dict[str, object]:
+    """Return the tree of the defaults that a value lacks. Each object in it takes the next of `classes`."""
+    tree: dict[str, object] = {}
+    if isinstance(value, dict):
+        tree.update((key, text) for key, text in next(classes).items() if key not in value)
+        members = [(key, value[key]) for key in sorted(value)]
+    elif isinstance(value, list):
+        members = [(str(index), each) for index, each in enumerate(value)]
+    else:
+        return tree
+    for key, member in members:
+        if below := _missing_fields(member, classes):
+            tree[key] = below
+    return tree
+
+
+def without_defaults(call: TaskTarget) -> TaskTarget:
+    """Return a call for comparing or measuring, never for running: it lacks the submitter's defaults."""
+    return call if call.defaults is UNSET else replace(call, defaults=UNSET)
