@@ -92,6 +92,7 @@ class Uncertain(Exception):
     Attributes:
         retry_options: values of options other than `--key` for that retry, by option name with `_` for `-`.
         is_final: the cluster no longer has the key's result, so a retry cannot settle the outcome.
+        refusal: why this process's tries failed, if only an earlier process's may have taken effect.
     """
 
     def __init__(
@@ -101,11 +102,13 @@ class Uncertain(Exception):
         retry_options: Mapping[str, Sequence[object]] = MappingProxyType({}),
         *,
         is_final: bool = False,
+        refusal: Failure | None = None,
     ) -> None:
         super().__init__(reason)
         self.key = key
         self.retry_options = retry_options
         self.is_final = is_final
+        self.refusal = refusal
 
     def advice(self) -> str:
         """Return how to settle the outcome."""

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from fencepost.cli.job_output import redirected_streams
 from fencepost.cli.shell import Shell
 from fencepost.cli.stdio import ask_yes_no, is_terminal, render_page, warn, write_line, write_stdout
-from fencepost.client.failover import UNREACHABLE_ADVICE
+from fencepost.client.operator_calls import UNREACHABLE_ADVICE
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.client_file import ClientSource, find_client_source, load_client, sibling_recovery_config
 from fencepost.config.layout import FOLDER, LOOPBACK, NAMES_FILE

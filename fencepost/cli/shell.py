@@ -14,6 +14,7 @@ from msgspec import Struct, to_builtins
 from fencepost.cli import change_text, output
 from fencepost.cli.parser import Commands, Parser, add_command, between, text_argument
 from fencepost.client import api
+from fencepost.client.operator_calls import unsettled
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
@@ -215,15 +216,28 @@ def add_change(commands: Commands, name: str, description: str, handler: Handler
 def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) -> Exit:
     """Call `handler` with a client that rejects stale reads, since they could decide what is changed.
 
-    A dry run keeps the client's setting. An explicit `--key` marks the client as retrying, which reverses the voters.
+    A dry run keeps the client's setting. An earlier process may have sent a `--key`, so a command that fails before it
+    sends that key again, for example in a lookup, has an unknown outcome too.
     """
+    is_dry_run = getattr(arguments, "dry_run", False)
+    retried_key = None if arguments.key is None or is_dry_run else parse_key(arguments.key)
+    has_sent = False
+
+    def note_change() -> None:
+        nonlocal has_sent
+        has_sent = True
 
     def connect() -> Client:
         client = shell.connect()
-        allow_stale = client.allow_stale and getattr(arguments, "dry_run", False)
-        return replace(client, is_retry=arguments.key is not None, allow_stale=allow_stale)
+        allow_stale = client.allow_stale and is_dry_run
+        return replace(client, retried_key=retried_key, on_change=note_change, allow_stale=allow_stale)
 
-    return handler(arguments, replace(shell, connect=cache(connect)))
+    try:
+        return handler(arguments, replace(shell, connect=cache(connect)))
+    except Failure as error:
+        if retried_key is None or has_sent:
+            raise
+        raise unsettled(retried_key, error) from error
 
 
 def add_api_command(commands: Commands, name: str, description: str, handler: Handler) -> Parser:

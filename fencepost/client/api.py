@@ -9,7 +9,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.errors import BadRequest, Failure
+from fencepost.errors import BadRequest, Failure, Uncertain
 from fencepost.models import queries
 from fencepost.models.calls import Change, Read
 from fencepost.models.cluster import StatusForm
@@ -80,8 +80,10 @@ def source_query(declared: int | None, *, has_files: bool) -> dict[str, str | in
     return {"source": "file", "from_code": declared} if has_files else {"source": "code"}
 
 
-def may_lack_ownership(error: Failure) -> bool:
+def may_lack_ownership(error: Failure | Uncertain) -> bool:
     """Return whether a refused apply may succeed without its source, set and pruning, which need cluster version 5."""
+    if isinstance(error, Uncertain):
+        return error.refusal is not None and may_lack_ownership(error.refusal)
     return error.code == "upgrade_pending" or (isinstance(error, BadRequest) and error.code in {None, "bad_request"})
 
 

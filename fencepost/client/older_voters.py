@@ -2,20 +2,18 @@
 
 import json
 import re
-from collections.abc import Generator
 from dataclasses import replace
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from fencepost.client.failover import Request, Response
+from fencepost.client.messages import Request, Response, Steps
 
 _UNKNOWN_CALL_FIELD: Final = re.compile(rb"Object contains unknown field `(?:unset|defaults)`(?= - at `[^`]*\.call`)")
 """The wording of released voters, which give this refusal no code."""
 _UPGRADE_ADVICE: Final = b"this release cannot keep a model's fields unset; upgrade the voters, or pass a dictionary"
 
 
-def exchange(request: "Request") -> Generator["Request", "Response | None", "Response | None"]:
+def exchange(request: Request) -> Steps[Response | None]:
     """Yield a request and return its response. The refusal that causes a second request is not stored under its key."""
     response = yield request
     is_rejected = (

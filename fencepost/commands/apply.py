@@ -21,7 +21,7 @@ from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.commands.validate import add_declarations_option, load_sources
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Failure, InputError, Unprocessable
+from fencepost.errors import Exit, Failure, InputError, Uncertain, Unprocessable
 from fencepost.models.calls import Change
 from fencepost.models.common import NAME_FORM
 from fencepost.models.definitions import Applied, ApplyBody, EndpointBody, PreviewForm, ScheduleBody
@@ -77,7 +77,7 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
     try:
         try:
             return _send(arguments, shell, body, key)
-        except Failure as error:
+        except (Failure, Uncertain) as error:
             if not api.may_lack_ownership(error):
                 raise
         return _send_before_sets(arguments, shell, body, key)

@@ -21,7 +21,7 @@ import msgspec
 from fencepost.cli.output import Good, Part, Table, Warn
 from fencepost.cli.parser import Commands, add_command, between
 from fencepost.cli.shell import Shell, add_api_command, add_output_options, add_stale_option
-from fencepost.client.failover import Response, ResponseLost
+from fencepost.client.messages import Response, ResponseLost
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import draining, image
 from fencepost.cluster.snapshot.copy import InvalidCopy
@@ -106,7 +106,7 @@ def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bo
     if client.downloading is None:
         raise InputError("backup writes a local file: run the command in a shell")
     with closing(_Download(folder, allow_stale=client.allow_stale)) as download:
-        result = replace(client, voters=client.downloading(download.save)).read(Read("/v1/backup", dict[str, str]))
+        result = replace(client, send=client.downloading(download.save)).read(Read("/v1/backup", dict[str, str]))
         is_current = result.stale_index is None
         with closing(_open_scratch(download.path)) as db:
             taken_ms = shell.now_ms() if is_current else _newest_change_ms(db, shell.now_ms())

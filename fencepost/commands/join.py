@@ -6,15 +6,16 @@ import ssl
 import time
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from fencepost.cli.invitation_input import read_invitation
 from fencepost.cli.parser import Commands, Parser, add_command
 from fencepost.cli.secret_contents import build_client_secret, read_ca
 from fencepost.cli.stdio import report_done, warn
-from fencepost.client.sync import FileSink, RetryPolicy, http_client
+from fencepost.client.blocking_http import FileSink
+from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.commands.credentials import (
     SecretLost,
     add_console_options,
@@ -38,8 +39,6 @@ from fencepost.provisioning import join
 from fencepost.provisioning.join_voter import VoterJoin
 from fencepost.provisioning.local_worker import worker_config
 from fencepost.runner.ids import uuid7
-
-TRIES: Final = 3
 
 T = TypeVar("T")
 
@@ -245,26 +244,21 @@ def _registrar(invitation: Invitation, retry: RetryPolicy, new_key: Callable[[],
     client = http_client(config, retry, context, cluster_ca=True)
 
     def register(digest: str) -> str | None:
-        """Register the token's digest and return any certificate with its key. Idempotent, so it retries.
+        """Register the token's digest and return any certificate with its key.
 
-        Raises Failure if it is refused, and JoinUncertain if the outcome is still unknown after `TRIES` tries.
+        Raises Failure if it is refused, and JoinUncertain if the outcome is unknown.
         """
         call = JOIN_CLUSTER.call(JoinBody(digest, socket.gethostname(), request))
-        for tries_left in reversed(range(TRIES)):
-            try:
-                sender = replace(client, is_retry=tries_left < TRIES - 1)
-                joined = sender.change(call, new_key()).value
-            except Unauthenticated as error:
-                message = f"the invitation was replaced or revoked; create a new one with `fencepost credential rotate {invitation.name}`"
-                raise Failure(message) from error
-            except Uncertain as error:
-                if not tries_left:
-                    raise JoinUncertain(error.key, str(error)) from error
-            else:
-                if request is not None and not joined.certificate:
-                    raise Failure("the voter issued no certificate; check its [tls] settings")
-                return joined.certificate + key.decode("ascii") if joined.certificate else None
-        raise AssertionError("the last try returns or raises")
+        try:
+            joined = client.change(call, new_key()).value
+        except Unauthenticated as error:
+            advice = f"create a new one with `fencepost credential rotate {invitation.name}`"
+            raise Failure(f"the invitation was replaced or revoked; {advice}") from error
+        except Uncertain as error:
+            raise JoinUncertain(error.key, str(error)) from error
+        if request is not None and not joined.certificate:
+            raise Failure("the voter issued no certificate; check its [tls] settings")
+        return joined.certificate + key.decode("ascii") if joined.certificate else None
 
     return register
 

@@ -11,6 +11,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from fencepost.client.aio import AsyncClient
 from fencepost.client.results import Result
+from fencepost.console.form_keys import FormKey
 from fencepost.errors import Failure, Forbidden, Unauthenticated
 from fencepost.models.calls import Change, Read
 
@@ -110,9 +111,10 @@ class Account:
         self._is_late = False
         return Fetched(value, requested_ms, next_page=result.next_page, stale=result.stale_index is not None)
 
-    async def change(self, call: Change[T], key: str, because: str) -> Result[T]:
+    async def change(self, call: Change[T], key: FormKey, because: str) -> Result[T]:
         """Send a change; raises Failure if it was definitely not done, Uncertain if it may have been."""
-        return await self.client.change(call, self.token, key, because or None)
+        call = call.with_query(because=because or None)
+        return await self.client.change(call, self.token, key.text, sent_before=key.sent_before)
 
     async def _refresh(self, call: Read[T], entry: _CacheEntry) -> Fetched[T]:
         """Fetch into the cache entry and return it; an error other than Forbidden keeps the previous value."""

@@ -9,6 +9,7 @@ from fencepost.client import api, bulk
 from fencepost.console.account import Account
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
+from fencepost.console.form_keys import FormKey
 from fencepost.duration import parse_duration_ms
 from fencepost.errors import Failure
 from fencepost.models.bulk import CANCEL_BATCH, RERUN_BATCH, BatchResult, BulkAction, MatchesForm
@@ -80,7 +81,7 @@ class BulkRun:
         counts = {"states": self.states, "left": self.left, "warnings": self.warnings}
         return {**self._form, **position, **{name: json.dumps(each) for name, each in counts.items()}}
 
-    async def advance(self, key: str, account: Account) -> bool:
+    async def advance(self, key: FormKey, account: Account) -> bool:
         """Send the unconfirmed batch or the next page, and return whether more follow. Raises Failure or Uncertain."""
         if not self._batch:
             selection = _selection(self._action, self._form)

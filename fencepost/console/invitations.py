@@ -41,7 +41,7 @@ async def activate_token(voters: AsyncClient, invitation: Invitation, token: str
         raise InputError("the token was altered; paste the invitation again")
     call = JOIN_CLUSTER.call(JoinBody(hashlib.sha256(token.encode()).hexdigest(), AUDITED_HOST))
     try:
-        await voters.change(call, invitation.secret.encode(), key)
+        await voters.change(call, invitation.secret.encode(), key, sent_before=False)
     except Unauthenticated:
         raise Failure(
             "the invitation was replaced or revoked, or is for another cluster; ask an operator to run"

@@ -10,6 +10,7 @@ from fencepost.client.bulk import describe_not_cancelled
 from fencepost.console.account import Account
 from fencepost.console.actions import Action, AnyAction, SelectionAction
 from fencepost.console.bulk import BulkRun
+from fencepost.console.form_keys import FormKey
 from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.recovery import Attested, HostAttested, SkippedMeanwhile
 from fencepost.models.uuid7 import derive_key
@@ -38,7 +39,14 @@ class Outcome:
     awaits_stop: bool = False
 
 
-async def perform(action: AnyAction, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+def not_sent(key: FormKey, reason: str) -> Outcome:
+    """Return the outcome of a submission that failed before the cluster could look up its key."""
+    if key.sent_before:
+        return Outcome("unknown", "Outcome unknown.", reason)
+    return Outcome("not_done", "Not done.", reason)
+
+
+async def perform(action: AnyAction, fields: Mapping[str, str], key: FormKey, account: Account) -> Outcome:
     """Send the change or changes in a form. A repeat with the same key and fields applies each at most once.
 
     Raises:
@@ -52,18 +60,19 @@ async def perform(action: AnyAction, fields: Mapping[str, str], key: str, accoun
 
     async def perform_item(value: str) -> Outcome:
         """Perform the action on one selected item, with its own idempotency key, within the concurrency limit."""
+        item_key = FormKey(derive_key(key.text, value), key.sent_before)
         async with semaphore:
-            return await _perform_one(action, {**fields, bulk_field: value}, derive_key(key, value), account)
+            return await _perform_one(action, {**fields, bulk_field: value}, item_key, account)
 
     return combine_outcomes(await asyncio.gather(*map(perform_item, fields.get(bulk_field, "").split(","))))
 
 
-async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key: FormKey, account: Account) -> Outcome:
     """Take one step of a bulk rerun or cancellation, and report the totals so far."""
     try:
         run = BulkRun(action.verb, fields)
     except (TypeError, ValueError) as error:
-        return Outcome("not_done", "Not done.", f"Missing or invalid form field: {error}.")
+        return not_sent(key, f"Missing or invalid form field: {error}.")
     of_total = f" of {total}" if (total := fields.get("total")) else ""
 
     def progress() -> str:
@@ -76,19 +85,23 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
     except Unauthenticated:
         raise
     except Failure as error:
-        return Outcome(
-            "not_done", f"{progress()}, then stopped." if run.states else "Not done.", error.summary, fields=run.fields
-        )
+        if not run.states:
+            return not_sent(key, error.summary)
+        return Outcome("not_done", f"{progress()}, then stopped.", error.summary, fields=run.fields)
     except Uncertain as error:
         title = f"{progress()}; the next batch is unconfirmed."
         return Outcome("unknown", title, str(error), is_final=error.is_final, fields=run.fields)
     if has_more:
         return Outcome("running", f"{progress()} …", "Keep this dialog open until it finishes.", fields=run.fields)
+    return _finished_batches(action, run, progress())
+
+
+def _finished_batches(action: SelectionAction, run: BulkRun, progress: str) -> Outcome:
     warnings = [f"Warning: {count} cannot start: {reason}." for reason, count in run.warnings.most_common()]
     detail = " ".join([*warnings, *(f"{count} left: {reason}." for reason, count in run.left.most_common())])
     if run.left and not run.states:
         return Outcome("not_done", f"Nothing was {'rerun' if action.verb == 'rerun' else 'cancelled'}.", detail)
-    return Outcome("done", f"{progress()}.", detail, awaits_stop="Cancelling" in run.states)
+    return Outcome("done", f"{progress}.", detail, awaits_stop="Cancelling" in run.states)
 
 
 def combine_outcomes(outcomes: Sequence[Outcome]) -> Outcome:
@@ -111,12 +124,12 @@ def combine_outcomes(outcomes: Sequence[Outcome]) -> Outcome:
     return Outcome("not_done", "None done.", detail)
 
 
-async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key: FormKey, account: Account) -> Outcome:
     """Submit one change built from the form; return done, not done or unknown. `Unauthenticated` propagates."""
     try:
         call = action.mutation.call(action.body(fields))
     except (KeyError, ValueError) as error:
-        return Outcome("not_done", "Not done.", f"Missing or invalid form field: {error}.")
+        return not_sent(key, f"Missing or invalid form field: {error}.")
     try:
         result = (await account.change(call, key, fields.get("because", "").strip())).value_or_none
     except Unauthenticated:

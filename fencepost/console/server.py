@@ -13,13 +13,16 @@ from fencepost.client.aio import async_client
 from fencepost.cluster.http.listener import bind_socket
 from fencepost.config.address import bracketed
 from fencepost.config.console_file import ConsoleConfig
-from fencepost.console.api_proxy import api_proxy
+from fencepost.console.api_proxy import MAX_CONNECTIONS as MAX_PROXIED
+from fencepost.console.api_proxy import ApiProxy
+from fencepost.console.form_keys import FormKeys
 from fencepost.console.links import SignInLinks
 from fencepost.console.listener import MAX_CONNECTIONS, ConsoleListener
 from fencepost.console.rendering import Renderer
 from fencepost.console.sessions import Sessions
 from fencepost.console.sign_in import Authenticator
 from fencepost.console.site import Site
+from fencepost.failover.selector import VoterSelector
 from fencepost.process.host_limits import reserve_connections
 from fencepost.process.shutdown import on_signal
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
@@ -50,10 +53,8 @@ async def _serve(config: ConsoleConfig) -> None:
     clock, randomness, stopping = SystemClock(), SystemRandom(), asyncio.Event()
     with bind_socket("console", config.listen.host, config.listen.port) as socket:
         port = socket.getsockname()[1]
-        async with (
-            async_client(config.management_urls, clock.mono_s) as voters,
-            api_proxy(config.management_urls) as proxy,
-        ):
+        selector = VoterSelector(config.management_urls, clock.mono_s)
+        async with async_client(selector) as voters, async_client(selector, MAX_PROXIED) as proxied:
             encrypted = config.encrypted or config.tls is not None
             stores = Sessions(clock.mono_s, secrets.token_hex), SignInLinks(clock.mono_s, secrets.token_hex)
             site = Site(
@@ -61,8 +62,8 @@ async def _serve(config: ConsoleConfig) -> None:
                 auth=Authenticator(voters, *stores, clock.wall_ms, f"fencepost-{port}", encrypted, config.token_header),
                 renderer=Renderer({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
                 wall_ms=clock.wall_ms,
-                new_key=lambda: uuid7(clock.wall_ms(), randomness),
-                proxy=proxy if config.api else None,
+                keys=FormKeys(lambda: uuid7(clock.wall_ms(), randomness)),
+                proxy=ApiProxy(proxied) if config.api else None,
             )
             max_connections = min(MAX_CONNECTIONS, reserve_connections() // _FILES_PER_CONNECTION)
             async with ConsoleListener(site.app(), max_connections).serving(

@@ -21,10 +21,12 @@ from fencepost.config.invitation import Invitation
 from fencepost.console.actions import ACTIONS, AnyAction
 from fencepost.console.api_proxy import ApiProxy, api_disabled
 from fencepost.console.context import PageContext
+from fencepost.console.form_keys import FormKey, FormKeys
 from fencepost.console.frame import build_frame
 from fencepost.console.guard import rejection_reason
+from fencepost.console.health import Readiness, serve_healthz
 from fencepost.console.invitations import TOKEN_BYTES, activate_token, decode_invitation
-from fencepost.console.outcome import Outcome, perform
+from fencepost.console.outcome import Outcome, not_sent, perform
 from fencepost.console.pages import FILES, PAGES
 from fencepost.console.pages.page import File, Page
 from fencepost.console.rendering import STATIC, Renderer, changed_regions, sse_message
@@ -61,13 +63,13 @@ _SessionHandler = Callable[[web.Request, Session], Awaitable[web.StreamResponse]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Site:
-    """The web application. `new_key` generates idempotency keys; `proxy`, if set, serves `/v1`."""
+    """The web application. `proxy`, if set, serves `/v1`."""
 
     config: ConsoleConfig
     auth: Authenticator
     renderer: Renderer
     wall_ms: Callable[[], int]
-    new_key: Callable[[], str]
+    keys: FormKeys
     proxy: ApiProxy | None = None
 
     def app(self) -> web.Application:
@@ -76,6 +78,8 @@ class Site:
         app.on_response_prepare.append(_add_security_headers)
         add = app.router.add_route
         add("*", "/v1/{route:.*}", api_disabled if self.proxy is None else self.proxy.handle)
+        app.router.add_get("/healthz", serve_healthz)
+        app.router.add_get("/readyz", Readiness(self.auth.voters).serve)
         add("GET", "/static/{name}", self._guarded(_serve_static))
         add("POST", "/sign-in", self._guarded(self._sign_in))
         add("POST", "/join", self._guarded(self._join))
@@ -215,7 +219,7 @@ class Site:
             "action": action,
             "ctx": ctx,
             "times": ctx.times,
-            "key": self.new_key(),
+            "key": self.keys.issue(),
             "fields": ctx.params,
         }
         data |= await action.load(ctx) if action.load else {}
@@ -224,17 +228,16 @@ class Site:
     async def _submit(self, action: AnyAction, request: web.Request, session: Session) -> web.StreamResponse:
         """Perform a submitted action and render its outcome.
 
-        After a definite failure, the page gets a new idempotency key; otherwise, and in a bulk action, it keeps the key.
+        The form keeps its idempotency key, unless nothing was done under it and nothing can be.
         """
         form = await _read_form(request)
-        key, credential = form.pop("key", ""), form.pop("credential", None)
+        key, credential = self.keys.use(form.pop("key", "")), form.pop("credential", None)
         outcome = await self._perform_action(action, form, key, session, credential)
-        if outcome.kind == "not_done" and outcome.fields is None:
-            key = self.new_key()  # the old key could replay the refusal
+        needs_new_key = outcome.kind == "not_done" and outcome.fields is None  # the old one could replay the refusal
         data: dict[str, object] = {
             "action": action,
             "fields": outcome.fields or form,
-            "key": key,
+            "key": self.keys.issue() if needs_new_key else key.text,
             "outcome": outcome,
             "with_credential": credential is not None,
         }
@@ -242,18 +245,18 @@ class Site:
         return _html_response(self.renderer.render("outcome.html", {**self._common_data(request), **data}))
 
     async def _perform_action(
-        self, action: AnyAction, form: Mapping[str, str], key: str, session: Session, credential: str | None
+        self, action: AnyAction, form: Mapping[str, str], key: FormKey, session: Session, credential: str | None
     ) -> Outcome:
         """Perform an action as the signed-in user, or with a `credential` that is used once and not stored."""
         if credential is None:
             return await perform(action, form, key, session.account)
         account = self.auth.account(credential)
         if account is None:
-            return Outcome("not_done", "Not done.", MALFORMED)
+            return not_sent(key, MALFORMED)
         try:
             return await perform(action, form, key, account)
         except Unauthenticated:
-            return Outcome("not_done", "Not done.", UNRECOGNIZED)
+            return not_sent(key, UNRECOGNIZED)
 
     # ---- sessions
 
@@ -274,7 +277,7 @@ class Site:
         token, back = form.get("token", ""), form.get("back", "")
         try:
             invitation = decode_invitation(form.get("invitation", ""))
-            await activate_token(self.auth.voters, invitation, token, self.new_key())
+            await activate_token(self.auth.voters, invitation, token, self.keys.generate())
         except InputError as error:
             return self._sign_in_page(request, back, str(error))
         except Failure as error:

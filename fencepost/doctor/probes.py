@@ -10,8 +10,8 @@ from email.utils import parsedate_to_datetime
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from fencepost.client.failover import Request, ResponseLost
-from fencepost.client.sync import new_connection, send_request
+from fencepost.client.blocking_http import new_connection, send_request
+from fencepost.client.messages import Request, ResponseLost
 from fencepost.config.address import ANY_IPV4, Address
 from fencepost.doctor.facts import Probe
 from fencepost.tls.faults import describe_tls_error

@@ -9,7 +9,7 @@ from typing import Final
 import structlog
 from msgspec.structs import replace
 
-from fencepost.client.failover import Response
+from fencepost.client.messages import Response
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 import structlog
 
-from fencepost.client.failover import Response
+from fencepost.client.messages import Response
 from fencepost.cluster.api.relay import RelayClient
 from fencepost.cluster.api.routes import cluster_routes
 from fencepost.cluster.errors import FailStop

@@ -11,8 +11,9 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Final, Protocol
+from typing import BinaryIO, Final, Protocol
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.disk_identity import FolderLock, create_disk, replacement_identity
@@ -209,10 +210,17 @@ class VoterJoin:
             create_disk(data_dir, identity)
         for name in files.disk_files:
             with os.fdopen(os.open(data_dir / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-                self.issuer.download(seed, name, file.writelines)
+                self.issuer.download(seed, name, partial(_overwrite, file))
                 file.flush()
                 os.fsync(file.fileno())
         replace_file(data_dir / RECEIPT_FILE, self._receipt, 0o600)
+
+
+def _overwrite(file: BinaryIO, chunks: Iterator[bytes]) -> None:
+    """Write a download from the start, because an interrupted one is sent again."""
+    file.seek(0)
+    file.truncate()
+    file.writelines(chunks)
 
 
 def _data_dir(config: TomlFile) -> Path:

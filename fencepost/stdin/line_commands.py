@@ -15,10 +15,10 @@ import msgspec
 from fencepost import deprecated
 from fencepost.cli.parser import Help, Parser
 from fencepost.cli.shell import Shell
-from fencepost.client.failover import Response
 from fencepost.client.formatting import cell
+from fencepost.client.messages import Request, Response
 from fencepost.client.results import Result
-from fencepost.client.sync import Client, Connect, Exchange
+from fencepost.client.sync import Client, Send
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.problem import Certainty
 from fencepost.cluster.token_file import load_token
@@ -96,6 +96,9 @@ class LineCommands:
                 reply.stale_index = error.stale_index
             _record_failure(reply, printed, "not_done", str(error))
         except Uncertain as error:
+            reply.key = reply.key or error.key
+            if reply.problem is not None and reply.problem.get("certainty") != "unknown":
+                reply.problem = None  # it describes only the last try
             reply.repeat = None if error.is_final else {"key": error.key, **error.retry_options}
             _record_failure(reply, printed, "unknown", f"{error}; {error.advice()}")
         if aliases is not None:
@@ -146,8 +149,8 @@ class LineCommands:
                 raise InputError("credential must be the path of a token file, and cannot be combined with config")
             bearer["Authorization"] = f"Bearer {load_token(Path(aliases.credential)).decode('ascii')}"
         client = self._client(config)
-        voters = {name: partial(_connect_recording, connect, reply, bearer) for name, connect in client.voters.items()}
-        return replace(client, voters=voters, page=aliases.page, on_result=partial(_record_result, reply))
+        send = partial(_send_recording, client.send, reply, bearer)
+        return replace(client, send=send, page=aliases.page, on_result=partial(_record_result, reply))
 
 
 def _add_old_members(reply: LineResponse, aliases: StdinAliases) -> None:
@@ -213,20 +216,22 @@ def _parse_json_line(root_parser: Parser, raw: bytes, aliases: StdinAliases | No
     return root_parser.parse_words([*words, *command_parser.json_to_argv(members)]), encoded if body else None
 
 
-def _connect_recording(connect: Connect, reply: LineResponse, bearer: Mapping[str, str]) -> Exchange | None:
-    """Connect, and wrap the exchange so that it sends `bearer` and records each request's metadata in `reply`."""
-    exchange = connect()
-    if exchange is None:
-        return None
-
-    def record_exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
-        """Send a request with the bearer token, and record its idempotency key and any error in `reply`."""
-        reply.key, reply.problem = headers.get("Idempotency-Key"), None
-        response = exchange(method, target, body, {**headers, **bearer})
+def _send_recording(send: Send, reply: LineResponse, bearer: Mapping[str, str], request: Request) -> Response | None:
+    """Send a request with `bearer`, and record its idempotency key and any error in `reply`."""
+    before = reply.key, reply.problem
+    reply.key, reply.problem = request.headers.get("Idempotency-Key"), None
+    response = send(replace(request, headers={**request.headers, **bearer}))
+    if response is None or _confirms(response, before[1]):
+        reply.key, reply.problem = before
+    else:
         _record_error(reply, response)
-        return response
+    return response
 
-    return record_exchange
+
+def _confirms(response: Response, problem: Mapping[str, object] | None) -> bool:
+    """Return whether a response replays the refusal that this line has just caused, which is not the user's repeat."""
+    is_new_refusal = problem is not None and problem.get("again") is False
+    return is_new_refusal and response.status >= HTTPStatus.BAD_REQUEST and response.problem.again is True
 
 
 def _record_result(reply: LineResponse, result: Result[object]) -> None:

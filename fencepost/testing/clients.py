@@ -21,7 +21,7 @@ from fencepost.client.application.errors import WaitTimeout
 from fencepost.client.application.operations import Operations, Status
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.session_pool import SessionPool
-from fencepost.client.failover import Request, Response, Steps
+from fencepost.client.messages import Request, Response, Steps
 from fencepost.errors import InputError
 from fencepost.models.calls import Read
 from fencepost.models.definitions import Applied

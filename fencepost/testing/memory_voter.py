@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
 
-from fencepost.client.failover import Request, Response
+from fencepost.client.messages import Request, Response
 from fencepost.cluster.errors import Applied
 from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.ports import Leadership, PeerClock, PeerStatus, Status

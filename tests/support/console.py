@@ -11,17 +11,19 @@ from typing import Any
 import aiohttp
 
 from fencepost.client.aio import AsyncClient
-from fencepost.client.failover import Request, Response, ResponseLost
+from fencepost.client.messages import Request, Response, ResponseLost
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import bind_socket
 from fencepost.config.address import Address
 from fencepost.config.console_file import ConsoleConfig
+from fencepost.console.form_keys import FormKeys
 from fencepost.console.links import SignInLinks
 from fencepost.console.listener import MAX_CONNECTIONS, ConsoleListener
 from fencepost.console.rendering import Renderer
 from fencepost.console.sessions import Sessions
 from fencepost.console.sign_in import Authenticator
 from fencepost.console.site import Site
+from fencepost.failover.selector import VoterSelector
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.routes import StdinHandler
 from tests.support import incident
@@ -39,9 +41,9 @@ CONFIG = ConsoleConfig(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class MemoryVoters(AsyncClient):
-    """A client that calls voters in memory.
+@dataclass
+class MemoryVoters:
+    """A transport that calls voters in memory.
 
     Attributes:
         handlers: transports by voter name.
@@ -56,15 +58,15 @@ class MemoryVoters(AsyncClient):
     hanging: set[str] = field(default_factory=set)
     requests: list[Request] = field(default_factory=list)
 
-    async def _exchange(self, request: Request, token: bytes) -> Response | None:
+    async def send(self, request: Request) -> Response | None:
         """Record a request and pass it to its voter, applying injected faults. Return None if it is unreachable."""
         if request.voter in self.unreachable:
             return None
         self.requests.append(request)
         if request.voter in self.hanging:
-            await asyncio.Event().wait()
+            await asyncio.sleep(request.timeout_s)
+            raise ResponseLost("timed out")
         headers = {name.lower(): value for name, value in request.headers.items()}
-        headers["authorization"] = f"Bearer {token.decode()}"
         reply = await self.handlers[request.voter].answer(request.method, request.target, request.body, headers)
         if request.voter in self.losing_responses:
             raise ResponseLost("no whole answer")
@@ -108,18 +110,19 @@ async def console(
     wall_ms, randomness = now_ms or owner.clock.wall_ms, Random(7)
     handlers = {each.node.name: StdinHandler(each.management, BEARERS) for each in (owner, follower)}
     async with aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)) as http:
-        client = MemoryVoters(config.management_urls, http, _fast_clock(), handlers)
+        memory = MemoryVoters(handlers)
+        client = AsyncClient(VoterSelector(config.management_urls, float), memory.send, _fast_clock(), retry_s=0)
         known = [each(lambda: 0.0, lambda size: randomness.randbytes(size).hex()) for each in (Sessions, SignInLinks)]
         site = Site(
             config=config,
             auth=Authenticator(client, *known, wall_ms, "fencepost-test", config.encrypted, config.token_header),
             renderer=_renderer(config.cluster, config.stage, config.colour),
             wall_ms=wall_ms,
-            new_key=lambda: uuid7(wall_ms(), randomness),
+            keys=FormKeys(lambda: uuid7(wall_ms(), randomness)),
         )
         with bind_socket("console", "127.0.0.1", 0) as socket:
             async with ConsoleListener(site.app(), MAX_CONNECTIONS).serving(socket, None, shutdown_s=0.1):
-                yield Console(f"http://127.0.0.1:{socket.getsockname()[1]}/", client, site, http)
+                yield Console(f"http://127.0.0.1:{socket.getsockname()[1]}/", memory, site, http)
 
 
 @cache

@@ -14,8 +14,8 @@ from rich.console import Console
 from fencepost.cli.output import Page, plain
 from fencepost.cli.shell import Shell
 from fencepost.cli.terminal import Terminal
-from fencepost.client.failover import Response
-from fencepost.client.sync import Client, RetryPolicy
+from fencepost.client.messages import Response
+from fencepost.client.sync import Client
 from fencepost.cluster.ports import PeerStatus
 from fencepost.commands import parser
 from fencepost.errors import Failure
@@ -29,6 +29,7 @@ from fencepost.worker.protocol import Accept, CommandTarget
 from fencepost.worker.protocol.slots import Places, Taken
 from tests.support import rows
 from tests.support.checkpoint import CheckpointDriver
+from tests.support.clients import client_of
 from tests.support.management import BEARERS, OPERATOR, TOKENS, FakeOwner, Voter, bearers_with_workers, cluster
 
 LONG_NAME = "billing/close-of-the-month-for-every-subsidiary-in-europe"
@@ -189,7 +190,7 @@ def client(voter: Voter) -> Client:
         reply = asyncio.run(handler.answer(method, target, body, sent))
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
 
-    return Client({voter.node.name: lambda: exchange}, RetryPolicy(lambda: 0.0, lambda _: None, total_s=0))
+    return client_of({voter.node.name: exchange})
 
 
 def render_page(page: Page, width: int | None, *, local: bool = False, colours: bool = False) -> str:

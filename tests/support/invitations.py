@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import msgspec
 
-from fencepost.client.failover import Response
+from fencepost.client.messages import Response
 from fencepost.cluster.http.auth import Authenticator
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem, unauthorized

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
+from fencepost.failover.probe import OWNER_PATH
 from tests.support.responses import complete
 
 Responder = Callable[[socket.socket], None]
@@ -51,14 +52,23 @@ class ScriptedVoter:
         """Accept and record one request for each responder, and call it."""
         for number, responder in enumerate(self._responders, 1):
             try:
-                connection, _ = self._listening.accept()
+                connection, request = self._accept_request()
             except OSError:
                 return
             if number == len(self._responders):
                 self._stop_listening()  # before responding, or the client's next connection could be queued and reset
             with connection:
-                self.requests.append(_read_request(connection))
+                self.requests.append(request)
                 responder(connection)
+
+    def _accept_request(self):
+        """Return the next connection and its request. Skip the probes that a client sends if this machine is slow."""
+        while True:
+            connection, _ = self._listening.accept()
+            request = _read_request(connection)
+            if request.line and OWNER_PATH not in request.line:
+                return connection, request
+            connection.close()
 
     def _stop_listening(self) -> None:
         """Refuse further connections and unblock `accept`. Idempotent."""

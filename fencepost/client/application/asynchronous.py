@@ -27,7 +27,7 @@ from fencepost.client.application.results import (
 from fencepost.client.application.session_pool import SessionPool
 from fencepost.client.application.submissions import CallOptions, JobOptions, NewJob, handles_of
 from fencepost.client.application.task_call import TaskCall
-from fencepost.client.failover import Steps
+from fencepost.client.messages import Steps
 from fencepost.models.common import JobStateName
 from fencepost.models.jobs import JobOrder
 
@@ -394,7 +394,7 @@ class AsyncClient(BaseClient[SessionPool]):
         return handles_of(results, self._submitted)
 
     def _create_pool(self) -> SessionPool:
-        return SessionPool(self._config)
+        return SessionPool(self._config, self._operations.retrier.selector)
 
     async def _run(self, steps: Steps[T]) -> T:
         return await run_steps(steps, self._pool.send)

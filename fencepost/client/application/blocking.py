@@ -27,7 +27,7 @@ from fencepost.client.application.results import (
 )
 from fencepost.client.application.submissions import CallOptions, JobOptions, NewJob, handles_of
 from fencepost.client.application.task_call import TaskCall
-from fencepost.client.failover import Steps
+from fencepost.client.messages import Steps
 from fencepost.client.sync import run_steps
 from fencepost.models.common import JobStateName
 from fencepost.models.jobs import JobOrder
@@ -466,7 +466,7 @@ class Client(BaseClient[ConnectionPool]):
         return handles_of(results, self._submitted)
 
     def _create_pool(self) -> ConnectionPool:
-        return ConnectionPool(self._config)
+        return ConnectionPool(self._config, self._operations.retrier.selector)
 
     def _run(self, steps: Steps[T]) -> T:
         return run_steps(steps, self._pool.send, time.sleep)

@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 from fencepost.client import api, bulk
 from fencepost.client.application.arguments import to_timestamp
 from fencepost.client.application.errors import NotDone, OutcomeUnknown
-from fencepost.client.application.retries import Retrier, new_key
+from fencepost.client.application.retries import Retrier, new_key, unsettled
 from fencepost.client.bulk import BulkResult
-from fencepost.client.failover import Steps
+from fencepost.client.messages import Steps
 from fencepost.models.bulk import BulkAction, MatchesForm
 from fencepost.models.calls import Read
 from fencepost.models.common import JobStateName
@@ -56,7 +56,12 @@ def bulk_steps(
     if all(value is None for value in query.values()):
         raise TypeError("pass at least one filter, such as namespace or task")
     selection = api.matches(action=action).with_query(**query, **overrides)
-    found = yield from _list_matches(retrier, selection)
+    try:
+        found = yield from _list_matches(retrier, selection)
+    except NotDone as error:
+        if options.key and not options.dry_run:
+            raise unsettled(str(options.key), error) from error
+        raise
     matches, result = found.matches, bulk.start_result(str(options.key or new_key()), found)
     if options.dry_run:
         result.add(map(bulk.preview, matches))

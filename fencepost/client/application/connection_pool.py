@@ -10,9 +10,10 @@ from http.client import HTTPConnection
 from typing import Final, NamedTuple
 
 from fencepost.client.application.base import MAX_IDLE_S
-from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, ResponseLost
-from fencepost.client.sync import open_connection, send_request
+from fencepost.client.blocking_http import HttpTransport
+from fencepost.client.messages import Request, Response, ResponseLost
 from fencepost.config.client_file import ClientConfig
+from fencepost.failover.selector import VoterSelector
 
 MAX_IDLE_CONNECTIONS: Final = 32
 """Per address."""
@@ -40,9 +41,9 @@ class ConnectionPool:
     It uses atomic deque operations, so a fork inherits no held lock.
     """
 
-    def __init__(self, config: ClientConfig) -> None:
+    def __init__(self, config: ClientConfig, selector: VoterSelector) -> None:
         """Start with no connections, and register a finalizer that closes idle ones when the pool is collected."""
-        self._config = config
+        self._transport = HttpTransport(selector, config.token, config.tls)
         self._idle = {url: deque[_Idle]() for url in config.management_urls}
         weakref.finalize(self, _close_all, self._idle)
 
@@ -52,22 +53,22 @@ class ConnectionPool:
         Reuses an idle connection if possible, and returns it to the pool afterwards.
 
         Raises:
-            SSLError: the TLS handshake failed, so nothing was sent.
+            NotSent: the connection could not be set up.
             ResponseLost: the request may have been sent.
         """
-        url, connect_s = request.voter, min(CONNECT_TIMEOUT_S, request.timeout_s)
-        connection = self._take_idle(url) or open_connection(url, self._config.tls, connect_s)
+        url, watch = request.voter, self._transport.watch(request)
+        connection = self._take_idle(url) or self._transport.connect(request, watch)
         if connection is None:
             return None
         try:
-            connection.sock.settimeout(request.timeout_s)
-            response = send_request(connection, self._config.token, request)
+            response = self._transport.exchange(connection, request, watch)
         except BaseException as error:
             connection.close()
             if isinstance(error, ResponseLost):  # whatever broke this connection probably broke the idle ones too
                 _close_all({url: self._idle[url]})
             raise
-        if connection.sock is not None and len(self._idle[url]) < MAX_IDLE_CONNECTIONS:
+        is_reusable = connection.sock is not None and not response.is_local_fault
+        if is_reusable and len(self._idle[url]) < MAX_IDLE_CONNECTIONS:
             self._idle[url].append(_Idle(connection, os.getpid(), time.monotonic()))
         else:
             connection.close()

@@ -51,7 +51,7 @@ from fencepost.client.application.task_arguments import base64_arguments
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import equals_json, to_json
 from fencepost.client.bulk import BulkResult
-from fencepost.client.failover import Steps
+from fencepost.client.messages import Steps
 from fencepost.models.calls import Change, Read
 from fencepost.models.common import LOST_RESULT_CODES, JobStateName, ScheduleName
 from fencepost.models.definitions import Applied

@@ -2,16 +2,16 @@
 
 import asyncio
 import os
-import ssl
 from collections.abc import AsyncGenerator
 from typing import Final, TypeAlias
 
 import aiohttp
 
-from fencepost.client.aio import send_request
 from fencepost.client.application.base import MAX_IDLE_S
-from fencepost.client.failover import CONNECT_TIMEOUT_S, Request, Response, ResponseLost
+from fencepost.client.async_http import AsyncTransport, new_session
+from fencepost.client.messages import Request, Response, ResponseLost, with_token
 from fencepost.config.client_file import ClientConfig
+from fencepost.failover.selector import VoterSelector
 
 _Owner: TypeAlias = tuple[int, asyncio.AbstractEventLoop]
 """A process ID and an event loop."""
@@ -24,9 +24,10 @@ MAX_STOPPED_LOOPS: Final = 8
 class SessionPool:
     """One HTTP session per process and event loop. A forked child never uses or closes its parent's."""
 
-    def __init__(self, config: ClientConfig) -> None:
+    def __init__(self, config: ClientConfig, selector: VoterSelector) -> None:
         """Start with no sessions; `send` opens one per process and event loop."""
         self._config = config
+        self._selector = selector
         self._sessions: dict[_Owner, tuple[aiohttp.ClientSession, _Lifetime]] = {}
 
     async def send(self, request: Request) -> Response | None:
@@ -35,7 +36,7 @@ class SessionPool:
         Opens and keeps a session for this process and event loop on first use.
 
         Raises:
-            SSLError: the TLS handshake failed, so nothing was sent.
+            NotSent: the connection could not be set up.
             ResponseLost: the request may have been sent.
         """
         owner = os.getpid(), asyncio.get_running_loop()
@@ -43,29 +44,30 @@ class SessionPool:
             lifetime = self._open_session(owner)
             entry = self._sessions[owner] = await anext(lifetime), lifetime
             await self._release_finished_loops(keep_stopped=MAX_STOPPED_LOOPS)
-        limit_s = request.timeout_s
-        timeout = aiohttp.ClientTimeout(
-            total=3 * limit_s, connect=limit_s, sock_connect=CONNECT_TIMEOUT_S, sock_read=limit_s
-        )
+        session = entry[0]
+        transport = AsyncTransport(self._selector, session, self._config.tls)
         try:
-            return await send_request(entry[0], self._config.token, request, timeout)
-        except aiohttp.ClientSSLError as error:
-            raise ssl.SSLError(0, str(error.__cause__)) from error
-        except ResponseLost:
-            # The idle connections are probably broken too. The session closes once its last request has finished.
-            if self._sessions.get(owner) is entry:
-                del self._sessions[owner]
+            response = await transport.send(with_token(request, self._config.token))
+        except ResponseLost:  # the idle connections are probably broken too
+            self._retire(owner, session)
             raise
+        if response is not None and response.is_local_fault:
+            self._retire(owner, session)
+        return response
+
+    def _retire(self, owner: _Owner, session: aiohttp.ClientSession) -> None:
+        """Give later requests new connections. The session closes once its last request has finished."""
+        if self._sessions.get(owner, (None,))[0] is session:
+            self._sessions.pop(owner, None)
 
     async def _open_session(self, owner: _Owner) -> _Lifetime:
         """Yield a new session, then unregister and close it. `asyncio.run` closes this generator with its loop."""
         connector = aiohttp.TCPConnector(ssl=self._config.tls or True, keepalive_timeout=MAX_IDLE_S)
-        async with aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar()) as session:
+        async with new_session(connector) as session:
             try:
                 yield session
             finally:
-                if self._sessions.get(owner, (None,))[0] is session:
-                    self._sessions.pop(owner, None)
+                self._retire(owner, session)
 
     async def _release_finished_loops(self, *, keep_stopped: int) -> None:
         """Give up the sessions of closed loops, and of all but the newest stopped ones, which may never run again.

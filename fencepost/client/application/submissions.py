@@ -20,7 +20,7 @@ from fencepost.client.application.retries import refusal_of
 from fencepost.client.application.task_arguments import base64_arguments
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import to_json
-from fencepost.client.failover import Steps
+from fencepost.client.messages import Steps
 from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.models.jobs import BASE64_NOT_DECODED, MAX_SUBMITTED, JobChanged, SubmissionResult
 from fencepost.worker.task_policy import with_task_defaults

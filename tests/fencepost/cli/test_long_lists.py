@@ -8,10 +8,10 @@ import pytest
 
 from fencepost.cli.output import Table, as_json
 from fencepost.cli.shell import Shell
-from fencepost.client.failover import Response, ResponseLost, parse_result
-from fencepost.client.sync import Client, RetryPolicy
+from fencepost.client.messages import Response, ResponseLost, parse_result
 from fencepost.errors import NoResponse
 from fencepost.models.calls import Read
+from tests.support.clients import client_of
 
 
 def show(pages, log, *, streams=True, as_document=False, headers=(), prefetch=False):
@@ -28,7 +28,7 @@ def show(pages, log, *, streams=True, as_document=False, headers=(), prefetch=Fa
     def format_page(names):
         return [Table(("NAME", "N"), [(name, len(name)) for name in names], empty="None."), "", "Frozen."]
 
-    client = Client({"voter": lambda: exchange}, RetryPolicy(float, print), prefetch=prefetch, allow_stale=True)
+    client = client_of({"voter": exchange}, prefetch=prefetch, allow_stale=True)
     shell = Shell(lambda: client, lambda text, _: log.append(text), log.append, log.append, int, streams=streams)
     shell.show_all(Namespace(json=as_document, local=False), Read("/list", list[str]), format_page)
     return log
@@ -66,7 +66,7 @@ def test_prefetching_requests_the_next_page_before_it_is_needed():
         targets.put(target)
         return Response(200, {"fencepost-next": "a"} if target == "/list" else {}, json.dumps([target]).encode())
 
-    client = Client({"voter": lambda: exchange}, RetryPolicy(float, print), prefetch=True)
+    client = client_of({"voter": exchange}, prefetch=True)
     pages = client.read_pages(Read("/list", list[str]))
     assert next(pages).value == [targets.get()] == ["/list"]
     assert targets.get(timeout=60) == "/list?after=a"

@@ -93,16 +93,13 @@ def test_a_change_is_not_done_when_no_address_is_reachable() -> None:
         pytest.param(problem(503, None), id="not now, without certainty"),
     ],
 )
-def test_an_unanswered_change_is_uncertain_and_is_not_sent_elsewhere(act: Responder) -> None:
-    with (
-        ScriptedVoter(act) as first,
-        ScriptedVoter(responds_json(200, {})) as second,
-        pytest.raises(Uncertain) as caught,
-    ):
-        client(first.url, second.url).change(CANCEL, KEY)
+def test_an_unanswered_change_is_resent_and_only_its_result_settles_it(act: Responder) -> None:
+    with ScriptedVoter(act, act) as first, ScriptedVoter(responds_json(200, {}), problem(503, "not_done")) as second:
+        assert client(first.url, second.url).change(CANCEL, KEY).json == {}
+        with pytest.raises(Uncertain) as caught:
+            client(first.url, second.url).change(CANCEL, KEY)
     assert caught.value.key == KEY
-    assert len(first.requests) == 1
-    assert second.requests == []
+    assert {(each.headers["idempotency-key"], each.body) for each in first.requests + second.requests} == {(KEY, BODY)}
 
 
 @pytest.mark.parametrize(
@@ -150,7 +147,7 @@ def test_a_change_is_retried_with_the_same_key_and_body_while_there_is_no_owner(
         answer = client(voter.url, time=time).change(CANCEL, KEY)
     assert answer.json == {"state": "Cancelling"}
     assert {(request.headers["idempotency-key"], request.body) for request in voter.requests} == {(KEY, BODY)}
-    assert time.pauses == [0.3, 0.3]
+    assert len(time.pauses) == 2
 
 
 def test_a_voter_without_an_owner_fails_over_at_once() -> None:
@@ -167,7 +164,7 @@ def test_retries_honor_retry_after_until_the_budget_runs_out(status: int) -> Non
     script = [problem(status, "not_done", Retry_After="4")] * 9
     with ScriptedVoter(*script) as voter, pytest.raises(Failure, match=rf"not done: as scripted \(HTTP {status}"):
         client(voter.url, time=time).change(CANCEL, KEY)
-    assert time.pauses == [4.0, 4.0]
+    assert time.pauses == pytest.approx([4.05, 4.05], abs=0.05)
 
 
 def test_a_change_whose_retry_is_uncertain_is_uncertain() -> None:
@@ -207,13 +204,13 @@ def test_a_dry_run_is_safe_to_retry() -> None:
 
 
 def test_an_endless_response_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fencepost.client.sync.MAX_RESPONSE_BYTES", 10)
+    monkeypatch.setattr("fencepost.client.blocking_http.MAX_RESPONSE_BYTES", 10)
     with ScriptedVoter(responds_json(200, ["x" * 20])) as voter, pytest.raises(Failure, match="longer than 10 bytes"):
         client(voter.url).read(api.runs())
 
 
 def test_a_missing_response_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fencepost.client.sync.READ_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("fencepost.client.operator_calls.READ_TIMEOUT_S", 0.05)
     given_up = threading.Event()
     with ScriptedVoter(lambda _: _until(given_up)) as voter:
         with pytest.raises(Uncertain, match="TimeoutError"):
@@ -267,11 +264,11 @@ def _until(event: threading.Event) -> None:
 
 
 def test_ctrl_c_while_connecting_is_not_an_unknown_outcome():
-    def interrupted():
+    def interrupted(_):
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        replace(client(), voters={"node1": interrupted}).change(CANCEL, KEY)
+        replace(client("node1"), send=interrupted).change(CANCEL, KEY)
 
 
 @pytest.mark.parametrize("status", [301, 401, 404])

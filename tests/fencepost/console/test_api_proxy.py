@@ -8,7 +8,9 @@ import pytest
 from aiohttp import test_utils, web
 from yarl import URL
 
+from fencepost.client.aio import async_client
 from fencepost.console import api_proxy, links
+from fencepost.failover.selector import VoterSelector
 from fencepost.runner.authorization import MANAGEMENT
 from tests.support.console import console
 from tests.support.management import KEY, OPERATOR, TOKENS, VIEWER
@@ -30,9 +32,9 @@ LOCAL_ONLY = re.compile(r"/(?!v1/)|/v1/(attest|backup|credentials|join|voters|cl
 @asynccontextmanager
 async def proxy_to(*urls):
     """Yield a function that sends a request through a proxy and returns the complete response."""
-    async with api_proxy.api_proxy(urls) as proxy, aiohttp.ClientSession() as http:
+    async with async_client(VoterSelector(urls, float)) as voters, aiohttp.ClientSession() as http:
         app = web.Application()
-        app.router.add_route("*", "/{route:.*}", proxy.handle)
+        app.router.add_route("*", "/{route:.*}", api_proxy.ApiProxy(voters).handle)
         async with test_utils.TestServer(app) as server:
 
             async def send(method, target, headers=CALLER, **more):
@@ -85,7 +87,7 @@ async def test_a_stale_read_is_passed_on_only_if_no_voter_has_a_current_one():
 
 
 async def test_request_and_response_pass_unchanged():
-    headers = {"Retry-After": "7", "Fencepost-Next": "a/b", "Fencepost-Stale": "40"}
+    headers = {"Retry-After": "7", "Fencepost-Next": "a/b", "Fencepost-Stale": "40", "Fencepost-Relayed": "true"}
     with ScriptedVoter(responds_raw(429, b"slow down", **headers)) as voter:
         async with proxy_to(voter.url) as send:
             response = await send("POST", "/v1/apply?because=a%26b+c", CALLER | {"Cookie": "a=b"}, data=b'{"a":  1}')
@@ -99,12 +101,12 @@ async def test_request_and_response_pass_unchanged():
 @pytest.mark.parametrize(
     "act", [hangs_up, resets, sends(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{"), problem(503, "unknown")]
 )
-async def test_an_unknown_outcome_is_reported_and_the_change_is_not_resent(act):
-    with ScriptedVoter(act) as first, ScriptedVoter(responds_json(200, {})) as second:
+async def test_another_voters_refusal_does_not_hide_an_unknown_outcome(act):
+    with ScriptedVoter(act) as first, ScriptedVoter(problem(503, "not_done")) as second:
         async with proxy_to(first.url, second.url) as send:
             response = await send("POST", "/v1/trigger", json={})
     assert (response.status, (await response.json(content_type=None))["certainty"]) == (503, "unknown")
-    assert second.requests == []
+    assert second.requests[0].headers["idempotency-key"] == KEY
 
 
 @pytest.mark.parametrize(

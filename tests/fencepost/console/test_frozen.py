@@ -73,7 +73,7 @@ async def test_a_refusal_is_shown_without_cli_advice():
     voters[0].owner.answer = OpResult("rejected", "frozen")
     async with console(voters) as site:
         await site.sign_in()
-        page = await (await site.post("act/trigger", schedule="ops/heartbeat", key=site.site.new_key())).text()
+        page = await (await site.post("act/trigger", schedule="ops/heartbeat", key=site.site.keys.issue())).text()
     assert "frozen" in page
     assert not re.search("fencepost unfreeze|HTTP 409", page)
 
@@ -83,7 +83,9 @@ async def test_a_trigger_that_is_skipped_is_reported_as_not_run() -> None:
     voters[0].owner.answer = OpResult("done", detail={"run_id": "r1", "state": "Skipped", "reason": "overlap"})
     async with console(voters) as site:
         await site.sign_in()
-        answer = await site.post("act/trigger", schedule="ops/heartbeat", key=str(site.site.new_key()), because="now")
+        answer = await site.post(
+            "act/trigger", schedule="ops/heartbeat", key=str(site.site.keys.issue()), because="now"
+        )
         page_text = text(await answer.text())
         assert page_text.startswith("Not run. Skipped")
 

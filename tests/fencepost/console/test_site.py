@@ -210,7 +210,7 @@ async def test_a_lost_change_is_repeated_at_another_voter() -> None:
     async with console() as site:
         await site.sign_in()
         site.voters.losing_responses.add("node2")
-        fields = {"run_id": "019b76da-a800-8000-8000-000000000001", "key": site.site.new_key()}
+        fields = {"run_id": "019b76da-a800-8000-8000-000000000001", "key": site.site.keys.issue()}
         assert "Outcome unknown." in await _text(site, fields)
         assert "Done." in await _text(site, fields)
 

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from fencepost.client.failover import Response
+from fencepost.client.messages import Response
 from fencepost.config import packaged
 from fencepost.config.files import load_node, load_worker
 from fencepost.doctor import collect

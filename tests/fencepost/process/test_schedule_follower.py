@@ -7,14 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.client.failover import Response
-from fencepost.client.sync import Client, RetryPolicy, http_client
+from fencepost.client.messages import Response
+from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.client_file import load_client
 from fencepost.models.cluster import StatusForm
 from fencepost.models.definitions import Applied
 from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
 from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles
+from tests.support.clients import client_of
 from tests.support.responses import build, complete
 from tests.support.scripted_voter import (
     ScriptedVoter,
@@ -42,7 +43,7 @@ class Voter:
 
     def follower(self, folder: Path) -> ScheduleFollower:
         """Return a new process's follower."""
-        client = Client({"voter": lambda: self.answer}, RetryPolicy(lambda: 0.0, lambda _: None, -1.0))
+        client = client_of({"voter": self.answer})
         return ScheduleFollower(folder / "schedules.toml", folder / "followed", client, lambda _: None, lambda: 0)
 
     def answer(self, _: str, target: str, body: bytes, __: Mapping[str, str]) -> Response:

@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.client.failover import Response, ResponseLost
-from fencepost.client.sync import Client, Exchange
+from fencepost.client.messages import Response, ResponseLost
 from fencepost.cluster.api.relay import ReplyLost
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.commands import parser
@@ -28,7 +27,8 @@ from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.routes import StdinHandler
 from fencepost.stdin.line_commands import LineCommands, LineResponse
 from fencepost.stdin.line_splitter import Line, LineDefect
-from fencepost.stdin.local_transport import NO_RETRY, LocalTransport
+from fencepost.stdin.local_transport import LocalTransport
+from tests.support.clients import client_of
 from tests.support.inserted_rows import insert_attempt, insert_event, insert_run, insert_schedule, spec
 from tests.support.live_management import TICK, change, live_cluster
 from tests.support.management import BEARERS, KEY, TOKENS, Voter, cluster, write_configurations
@@ -440,9 +440,9 @@ def test_one_voters_refusal_does_not_leak_into_another_voters_response() -> None
     def lost(*_: object) -> Response:
         raise ResponseLost("cut off")
 
-    def asked(last: Exchange) -> LineResponse:
-        voters = {"node1": lambda: lambda *_: busy, "node2": lambda: last}
-        return LineCommands(parser(), lambda _: Client(voters, NO_RETRY), lambda: 0).execute(Line(1, b"cancel r1"))
+    def asked(last) -> LineResponse:
+        voters = {"node1": lambda *_: busy, "node2": last}
+        return LineCommands(parser(), lambda _: client_of(voters), lambda: 0).execute(Line(1, b"cancel r1"))
 
     done, unknown = asked(lambda *_: Response(200, {}, b"{}")), asked(lost)
     assert (done.certainty, done.problem) == ("done", None)

@@ -14,7 +14,7 @@ import fencepost
 from fencepost.cli.shell import Shell
 from fencepost.client import sync
 from fencepost.client.application import declared_schedules
-from fencepost.client.failover import Response
+from fencepost.client.messages import Response
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
@@ -22,6 +22,7 @@ from fencepost.commands import parser
 from fencepost.errors import Exit, Failure, Uncertain
 from fencepost.process import task_modules
 from tests.explore.simulate.jobs.work import SteppedThread
+from tests.support.clients import client_of
 
 MODULE = __name__
 """For `--tasks`. Importing it declares nothing; see `declared`."""
@@ -91,7 +92,7 @@ class Interfaces:
         self._note(f"$ fencepost {' '.join(argv)}")
         arguments = _parser(argv[0]).parse_words(argv)
         clock = self._cluster.clock
-        client = sync.Client({_URL: lambda: self._send}, sync.RetryPolicy(clock.mono_s, self._sleep))
+        client = client_of({_URL: self._send}, sync.RetryPolicy(clock.mono_s, self._sleep))
 
         def write(text, value):
             self._print(text)

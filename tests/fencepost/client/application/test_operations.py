@@ -26,7 +26,7 @@ from fencepost import (
 from fencepost.client.application.operations import JobOptions, Operations, _log_once
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.submissions import CallOptions, NewJob
-from fencepost.client.failover import Response, ResponseLost
+from fencepost.client.messages import Response, ResponseLost
 from fencepost.models.jobs import JobBody, JobChanged, JobForm
 from fencepost.runner.management.definitions.spelling import DURATION_KEYS, decode_any_spelling, decode_apply
 from fencepost.worker.engine.task_hooks import call_blocking

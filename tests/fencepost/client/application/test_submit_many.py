@@ -9,7 +9,7 @@ from fencepost import NewJob, OutcomeUnknown
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.submissions import CallOptions, JobOptions
-from fencepost.client.failover import Response
+from fencepost.client.messages import Response
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
 from tests.support.live_management import change, key, live_cluster
