@@ -74,6 +74,7 @@ class Problem(msgspec.Struct):
     code: str | None = None
     summary: str | None = None
     again: bool | None = None
+    no_voter: bool = False
 
 
 @dataclass(frozen=True, slots=True)

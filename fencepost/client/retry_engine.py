@@ -60,7 +60,7 @@ class FaultKind(IntEnum):
     NOT_SENT = 1
     INTERMEDIARY = 2
     UNAUTHORIZED = 3
-    LOST = 4
+    NO_RESPONSE = 4
     UNAVAILABLE = 5
     STALE = 6
     REFUSED = 7
@@ -74,12 +74,6 @@ class Fault:
     url: str
     response: Response | None = None
     reason: str = ""
-
-    @property
-    def is_temporary(self) -> bool:
-        if self.kind in {FaultKind.LOST, FaultKind.STALE}:
-            return True
-        return self.response is not None and self.response.status in _TEMPORARY
 
 
 @dataclass(kw_only=True)
@@ -264,12 +258,12 @@ class RetryEngine:
             return tries.parse(response)
         except NotSent as error:
             self._selector.record_failure(url)
-            return Fault(FaultKind.LOST if error.is_temporary else FaultKind.NOT_SENT, url, reason=str(error))
+            return Fault(FaultKind.NO_RESPONSE if error.is_temporary else FaultKind.NOT_SENT, url, reason=str(error))
         except ResponseLost as error:
             self._selector.record_failure(url)
             tries.went_unanswered = tries.is_change
             tries.request = replace(tries.request, quiet_s=min(QUIET_FACTOR * tries.request.quiet_s, timeout_s))
-            return Fault(FaultKind.LOST, url, reason=str(error))
+            return Fault(FaultKind.NO_RESPONSE, url, reason=str(error))
 
     def _rank(self, url: str, response: Response | None) -> None:
         if response is None or response.is_local_fault:
@@ -306,4 +300,13 @@ def _may_retry_help(tries: Tries[T], faults: list[Fault], limits: Limits) -> boo
         return False
     if not limits.is_interactive or tries.went_unanswered:
         return True
-    return any(fault.is_temporary for fault in faults)
+    return any(_is_temporary(fault, is_change=tries.is_change) for fault in faults)
+
+
+def _is_temporary(fault: Fault, *, is_change: bool) -> bool:
+    if fault.kind in {FaultKind.NO_RESPONSE, FaultKind.STALE}:
+        return True
+    if fault.response is None or fault.response.status not in _TEMPORARY:
+        return False
+    # An election makes a read stale. A voter's 503 reports something that lasts, such as a worker that is down.
+    return is_change or fault.kind is FaultKind.INTERMEDIARY or fault.response.problem.no_voter

@@ -78,7 +78,7 @@ class ApiProxy:
             raise Problem(503, "Outcome Unknown", detail, "unknown", retry_after_s=1)
         if response is None:
             detail = "The console cannot reach any voter; retry, or use another address."
-            raise Problem(503, "Service Unavailable", detail, "not_done", retry_after_s=1)
+            raise Problem(503, "Service Unavailable", detail, "not_done", retry_after_s=1, fields={"no_voter": True})
         return response
 
 

@@ -16,6 +16,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import bind_socket
 from fencepost.config.address import Address
 from fencepost.config.console_file import ConsoleConfig
+from fencepost.console.api_proxy import ApiProxy
 from fencepost.console.form_keys import FormKeys
 from fencepost.console.links import SignInLinks
 from fencepost.console.listener import MAX_CONNECTIONS, ConsoleListener
@@ -65,7 +66,7 @@ class MemoryVoters:
         self.requests.append(request)
         if request.voter in self.hanging:
             await asyncio.sleep(request.timeout_s)
-            raise ResponseLost("timed out")
+            raise ResponseLost("the voter may be hung")
         headers = {name.lower(): value for name, value in request.headers.items()}
         reply = await self.handlers[request.voter].answer(request.method, request.target, request.body, headers)
         if request.voter in self.losing_responses:
@@ -81,7 +82,7 @@ class Console:
     """
 
     url: str
-    voters: MemoryVoters
+    voters: MemoryVoters | None
     site: Site
     http: aiohttp.ClientSession
 
@@ -107,11 +108,19 @@ async def console(
 ) -> AsyncIterator[Console]:
     """Serve a console for `voters`, by default the incident scenario in `incident.py`."""
     owner, follower = voters or incident.voters(incident.build_incident().db)
-    wall_ms, randomness = now_ms or owner.clock.wall_ms, Random(7)
     handlers = {each.node.name: StdinHandler(each.management, BEARERS) for each in (owner, follower)}
+    memory = MemoryVoters(handlers)
+    client = AsyncClient(VoterSelector(config.management_urls, float), memory.send, _fast_clock(), retry_s=0)
+    async with serve_console(client, now_ms or owner.clock.wall_ms, config) as site:
+        site.voters = memory
+        yield site
+
+
+@asynccontextmanager
+async def serve_console(client, wall_ms, config=CONFIG, *, api=False):
+    """Serve a console that reaches its voters through `client`."""
+    randomness = Random(7)
     async with aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)) as http:
-        memory = MemoryVoters(handlers)
-        client = AsyncClient(VoterSelector(config.management_urls, float), memory.send, _fast_clock(), retry_s=0)
         known = [each(lambda: 0.0, lambda size: randomness.randbytes(size).hex()) for each in (Sessions, SignInLinks)]
         site = Site(
             config=config,
@@ -119,10 +128,11 @@ async def console(
             renderer=_renderer(config.cluster, config.stage, config.colour),
             wall_ms=wall_ms,
             keys=FormKeys(lambda: uuid7(wall_ms(), randomness)),
+            proxy=ApiProxy(client) if api else None,
         )
         with bind_socket("console", "127.0.0.1", 0) as socket:
             async with ConsoleListener(site.app(), MAX_CONNECTIONS).serving(socket, None, shutdown_s=0.1):
-                yield Console(f"http://127.0.0.1:{socket.getsockname()[1]}/", memory, site, http)
+                yield Console(f"http://127.0.0.1:{socket.getsockname()[1]}/", None, site, http)
 
 
 @cache

@@ -144,4 +144,5 @@ class Connection:
 
     def download(self, seed, file, write):
         with self.inviter.request(self.secret, DOWNLOAD_DISK_FILE.call(DiskFileBody(seed, file))).file as content:
+            write(iter([b"the start of a response that was cut off"]))
             write(iter([content.read()]))

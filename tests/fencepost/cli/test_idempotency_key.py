@@ -7,7 +7,9 @@ from hypothesis import strategies as st
 
 from fencepost.cli.shell import parse_key
 from fencepost.errors import InputError
+from fencepost.main import main
 from fencepost.runner.ids import uuid7, uuid7_ms
+from tests.support.scripted_voter import KEY, ScriptedVoter, closed_url, responds_json, write_operator_config
 
 
 @given(st.integers(0, 2**48 - 1), st.integers())
@@ -57,3 +59,32 @@ def test_key_validation_agrees_with_the_uuid_module_for_every_changed_character(
                 parsed = None
             is_valid = parsed is not None and str(parsed) == text and parsed.version == 7
             assert uuid7_ms(text) == (parsed.int >> 80 if is_valid else None), text
+
+
+def refusal(status, **fields):
+    return responds_json(status, {"certainty": "not_done", "detail": "as scripted", **fields})
+
+
+@pytest.mark.parametrize(
+    ("script", "exit_code"),
+    [
+        pytest.param([refusal(503)], 3, id="no owner"),
+        pytest.param([refusal(401)], 3, id="revoked meanwhile"),
+        pytest.param([refusal(409, code="disks_low")], 3, id="never proposed"),
+        pytest.param([refusal(409, again=False)] * 2, 3, id="not stored"),
+        pytest.param([refusal(409, again=False), refusal(409, again=True)], 1, id="stored now"),
+        pytest.param([refusal(409, again=True)], 1, id="stored earlier"),
+        pytest.param([refusal(422, again=False, code="key_reused")] * 2, 1, id="the key of another request"),
+    ],
+)
+def test_only_the_stored_result_settles_a_retry(tmp_path, capsys, script, exit_code):
+    with ScriptedVoter(*script) as voter:
+        config = write_operator_config(tmp_path, voter.url)
+        assert main(["trigger", "shop/export", "--key", KEY, "--config", config]) == exit_code
+    assert (f"repeat with --key {KEY}" in capsys.readouterr().err) == (exit_code == 3)
+
+
+@pytest.mark.parametrize("command", ["trigger shop/export", "cancel shop/order-42", "rerun --schedule shop/export"])
+def test_a_retry_that_reaches_no_voter_stays_unknown(tmp_path, command):
+    words = [*command.split(), "--config", write_operator_config(tmp_path, closed_url())]
+    assert (main(words), main([*words, "--key", KEY])) == (1, 3)

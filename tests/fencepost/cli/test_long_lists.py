@@ -81,5 +81,5 @@ def test_json_and_single_response_shells_get_one_document():
 
 @pytest.mark.parametrize("value", [{"a": [[], {}, None, 1e22, 10**30, 'é\n"😀']}, [float("nan")], ["\ud800"], "", []])
 def test_json_parsing_and_output_match_the_standard_library(value):
-    result = parse_result(Read("/list", object), Response(200, {}, json.dumps(value).encode()), ValueError())
+    result = parse_result(Read("/list", object), Response(200, {}, json.dumps(value).encode()))
     assert as_json(result.json) == json.dumps(value, indent=2)

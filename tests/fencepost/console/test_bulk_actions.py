@@ -43,14 +43,14 @@ def hidden_fields(text):
 
 
 async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_is_lost(shop):
-    commit, losses = shop.live.submit, [shop.failed[2]]
+    commit, losses = shop.live.submit, [shop.failed[2]] * 2  # once for each voter
 
     async def fail_again_at_once(op):
         result = await commit(op)
         if not result.again:
             shop.run(op.run_id)
         if op.run_id in losses:
-            losses.clear()
+            losses.pop()
             raise OutcomeUnknown
         return result
 

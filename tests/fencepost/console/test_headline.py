@@ -129,7 +129,7 @@ async def test_stale_voters_and_workers_have_no_healthy_mark() -> None:
         now[0] += 48_000
         text = await site.get("cluster")
         assert not states.search(text)
-        assert "as node2 saw them at 03:12:40" in words(text)
+        assert re.search("as node[12] saw them at 03:12:40", words(text))
 
 
 def hurry(monkeypatch: pytest.MonkeyPatch) -> None:

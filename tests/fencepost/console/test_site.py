@@ -196,14 +196,12 @@ async def test_a_change_is_shown_as_done_not_done_or_unknown() -> None:
         fields = {"run_id": "019b76da-a800-8000-8000-000000000001", "key": key[1], "because": "blocks the shop"}
         assert "Done." in await _text(site, fields)
         assert site.voters.requests[-1].target == "/v1/cancel?because=blocks+the+shop"
-        owner = site.voters.handlers["node1"]
-        site.voters.losing_responses.add("node2")
-        lost = await _text(site, fields)
-        assert "Outcome unknown." in lost
-        assert f'value="{key[1]}"' in lost, "whoever asks again asks for the same change"
+        # The browser never got that page, and submits the same form during an outage.
         site.voters.unreachable.update({"node1", "node2"})
-        assert "Not done." in await _text(site, fields)
-        assert owner is site.voters.handlers["node1"]
+        repeated = await _text(site, fields)
+        assert "Outcome unknown." in repeated
+        assert f'value="{key[1]}"' in repeated
+        assert "Not done." in await _text(site, fields | {"key": site.site.keys.issue()})
 
 
 async def test_a_lost_change_is_repeated_at_another_voter() -> None:
@@ -211,8 +209,8 @@ async def test_a_lost_change_is_repeated_at_another_voter() -> None:
         await site.sign_in()
         site.voters.losing_responses.add("node2")
         fields = {"run_id": "019b76da-a800-8000-8000-000000000001", "key": site.site.keys.issue()}
-        assert "Outcome unknown." in await _text(site, fields)
         assert "Done." in await _text(site, fields)
+        assert [each.voter for each in site.voters.requests if each.method == "POST"] == ["node2", "node1"]
 
 
 async def _text(site: Console, fields: dict[str, str]) -> str:

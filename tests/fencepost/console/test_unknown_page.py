@@ -153,8 +153,8 @@ async def test_an_operator_supplies_a_recovery_credential_for_one_attestation(
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         fields, token = await question(site, scenario.runs["unknown"]), TOKENS[RECOVERY].decode()
-        assert "Not done." in await answer(site, word(fields))
-        assert "Not done." in await answer(site, word(fields, credential="é no credential"))
+        for credential in ({}, {"credential": "é no credential"}):
+            assert "Not done." in await answer(site, word(fields, **credential) | {"key": site.site.keys.issue()})
         refused = await answer(site, word(fields, credential="somebody-else"))
         assert "Not done." in refused
         assert 'name="credential"' in refused
@@ -168,6 +168,8 @@ async def test_an_operator_supplies_a_recovery_credential_for_one_attestation(
         assert token not in lost, "a page never holds a credential"
         assert 'name="credential"' in lost
         site.voters.losing_responses.clear()
+        for mistyped in ("é no credential", "somebody-else"):
+            assert "Outcome unknown." in await answer(site, word(fields, credential=mistyped))
         assert "Done." in await answer(site, word(fields, credential=token))
         assert asked_for(site)["key"] == fields["key"]
 

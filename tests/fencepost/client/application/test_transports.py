@@ -199,7 +199,9 @@ def test_the_clients_need_no_server_or_unix_only_code(server, tmp_path):
     command = [sys.executable, "-c", WITHOUT_UNIX, write_operator_config(tmp_path, server.url)]
     loaded = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.split()
     others = {
-        name for name in loaded if not name.startswith(("public", "client", "models", "config", "worker.protocol"))
+        name
+        for name in loaded
+        if not name.startswith(("public", "client", "failover", "models", "config", "worker.protocol"))
     }
     tasks = {"worker", "worker.task", "worker.task_policy", "worker.run_parameter", "worker.unpatched_dates"}
     tasks |= {"worker.task_registrations", "worker.task_warnings"}
