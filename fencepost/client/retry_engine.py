@@ -23,6 +23,7 @@ FIRST_BACKOFF_S: Final = 0.05
 BACKOFF_FACTOR: Final = 1.3
 """Small, so that little time passes between the end of an election and the next try."""
 MAX_BACKOFF_S: Final = 2.0
+MAX_INTERACTIVE_BACKOFF_S: Final = 0.8
 MIN_LAST_TRY_S: Final = 1.0
 """Time allowed to a try just before the deadline, which would otherwise turn "not done" into "unknown"."""
 MAX_SPREAD_S: Final = 0.5
@@ -194,6 +195,7 @@ class RetryEngine:
         """Repeat rounds over the addresses, with backoff. Return the result, or None; `tries` then has the outcome."""
         budget = _Budget(limits, self._mono_s)
         backoff_s = FIRST_BACKOFF_S
+        max_backoff_s = MAX_INTERACTIVE_BACKOFF_S if limits.is_interactive else MAX_BACKOFF_S
         may_start = yield from self._wait_out_throttle(tries, budget, -math.inf)
         while may_start:
             faults: list[Fault] = []
@@ -207,7 +209,7 @@ class RetryEngine:
                 return None
             resume_s = self._mono_s() + delay_s
             yield from budget.sleep(delay_s)
-            backoff_s = min(BACKOFF_FACTOR * backoff_s, MAX_BACKOFF_S)
+            backoff_s = min(BACKOFF_FACTOR * backoff_s, max_backoff_s)
             may_start = yield from self._wait_out_throttle(tries, budget, resume_s)
         return None
 

@@ -70,7 +70,8 @@ class ApiProxy:
         )
         engine = RetryEngine(self.voters.selector, SystemRandom().uniform)
         limits = Limits(total_s=0.0, try_s=READ_TIMEOUT_S, is_interactive=True)
-        if (success := await run_steps(engine.run(tries, limits), self.voters.send)) is not None:
+        steps = engine.run(tries, limits)
+        if (success := await run_steps(steps, self.voters.send)) is not None:
             return success
         response = tries.cause.response
         if tries.is_unknown and not (response is not None and response.is_uncertain):

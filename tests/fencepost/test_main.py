@@ -87,12 +87,10 @@ def test_a_lost_response_exits_3_with_the_key_to_repeat(tmp_path: Path, capsys: 
     assert captured.out == ""
 
 
-def test_a_lost_change_is_repeated_at_another_voter(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_lost_change_is_repeated_at_another_voter(tmp_path: Path) -> None:
     with ScriptedVoter(hangs_up, hangs_up) as hangs, ScriptedVoter(responds_json(200, {})) as well:
         config = ["--config", write_operator_config(tmp_path, hangs.url, well.url)]
-        assert main(["freeze", *config]) == 3
-        options = capsys.readouterr().err.strip().rpartition("repeat with ")[2].split()
-        assert main(["freeze", *options, *config]) == 0
+        assert main(["freeze", *config]) == 0
     assert hangs.requests[0].headers["idempotency-key"] == well.requests[0].headers["idempotency-key"]
 
 
@@ -127,12 +125,12 @@ def test_an_attestation_names_the_row_revision_that_was_read(tmp_path: Path) -> 
 
 
 def test_a_lost_attestation_is_repeated_as_the_same_request(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(hangs_up, responds_json(200, {})) as voter:
+    with ScriptedVoter(hangs_up, problem(401, "not_done"), responds_json(200, {})) as voter:
         config = write_operator_config(tmp_path, voter.url)
         assert main([*ATTEST, "--row-revision", "9", "--config", config]) == 3
         options = capsys.readouterr().err.strip().rpartition("repeat with ")[2].split()
         assert main([*ATTEST, "--row-revision", "9", "--config", config, *options]) == 0
-    first, second = voter.requests
+    first, _, second = voter.requests
     assert (first.body, first.headers["idempotency-key"]) == (second.body, second.headers["idempotency-key"])
 
 

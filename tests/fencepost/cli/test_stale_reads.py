@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from fencepost.cli import remote
+from fencepost.client.sync import RetryPolicy
 from fencepost.main import main
 from fencepost.models.runs import ShowForm
 from tests.support.scripted_voter import ScriptedVoter, problem, responds, responds_json, write_operator_config
@@ -36,6 +37,7 @@ def delays(monkeypatch):
     delays = []
     clock = SimpleNamespace(sleep=delays.append, monotonic=lambda: sum(delays), time_ns=remote.time.time_ns)
     monkeypatch.setattr(remote, "time", clock)
+    monkeypatch.setattr(remote, "RetryPolicy", RetryPolicy)
     return delays
 
 

@@ -12,6 +12,7 @@ from tests.support.scripted_voter import (
     KEY,
     ScriptedVoter,
     hangs_up,
+    problem,
     responds_json,
     write_operator_config,
 )
@@ -51,7 +52,7 @@ def test_a_completed_change_succeeds_even_if_output_fails(tmp_path: Path, lost: 
 @pytest.mark.slow
 def test_the_exit_code_gives_the_outcome_when_no_stream_is_writable(tmp_path: Path) -> None:
     done, lost = responds_json(200, {"run_id": "r7", "state": "Pending"}), hangs_up
-    with ScriptedVoter(done, done, lost, responds_json(200, [])) as voter:
+    with ScriptedVoter(done, done, lost, problem(403, "not_done"), responds_json(200, [])) as voter:
         config = ["--config", write_operator_config(tmp_path, voter.url)]
         trigger, read = fencepost("trigger", "demo/close", *config), fencepost("schedules", *config)
         codes = [in_shell(f"{command}").returncode for command in (f"{trigger} >/dev/full 2>&1", f"{trigger} >&- 2>&-")]

@@ -15,7 +15,14 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.recovery import IncarnationAttested
 from fencepost.models.runs import ShowForm, UnknownForm
 from tests.support.responses import build, complete
-from tests.support.scripted_voter import ScriptedVoter, hangs_up, responds, responds_json, write_operator_config
+from tests.support.scripted_voter import (
+    ScriptedVoter,
+    hangs_up,
+    problem,
+    responds,
+    responds_json,
+    write_operator_config,
+)
 
 WORDS = ["--attester", "Ada", "--statement", "the host burnt", "--evidence", "ticket 7"]
 WHOLE = ["attest", "--worker", "w1", "--incarnation", "a4", *WORDS]
@@ -156,13 +163,15 @@ def test_a_lost_reply_is_repeated_as_the_same_request(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     at_a_terminal("y\n")
-    with ScriptedVoter(responds_json(200, LISTED), hangs_up, responds(IncarnationAttested, DONE)) as voter:
+    with ScriptedVoter(
+        responds_json(200, LISTED), hangs_up, problem(401, "not_done"), responds(IncarnationAttested, DONE)
+    ) as voter:
         config = write_operator_config(tmp_path, voter.url)
         assert main([*WHOLE, "--config", config]) == 3
         options = capsys.readouterr().err.strip().rpartition("repeat with ")[2].split()
         assert options[2:] == ["--row", "r1:1:12", "--row", "r2:1:13"]
         assert main([*WHOLE, "--config", config, *options]) == 0
-    _, first, second = voter.requests
+    _, first, _, second = voter.requests
     assert (first.body, first.headers["idempotency-key"]) == (second.body, second.headers["idempotency-key"])
 
 

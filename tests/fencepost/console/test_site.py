@@ -207,10 +207,11 @@ async def test_a_change_is_shown_as_done_not_done_or_unknown() -> None:
 async def test_a_lost_change_is_repeated_at_another_voter() -> None:
     async with console() as site:
         await site.sign_in()
-        site.voters.losing_responses.add("node2")
+        first, second = site.site.auth.voters.selector.candidates()
+        site.voters.losing_responses.add(first)
         fields = {"run_id": "019b76da-a800-8000-8000-000000000001", "key": site.site.keys.issue()}
         assert "Done." in await _text(site, fields)
-        assert [each.voter for each in site.voters.requests if each.method == "POST"] == ["node2", "node1"]
+        assert [each.voter for each in site.voters.requests if each.method == "POST"] == [first, second]
 
 
 async def _text(site: Console, fields: dict[str, str]) -> str:
