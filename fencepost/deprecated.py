@@ -35,6 +35,7 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("jobs", "--s"): "--state",
         ("logs", "--a"): "--attempt",
         ("next", "--a"): "--after",
+        ("rerun", "--c"): "--config",
         ("rerun", "--d"): "--despite-evidence",
         ("rerun", "--h"): "--help",
         ("rerun", "--s"): "--succeeded",

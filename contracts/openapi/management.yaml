@@ -2671,6 +2671,13 @@ paths:
         schema:
           type: boolean
           default: false
+      - name: current
+        in: query
+        required: false
+        description: As in the batch of a rerun.
+        schema:
+          type: boolean
+          default: false
       - name: as_of
         in: query
         required: false
@@ -6066,6 +6073,9 @@ components:
         warning:
           description: why no connected worker can start its rerun; omitted otherwise.
           type: string
+        definition_changed:
+          description: present if its rerun keeps a definition that its schedule no longer has.
+          type: boolean
       required:
       - run_id
       - job
@@ -6457,6 +6467,9 @@ components:
           anyOf:
           - $ref: '#/components/schemas/RefusalForm'
           - type: 'null'
+        definition_changed:
+          description: present if its rerun would keep a definition that its schedule no longer has.
+          type: boolean
       required:
       - run
       - job
@@ -7414,6 +7427,10 @@ components:
           minimum: 1
           maximum: 2147483647
           default: null
+        current:
+          description: as in a single rerun.
+          type: boolean
+          default: false
     RerunBody:
       description: Body of POST /v1/rerun.
       type: object
@@ -7450,6 +7467,10 @@ components:
           minimum: 1
           maximum: 2147483647
           default: null
+        current:
+          description: give the run its schedule's current definition, in place of the one that it was created with.
+          type: boolean
+          default: false
     RescheduleBody:
       description: 'Body of POST /v1/jobs/reschedule: exactly one of `at` and `delay_ms`, not before the job''s
         current due time.'
@@ -7740,7 +7761,8 @@ components:
         state:
           type: string
         warnings:
-          description: why no connected worker can start a rerun; omitted if there are none.
+          description: why no connected worker can start a rerun, or that it keeps an earlier definition; omitted
+            if there are none.
           type: array
           items:
             type: string
@@ -8476,6 +8498,9 @@ components:
           type: boolean
         has_older_events:
           description: present if there are more, which GET /v1/events lists.
+          type: boolean
+        definition_changed:
+          description: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
           type: boolean
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open; a backfill with `include_skipped` runs them.

@@ -187,7 +187,7 @@ def _attest_command_hint(selector: str, recovery_config: str | None) -> ShellCom
 
 
 def _duplicate_warnings(details: ShowForm) -> list[Part]:
-    """Return a paragraph for each reason why the work may be done although the run's state does not show it."""
+    """Return a paragraph for each fact that matters for a rerun and that the run's state does not show."""
     page: list[Part] = []
     if withdrawal := describe_withdrawal(details):
         page += ["", withdrawal]
@@ -200,6 +200,8 @@ def _duplicate_warnings(details: ShowForm) -> list[Part]:
     is_unreported = details.state == "Cancelled" and details.started is not False and not details.reported_result
     if is_unreported and not (details.endpoint or details.maybe_delivered or may_be_complete(details)):
         page += ["", "No result was reported, so the work may be complete. Check its effects before a rerun."]
+    if details.definition_changed and details.state in {"Failed", "Cancelled", "Quiesced", "Skipped"}:
+        page += ["", "The schedule has been edited since. `fencepost rerun --current` uses its current definition."]
     return page
 
 

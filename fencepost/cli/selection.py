@@ -15,6 +15,7 @@ from fencepost.client.formatting import plural
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BatchResult, BulkAction, MatchesForm, MatchForm
 from fencepost.models.calls import Change, Read
+from fencepost.models.runs import DEFINITION_CHANGED
 
 PROGRESS_INTERVAL_MS: Final = 1_000
 NO_BULK_ROUTES: Final = "no_bulk_routes"
@@ -96,6 +97,9 @@ def run_bulk_action(
     if arguments.dry_run:
         result.add(map(bulk.preview, found.matches))
         _warn_of_refusals(result, shell)
+        if result.outdated:
+            reruns = plural(len(result.outdated), "rerun")
+            shell.warn(f"{reruns} would keep a definition that has been edited; add --current to use the current one")
         accepted = [each for each in found.matches if each.refusal is None]
         page = [*_tables(accepted), f"would {action} {plural(len(accepted), 'run')}"]
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
@@ -152,6 +156,8 @@ def print_changes(result: BulkResult, action: BulkAction, arguments: Namespace, 
     _warn_of_refusals(result, shell)
     for warning, count in Counter(each.warning for each in result.changed if each.warning).items():
         shell.warn(f"{plural(count, 'rerun')} cannot start: {warning}")
+    if result.outdated:
+        shell.warn(f"{plural(len(result.outdated), 'run')}: {DEFINITION_CHANGED}")
     summary = _summarize(result, action)
     # A repeated request returns its first result, so the run may have moved on since.
     lines = [

@@ -57,6 +57,11 @@ class BulkResult:
         """The changed items whose work was only asked to stop. It may still succeed or fail; `wait` returns the result."""
         return [each for each in self.changed if each.state == "Cancelling"]
 
+    @property
+    def outdated(self) -> list[ItemResult]:
+        """The changed items whose rerun keeps a definition that their schedule no longer has."""
+        return [each for each in self.changed if each.definition_changed]
+
     def add(self, results: Iterable[ItemResult]) -> None:
         for each in results:
             (self.changed if each.refusal is None else self.left).append(each)
@@ -128,7 +133,12 @@ def preview(match: MatchForm) -> ItemResult:
     if match.job is not None:
         return ItemResult(job=f"{match.job.namespace}/{match.job.id}", state=match.job.state, refusal=match.refusal)
     assert match.run is not None, "a match is a job or a run"
-    return ItemResult(run_id=match.run.run_id, state=match.run.state, refusal=match.refusal)
+    return ItemResult(
+        run_id=match.run.run_id,
+        state=match.run.state,
+        refusal=match.refusal,
+        definition_changed=match.definition_changed,
+    )
 
 
 def batches(
@@ -141,7 +151,7 @@ def batches(
         batch = matches[start : start + MAX_BATCH]
         run_ids = [each.run.run_id for each in batch if each.run is not None]
         if query["action"] == "rerun":
-            options = {name: bool(query.get(name)) for name in ("succeeded", "force", "permanent")}
+            options = {name: bool(query.get(name)) for name in ("succeeded", "force", "permanent", "current")}
             yield RERUN_BATCH.call(RerunBatchBody(run_ids, timeout_ms=timeout_ms, **options))
         else:
             jobs = [JobName(each.job.namespace, each.job.id) for each in batch if each.job is not None]

@@ -22,6 +22,8 @@ def register(commands: Commands) -> None:
     rerun.add_argument(
         "--force", action="store_true", help="allow rerunning a run whose result was restored from a backup"
     )
+    current = "use the schedule's current definition, in place of the one that the run was created with"
+    rerun.add_argument("--current", action="store_true", help=current)
     rerun.add_argument("--wait", action="store_true", help=WAIT_HELP)
     why = "override a last report that the work is still running; the reason goes into the audit log"
     rerun.add_argument("--despite-evidence", dest="despite", metavar="TEXT", type=text_argument, help=why)
@@ -39,10 +41,10 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     if selection.is_bulk(arguments):
         if arguments.wait or arguments.despite is not None:
             raise InputError("--wait and --despite-evidence apply to one run; give RUN in place of the filters")
-        options = {name: getattr(arguments, name) for name in ("succeeded", "force", "permanent")}
+        options = {name: getattr(arguments, name) for name in ("succeeded", "force", "permanent", "current")}
         return selection.run_bulk_action("rerun", arguments.state, arguments, shell, timeout_ms, **options)
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
-    body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force, timeout_ms)
+    body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force, timeout_ms, arguments.current)
     sleep = sleep_for_wait(arguments, shell)
     before = () if sleep is None else finished_attempts(run_id, shell)
     code, _ = shell.submit(arguments, RERUN.call(body), to_stderr=arguments.wait)

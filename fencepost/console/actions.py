@@ -222,9 +222,10 @@ def _cancel_body(form: Form) -> CancelBody:
 
 
 def _rerun_body(form: Form) -> RerunBody:
-    """Build a rerun request from the form's `run_id`, `succeeded`, `force` and `run_timeout`."""
+    """Build a rerun request from the form's `run_id`, `succeeded`, `force`, `current` and `run_timeout`."""
     succeeded, force = form.get("succeeded") == "true", form.get("force") == "true"
-    return RerunBody(form["run_id"], succeeded=succeeded, force=force, timeout_ms=run_timeout_ms(form))
+    current = form.get("current") == "true"
+    return RerunBody(form["run_id"], succeeded=succeeded, force=force, current=current, timeout_ms=run_timeout_ms(form))
 
 
 def _redeliver_all_body(form: Form) -> RedeliverBody:

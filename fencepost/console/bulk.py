@@ -21,7 +21,7 @@ MAX_COUNTED_PAGES: Final = 100
 
 def _selection(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesForm]:
     call = api.matches(action=action, one_off=form.get("one_off") == "true", as_of=form.get("as_of") or None)
-    return call.with_query(**selection_filter(form))
+    return call.with_query(current=form.get("current") == "true", **selection_filter(form))
 
 
 def run_timeout_ms(form: Mapping[str, str]) -> int | None:
@@ -48,6 +48,7 @@ async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, obje
         "fields": filters | {"as_of": found.as_of, "total": "" if more else str(len(result.changed))},
         "filters": filters,
         "count": len(result.changed),
+        "outdated": len(result.outdated),
         "more": more,
         "refusals": result.refusals(),
         "error": None,

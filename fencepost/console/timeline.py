@@ -27,6 +27,7 @@ _TRANSITIONS: Final = MappingProxyType(
         "hand_over": "Handed over",
         "redeliver": "Redelivered",
         "rerun": "Rerun",
+        "follow_edit": "Took the current definition",
         "resume": "Contact resumed",
         "withdraw": "Rerun withdrawn",
     }

@@ -40,11 +40,13 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         run: null for a Scheduled job.
         job: null for a run.
         refusal: why the action would be refused now; null if it would not.
+        definition_changed: present if its rerun would keep a definition that its schedule no longer has.
     """
 
     run: RunForm | None = None
     job: JobForm | None = None
     refusal: RefusalForm | None = None
+    definition_changed: bool | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):
@@ -88,6 +90,7 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         force: also rerun runs whose result was restored from a backup.
         permanent: also rerun runs that failed with `PermanentError`.
         timeout_ms: as in a single rerun.
+        current: as in a single rerun.
     """
 
     run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
@@ -95,6 +98,7 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     force: bool = False
     permanent: bool = False
     timeout_ms: RunTimeoutMs | None = None
+    current: bool = False
 
 
 class CancelBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -118,6 +122,7 @@ class ItemResult(Struct, frozen=True, kw_only=True):
         state: its state after the change; null if it was refused.
         again: an earlier request with the same Idempotency-Key decided this.
         warning: why no connected worker can start its rerun; omitted otherwise.
+        definition_changed: present if its rerun keeps a definition that its schedule no longer has.
     """
 
     run_id: str | None = None
@@ -126,6 +131,7 @@ class ItemResult(Struct, frozen=True, kw_only=True):
     refusal: RefusalForm | None = None
     again: bool = False
     warning: str | UnsetType = UNSET
+    definition_changed: bool | UnsetType = UNSET
 
 
 class BatchResult(Struct, frozen=True):

@@ -133,7 +133,7 @@ class RunsQuery(FilterQuery, kw_only=True):
 
 
 class MatchesQuery(FilterQuery, kw_only=True):
-    """Selects a page of the runs and Scheduled jobs to rerun or cancel.
+    """Selects a page of the runs and Scheduled jobs to rerun or cancel, in the order in which to send them.
 
     Attributes:
         action: The change to preview.
@@ -144,6 +144,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
         succeeded: As in the batch of a rerun.
         force: As in the batch of a rerun.
         permanent: As in the batch of a rerun.
+        current: As in the batch of a rerun.
         as_of: From the first page. Excludes runs that finished later from a rerun, and later work from a cancellation.
         after: `next` of the previous page.
     """
@@ -156,6 +157,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
     succeeded: bool = False
     force: bool = False
     permanent: bool = False
+    current: bool = False
     as_of: str | None = None
     after: str | None = None
 

@@ -245,6 +245,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         log_url: link to the run in an external log system; present if the voter has a `log_url` template.
         may_be_complete: present if the run is not Succeeded although its work reported success or was in flight, so that
             a rerun needs `succeeded`.
+        definition_changed: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
     """
 
     not_before: str
@@ -264,6 +265,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     log_url: str | UnsetType = UNSET
     may_be_complete: bool | UnsetType = UNSET
     has_older_events: bool | UnsetType = UNSET
+    definition_changed: bool | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):
@@ -311,6 +313,7 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
         despite_evidence: why the job has stopped although the last report shows it alive.
         force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
         timeout_ms: how long each later attempt of the run may take, in place of the timeout that it was created with.
+        current: give the run its schedule's current definition, in place of the one that it was created with.
     """
 
     run_id: RunId
@@ -318,13 +321,20 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
     despite_evidence: AuditText | None = None
     force: bool = False
     timeout_ms: RunTimeoutMs | None = None
+    current: bool = False
+
+
+DEFINITION_CHANGED: Final = (
+    "the schedule has been edited, but a rerun keeps the run's earlier definition; "
+    "to run the current one, cancel the rerun or let it finish, and rerun with --current"
+)
 
 
 class RunMoved(Decided):
     """The run's new state.
 
     Attributes:
-        warnings: why no connected worker can start a rerun; omitted if there are none.
+        warnings: why no connected worker can start a rerun, or that it keeps an earlier definition; omitted if there are none.
     """
 
     run_id: str

@@ -233,6 +233,7 @@ class AsyncClient(BaseClient[SessionPool]):
         *,
         succeeded: bool = False,
         force: bool = False,
+        current: bool = False,
         run_timeout: Duration | None = None,
         key: str | None = None,
     ) -> RunChange:
@@ -241,7 +242,9 @@ class AsyncClient(BaseClient[SessionPool]):
         See `Client.rerun`.
         """
         return await self._run(
-            self._operations.rerun(run_id, succeeded=succeeded, force=force, run_timeout=run_timeout, key=key)
+            self._operations.rerun(
+                run_id, succeeded=succeeded, force=force, current=current, run_timeout=run_timeout, key=key
+            )
         )
 
     async def rerun_many(
@@ -260,6 +263,7 @@ class AsyncClient(BaseClient[SessionPool]):
         succeeded: bool = False,
         force: bool = False,
         permanent: bool = False,
+        current: bool = False,
         run_timeout: Duration | None = None,
         dry_run: bool = False,
         progress: Callable[[BulkResult], object] | None = None,
@@ -273,7 +277,7 @@ class AsyncClient(BaseClient[SessionPool]):
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return await self._run(
             self._operations.rerun_many(
-                options, succeeded=succeeded, force=force, permanent=permanent, run_timeout=run_timeout
+                options, succeeded=succeeded, force=force, permanent=permanent, current=current, run_timeout=run_timeout
             )
         )
 

@@ -276,6 +276,7 @@ class Client(BaseClient[ConnectionPool]):
         *,
         succeeded: bool = False,
         force: bool = False,
+        current: bool = False,
         run_timeout: Duration | None = None,
         key: str | None = None,
     ) -> RunChange:
@@ -285,13 +286,16 @@ class Client(BaseClient[ConnectionPool]):
             run_id: for a one-off job, `job.status().run_id`.
             succeeded: rerun it even if its work reported success.
             force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
+            current: use its schedule's current definition, in place of the one that the run was created with.
             run_timeout: how long each later attempt may take, in place of the timeout that the run was created with.
 
         Raises:
             Conflict: the run is unfinished, Unknown or a webhook.
         """
         return self._run(
-            self._operations.rerun(run_id, succeeded=succeeded, force=force, run_timeout=run_timeout, key=key)
+            self._operations.rerun(
+                run_id, succeeded=succeeded, force=force, current=current, run_timeout=run_timeout, key=key
+            )
         )
 
     def rerun_many(
@@ -310,6 +314,7 @@ class Client(BaseClient[ConnectionPool]):
         succeeded: bool = False,
         force: bool = False,
         permanent: bool = False,
+        current: bool = False,
         run_timeout: Duration | None = None,
         dry_run: bool = False,
         progress: Callable[[BulkResult], object] | None = None,
@@ -333,7 +338,7 @@ class Client(BaseClient[ConnectionPool]):
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return self._run(
             self._operations.rerun_many(
-                options, succeeded=succeeded, force=force, permanent=permanent, run_timeout=run_timeout
+                options, succeeded=succeeded, force=force, permanent=permanent, current=current, run_timeout=run_timeout
             )
         )
 

@@ -1,5 +1,6 @@
 """Reruns and cancels every match of a selection, for the blocking and the asyncio client."""
 
+import logging
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
@@ -13,6 +14,7 @@ from fencepost.client.messages import Steps
 from fencepost.models.bulk import BulkAction, MatchesForm
 from fencepost.models.calls import Read
 from fencepost.models.common import JobStateName
+from fencepost.models.runs import DEFINITION_CHANGED
 
 
 class Filters(NamedTuple):
@@ -76,6 +78,8 @@ def bulk_steps(
             raise OutcomeUnknown(f"{message}: {error}", key=result.key, code=error.code, status=error.status) from error
         if options.progress is not None:
             options.progress(result)
+    if result.outdated:
+        logging.getLogger("fencepost.client").warning("%d of the reruns: %s", len(result.outdated), DEFINITION_CHANGED)
     return result
 
 

@@ -349,19 +349,34 @@ class Operations:
         *,
         succeeded: bool = False,
         force: bool = False,
+        current: bool = False,
         run_timeout: Duration | None = None,
         key: str | None = None,
     ) -> Steps[RunMoved]:
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
-        body = RerunBody(run_id, succeeded=succeeded, force=force, timeout_ms=timeout_ms)
+        body = RerunBody(run_id, succeeded=succeeded, force=force, current=current, timeout_ms=timeout_ms)
         return _logging_rerun_warnings(self.retrier.change(RERUN.call(body), key))
 
     def rerun_many(
-        self, options: BulkOptions, *, succeeded: bool, force: bool, permanent: bool, run_timeout: Duration | None
+        self,
+        options: BulkOptions,
+        *,
+        succeeded: bool,
+        force: bool,
+        permanent: bool,
+        current: bool,
+        run_timeout: Duration | None,
     ) -> Steps[BulkResult]:
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
         return bulk_steps(
-            self.retrier, "rerun", options, timeout_ms, succeeded=succeeded, force=force, permanent=permanent
+            self.retrier,
+            "rerun",
+            options,
+            timeout_ms,
+            succeeded=succeeded,
+            force=force,
+            permanent=permanent,
+            current=current,
         )
 
     def cancel_many(self, options: BulkOptions) -> Steps[BulkResult]:

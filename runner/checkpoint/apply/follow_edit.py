@@ -1,7 +1,7 @@
-"""Gives a run that never had a permit its schedule's current definition.
+"""Gives a run its schedule's current definition. It keeps its ID, idempotency key, deadline and overlap slot.
 
-The owner asks for this when no worker can run the old one (`owner.stranded`). No work of the run has begun and none can,
-so nothing is repeated: it keeps its ID, idempotency key, deadline and overlap slot.
+An operator asks for this with a rerun. The owner asks when no worker can run the old definition (`owner.stranded`), but
+only for a run that never had a permit: none of its work has begun and none can, so nothing is repeated.
 """
 
 import sqlite3
@@ -9,7 +9,7 @@ from typing import Final
 
 from fencepost.models.facts import Fact
 from fencepost.models.params import ParamValue
-from fencepost.runner.checkpoint.apply.new_runs.new_run import redefine_run
+from fencepost.runner.checkpoint.apply.new_runs.new_run import has_definition, redefine_run
 from fencepost.runner.checkpoint.limits import MAX_TARGET_BYTES
 from fencepost.runner.checkpoint.ops.attempt_ops import FollowEdit
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -32,25 +32,46 @@ def follow_edit(commit: Commit, op: FollowEdit) -> OpResult:
         return OpResult("refused", "stale_plan")
     if (target := edited_target(commit.tables, run, schedule)) is None:
         return OpResult("refused", "stale_plan")
+    adopt_definition(commit, run, schedule, target, commit.voter)
+    return OpResult("done")
+
+
+def adopt_definition(commit: Commit, run: Run, schedule: Schedule, target: Target, actor: str) -> None:
+    """Give a Pending run its schedule's settings and its `current_target`, and audit that."""
     encoded = target_bytes(target)
     payloads.store(commit.tables, digest_of(encoded), encoded)
     redefine_run(commit, run, schedule, digest_of(encoded))
     commit.db.execute("UPDATE runs SET revision = ? WHERE run_id = ?", (commit.revision, run.run_id))
     commit.mark_changed(f"run:{run.run_id}")
     fact = Fact("schedule", namespace=schedule.spec.namespace, name=schedule.spec.name)
-    commit.audit(Cause(commit.voter, "follow_edit", fact=fact), run_id=run.run_id)
-    return OpResult("done")
+    commit.audit(Cause(actor, "follow_edit", fact=fact), run_id=run.run_id)
+
+
+def has_earlier_definition(commit: Commit, run: Run) -> bool:
+    """Return whether a schedule's target, pool, retry policy or `on_unknown` has changed since a run copied them."""
+    if run.is_job or run.is_delivery:
+        return False  # a job is never edited, and a delivery is never rerun
+    schedule = commit.cache.schedule_of(run)
+    if run.schedule_revision == schedule.definition_revision or schedule.deleted_ms is not None:
+        return False
+    target = current_target(commit.tables, run, schedule)
+    return target is None or not has_definition(commit, run, schedule, digest_of(target_bytes(target)))
 
 
 def edited_target(db: sqlite3.Connection, run: Run, schedule: Schedule) -> Target | None:
-    """Return the target that a run would have under its schedule's later definition; None if it must keep its own."""
-    spec = schedule.spec
+    """Return the target that a stranded run takes from its schedule's later definition; None if it keeps its own."""
     if run.schedule_revision == schedule.definition_revision or schedule.deleted_ms is not None:
         return None
-    # A delivery has other rules for overlap and deadlines than those under which the run was placed.
-    if spec.shadow or spec.is_rule or run.is_notification or run.is_delivery != spec.is_delivery:
+    if schedule.spec.shadow or not _never_had_permit(db, run):
         return None
-    if not _never_had_permit(db, run):
+    return current_target(db, run, schedule)
+
+
+def current_target(db: sqlite3.Connection, run: Run, schedule: Schedule) -> Target | None:
+    """Return a schedule's target with a run's parameter values; None if the run does not fit the definition."""
+    spec = schedule.spec
+    # A delivery has other rules for overlap and deadlines than those under which the run was placed.
+    if spec.is_rule or run.is_notification or run.is_delivery != spec.is_delivery:
         return None
     if run.trigger_id is None:
         return None if has_required_params(spec) else default_target(spec)

@@ -1,9 +1,12 @@
-"""Overlap policies: whether a new run starts, queues, is skipped or cancels its predecessors."""
+"""Overlap policies: whether a new run starts, queues, is skipped or cancels its predecessors.
+
+A rerun is queued as a backfilled run, so what is said here of backfills applies to it too.
+"""
 
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from fencepost.models.common import Overlap
 from fencepost.models.facts import Fact
@@ -13,6 +16,7 @@ from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, RunState, S
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.schedule_spec import ScheduleSpec
 
 QUEUE_ONE: Final = "queue_one"
@@ -119,6 +123,19 @@ def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bo
     elif queue.backfilled:
         slot.backlog, slot.waiting = "delayed", slot.waiting - queue.backfilled
     return slot
+
+
+def delay_live_runs(commit: Commit, schedule: Schedule) -> None:
+    """Make way for a backfill or rerun: the queued runs that it overtakes become `delayed`, and no longer expire."""
+    if commit.cache.queue_counts(schedule.schedule_id).backfilled:
+        return  # an earlier one did this, and later runs were created as `delayed`
+    for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id):
+        run = commit.cache.run(run_id)
+        if run is not None and run.backlog is None and not run.holds_slot:
+            closing_ms = None if run.closing_ms is None else MAX_TIMESTAMP_MS
+            delayed = structs.replace(run, backlog="delayed", closes_ms=MAX_TIMESTAMP_MS, closing_ms=closing_ms)
+            commit.cache.put_run(structs.replace(delayed, revision=commit.revision))
+            commit.mark_changed(f"run:{run_id}")
 
 
 def _is_behind_backfill(commit: Commit, schedule: Schedule, at_ms: int) -> bool:

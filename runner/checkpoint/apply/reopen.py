@@ -9,12 +9,14 @@ from msgspec.structs import replace
 
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply.follow_edit import adopt_definition, current_target, has_earlier_definition
+from fencepost.runner.checkpoint.apply.overlap import delay_live_runs
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE, may_be_complete
@@ -25,12 +27,13 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handle
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.schedule_spec import max_lateness_ms
 from fencepost.worker.protocol import POSSIBLY_COMPLETE
+from fencepost.worker.protocol.kinds import kind_of
 
 
 def rerun(commit: Commit, op: Rerun) -> OpResult:
     """Rerun an occurrence now, with the same scheduled time and key and a higher fencing token.
 
-    The retry count is reset.
+    The retry count is reset. A schedule's run queues as a backfilled one does.
     """
     if (refusal := check_rerun(commit, op)) is not None:
         return refusal
@@ -41,6 +44,10 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     assert schedule is not None, "a schedule's row outlives its runs"
     is_stale = _is_from_backup(commit, run)
     fact = Fact("rerun", RESTORED if is_stale else None, despite=op.despite, timeout_ms=op.timeout_ms or None)
+    if commit.has(Feature.QUEUED_RERUNS) and not run.is_job:
+        delay_live_runs(commit, schedule)
+        # `forced` also records that the occurrence may have run without leaving an attempt.
+        run = replace(run, backlog="forced" if run.backlog == "forced" else "backfill")
     closes_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else MAX_TIMESTAMP_MS
     reopen = run_states.Reopen(closes_ms, skipped=commit.has(Feature.RERUN_SKIPPED))
     is_restored = is_stale or any(each.generation < commit.head.generation for each in history.attempts)
@@ -51,7 +58,14 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         run = replace(run, overrides=",".join(name for name, applies in overrides.items() if applies))
     if op.timeout_ms is not UNSET:
         run = replace(run, timeout_ms=op.timeout_ms)
-    return reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
+    elif op.current:
+        run = replace(run, timeout_ms=None)  # that of an earlier rerun would hide the definition's
+    result = reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
+    if result.kind == "done" and op.current and has_earlier_definition(commit, run):
+        target = current_target(commit.tables, run, schedule)
+        assert target is not None, "it was checked a moment ago"
+        adopt_definition(commit, run, schedule, target, op.operation.principal)
+    return result
 
 
 def _is_from_backup(commit: Commit, run: Run) -> bool:
@@ -89,6 +103,7 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
         HAS_SUCCEEDED: succeeded and not op.succeeded,
         STILL_ALIVE: (bool(alive) or op.heard is not None) and op.despite is None,
         Launch.POSSIBLE.value: is_stale and not (op.force or op.succeeded),
+        "incompatible_definition": bool(op.current) and not _fits_definition(commit, run, schedule),
     }
     reason = next((reason for reason, applies in violations.items() if applies), None)
     if reason is not None:
@@ -96,6 +111,17 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
         liveness = liveness_detail(commit.version, op.heard, alive) if reason == STILL_ALIVE else {}
         return OpResult("refused", reason, detail=detail | liveness)
     return None
+
+
+def _fits_definition(commit: Commit, run: Run, schedule: Schedule) -> bool:
+    """Return whether a rerun can take the current definition.
+
+    The kind of target must stay, because it decides how the output of earlier attempts is read, and who may read it.
+    """
+    if run.is_job:
+        return True  # it has only one
+    target = current_target(commit.tables, run, schedule)
+    return target is not None and kind_of(target) == run.kind
 
 
 def foresee_refusal(commit: Commit, op: Rerun) -> OpResult | None:

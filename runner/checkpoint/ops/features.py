@@ -177,3 +177,9 @@ class Feature(Enum):
     """Adopted work that fails after a cancellation is Cancelled, whichever of its workers reports first."""
     SHARED_DEFAULTS = 6
     """A call can store the defaults of its pydantic models once per class, outside the limit on its arguments."""
+    QUEUED_RERUNS = 6
+    """A schedule's reruns queue as backfills do, and can take its current definition."""
+    DEPENDANTS_FOLLOW = 6
+    """A dependant follows every success while it is enabled, and a forced backfill can follow a reported success."""
+    RESTORED_WEBHOOK_KEYS = 6
+    """After a restore, backfilling a webhook needs `force` if its idempotency key may have changed."""

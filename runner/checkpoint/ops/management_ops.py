@@ -177,6 +177,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
         heard: a sign of life from recent polls, added by the owner.
         force: also if it may have been rerun between a backup and its restore.
         timeout_ms: replaces the timeout of the run's later attempts.
+        current: the run takes its schedule's current definition.
     """
 
     operation: Operation
@@ -186,6 +187,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
     heard: str | None = None
     force: bool | UnsetType = UNSET
     timeout_ms: int | UnsetType = UNSET
+    current: bool | UnsetType = UNSET
 
 
 class AcceptClock(Struct, frozen=True, tag="accept_clock"):

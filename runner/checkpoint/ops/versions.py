@@ -88,6 +88,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Backfill, "running"): Feature.BACKFILL_EVIDENCE,
     (Rerun, "force"): Feature.RERUN_CHECKS_RESTORE,
     (Rerun, "timeout_ms"): Feature.RERUN_TIMEOUTS,
+    (Rerun, "current"): Feature.QUEUED_RERUNS,
     (AdmitOp, "earlier"): Feature.RERUN_RECHECKS,
     (Materialise, "deferred"): Feature.DEFERRED_PLANS,
     RenderedNotification: Feature.STORED_FACTS,

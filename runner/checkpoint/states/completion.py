@@ -47,6 +47,11 @@ def may_be_complete(attempts: Iterable[Attempt], lost_result: str | None = None)
     )
 
 
+def left_work_in_flight(attempt: Attempt) -> bool:
+    """Return whether a task gave up while work that it had started continued. That is stored as a success."""
+    return any(each.in_flight for each in reports_of(attempt))
+
+
 def objections(attempts: Sequence[Attempt], lost_result: str | None = None) -> list[str]:
     """Return the refusals of a rerun that follow from what was reported on a run's attempts."""
     raised = {

@@ -11,9 +11,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
-from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
+from fencepost.runner.checkpoint.states.completion import left_work_in_flight, reported_result
+from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
+from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import uuid7_ms
 from fencepost.runner.schedule_spec import AnyOf, Every, ScheduleSpec
 
@@ -35,8 +38,8 @@ class Verdict(Struct, frozen=True):
 
     Attributes:
         record: its run, or the skip range that spans its time.
-        forbidden: no backfill may run it, even with `--force`.
-        from_backup: as in `Evidence`.
+        forbidden: no backfill may run it, even with `--force`, unless `upstream_reported_success`.
+        from_backup: as in `Evidence`, like the fields after it.
     """
 
     launch: Launch
@@ -44,6 +47,8 @@ class Verdict(Struct, frozen=True):
     record: Run | SkipRange | None = None
     forbidden: bool = False
     from_backup: bool = False
+    upstream_reported_success: bool = False
+    may_have_new_key: bool = False
 
 
 class Evidence(Struct, frozen=True):
@@ -57,6 +62,9 @@ class Evidence(Struct, frozen=True):
         forgotten: a schedule of the same name was deleted after this time, and its row has been pruned.
         upstream_succeeded: whether the run that it depends on succeeded; None if it depends on none.
         from_backup: its run's result comes from a backup, so that a later rerun may be missing.
+        upstream_reported_success: the run that it depends on is not Succeeded, but `finished_with_reported_success`.
+        may_have_new_key: a restore followed this time, and the schedule was created or retimed after that restore. A
+            lost run then had another schedule ID or time, and so another idempotency key.
     """
 
     record: Run | SkipRange | None = None
@@ -66,6 +74,8 @@ class Evidence(Struct, frozen=True):
     forgotten: bool = False
     upstream_succeeded: bool | None = None
     from_backup: bool = False
+    upstream_reported_success: bool = False
+    may_have_new_key: bool = False
 
 
 class Coverage(NamedTuple):
@@ -88,12 +98,18 @@ def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> 
         return Verdict(Launch.DECLINED, record.reason, record, forbidden=True)
     reason = _may_have_run_reason(head, schedule, at_ms, evidence)
     if reason is not None:
-        return Verdict(Launch.POSSIBLE, reason, record, forbidden=evidence.upstream_succeeded is False)
+        verdict = Verdict(Launch.POSSIBLE, reason, record, may_have_new_key=evidence.may_have_new_key)
+        return _awaiting_upstream(verdict, evidence) if evidence.upstream_succeeded is False else verdict
     if evidence.upstream_succeeded is False:
-        return Verdict(Launch.DECLINED, NOT_SUCCEEDED if record is None else record.reason, record, forbidden=True)
+        verdict = Verdict(Launch.DECLINED, NOT_SUCCEEDED if record is None else record.reason, record)
+        return _awaiting_upstream(verdict, evidence)
     if record is not None:
         return Verdict(Launch.NEVER, record.reason, record)
     return Verdict(Launch.NEVER, BEFORE_CREATION if at_ms <= coverage_of(schedule).created_ms else UNPLANNED)
+
+
+def _awaiting_upstream(verdict: Verdict, evidence: Evidence) -> Verdict:
+    return replace(verdict, forbidden=True, upstream_reported_success=evidence.upstream_reported_success)
 
 
 def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
@@ -108,16 +124,29 @@ def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
     return Verdict(Launch.DECLINED if declined else Launch.POSSIBLE, HAS_RUN, run, forbidden=True)
 
 
-def may_backfill(verdict: Verdict, schedule: Schedule, *, include_skipped: bool, force: bool) -> bool:
+def finished_with_reported_success(run: Run, attempts: Sequence[Attempt]) -> bool:
+    """Return whether a run is finished and its latest launch reported success, even after a timeout or attestation.
+
+    Unlike `may_be_complete`, which errs toward success, this needs the work's own word.
+    """
+    launched = [each for each in attempts if was_launched(each)]
+    if run.state not in TERMINAL or not launched:
+        return False
+    return reported_result(launched[-1]) == SUCCEEDED and not left_work_in_flight(launched[-1])
+
+
+def may_backfill(verdict: Verdict, schedule: Schedule, version: int, *, include_skipped: bool, force: bool) -> bool:
     """Return whether a backfill with these options runs an occurrence.
 
     One that never launched runs, but a recorded skip needs `include_skipped`. One that may have launched needs
-    `force`, except a webhook left without a record by a restore. A forbidden one never runs.
+    `force`, except a webhook that a restore left with its key but without a record.
     """
     if verdict.forbidden:
-        return False
+        return force and verdict.upstream_reported_success and Feature.DEPENDANTS_FOLLOW.is_in(version)
     if verdict.launch is Launch.NEVER:
         return verdict.record is None or include_skipped
+    if verdict.may_have_new_key and Feature.RESTORED_WEBHOOK_KEYS.is_in(version):
+        return force
     # Webhooks are at least once: a delivery that a restore lost is sent again under the same key.
     return force or (schedule.spec.is_delivery and verdict.reason == RESTORED and verdict.record is None)
 

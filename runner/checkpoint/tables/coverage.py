@@ -8,6 +8,7 @@ from operator import itemgetter
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from fencepost.models.common import Launch
 from fencepost.models.schedules import REPLAYABLE
@@ -26,6 +27,9 @@ from fencepost.worker.protocol.unset_fields import equivalent_digests
 # The audit event of a deletion outlives the schedule's row, under every cluster version.
 _DELETED: Final = "SELECT 1 FROM events WHERE op = 'delete' AND why = ? AND at_ms >= ? AND at_ms < ? LIMIT 1"
 _RESTORE_REVISION: Final = f"SELECT IFNULL(MAX(revision), 0) FROM events INDEXED BY events_of_restores WHERE {RESTORES}"
+_RESTORED_BETWEEN: Final = (
+    f"SELECT 1 FROM events INDEXED BY events_of_restores WHERE {RESTORES} AND at_ms BETWEEN ? AND ?"
+)
 _TARGET_RUNS: Final = "runs INDEXED BY runs_of_target WHERE digest = :digest"
 _ANY_SAME_TARGET: Final = f"SELECT 1 FROM {_TARGET_RUNS} AND run_id >= :low AND run_id < :high LIMIT 1"
 _ID_PREFIX: Final = "printf('%08x-%04x', value >> 16, value & 0xffff)"
@@ -66,19 +70,26 @@ def classify(
     record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
     if isinstance(record, Run):
         evidence = Evidence(record, queries.attempts(db, record.run_id), from_backup=is_from_backup(db, head, record))
-    else:
-        name, created_ms = (
-            f"{schedule.spec.namespace}/{schedule.spec.name}",
-            occurrence.coverage_of(schedule).created_ms,
-        )
-        evidence = Evidence(
-            record,
-            reproduced=reproduced,
-            shifted=shifted,
-            forgotten=at_ms < created_ms and db.execute(_DELETED, (name, at_ms, created_ms)).fetchone() is not None,
-            upstream_succeeded=_upstream_succeeded(db, schedule, at_ms, record),
-        )
-    return occurrence.classify(head, schedule, at_ms, evidence)
+        return occurrence.classify(head, schedule, at_ms, evidence)
+    name, covered = f"{schedule.spec.namespace}/{schedule.spec.name}", occurrence.coverage_of(schedule)
+    evidence = Evidence(
+        record,
+        reproduced=reproduced,
+        shifted=shifted,
+        forgotten=at_ms < covered.created_ms and _has_row(db, _DELETED, name, at_ms, covered.created_ms),
+        may_have_new_key=at_ms <= covered.retimed_ms and _has_row(db, _RESTORED_BETWEEN, at_ms, covered.retimed_ms),
+    )
+    return occurrence.classify(head, schedule, at_ms, _with_upstream_result(db, schedule, at_ms, evidence))
+
+
+def _has_row(db: sqlite3.Connection, query: str, *values: object) -> bool:
+    return db.execute(query, values).fetchone() is not None
+
+
+def is_decided(db: sqlite3.Connection, head: Head, dependant: Schedule, at_ms: int) -> bool:
+    """Return whether a dependant no longer waits for its upstream run: it has run or skipped this time, or may have."""
+    verdict = classify(db, head, dependant, at_ms)
+    return verdict.launch is Launch.POSSIBLE or (verdict.record is not None and verdict.reason != NOT_SUCCEEDED)
 
 
 def restore_revision(db: sqlite3.Connection) -> int:
@@ -113,16 +124,22 @@ def upstream_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule | None:
     return queries.schedule_named(db, schedule.spec.namespace, trigger.schedule) if isinstance(trigger, After) else None
 
 
-def _upstream_succeeded(db: sqlite3.Connection, schedule: Schedule, at_ms: int, skip: SkipRange | None) -> bool | None:
-    """Return whether the upstream run for `at_ms` succeeded, or None if no dependency decides this occurrence."""
+def _with_upstream_result(db: sqlite3.Connection, schedule: Schedule, at_ms: int, evidence: Evidence) -> Evidence:
+    """Add the result of the upstream run for `at_ms`, if a dependency decides this occurrence."""
+    skip = evidence.record
     found: Run | SkipRange | None
-    if skip is not None and skip.reason in {NOT_SUCCEEDED, REDEFINED}:
+    if isinstance(skip, SkipRange) and skip.reason in {NOT_SUCCEEDED, REDEFINED}:
         found = queries.run(db, skip.blocked_by or "")
     elif skip is None and (upstream := upstream_of(db, schedule)) is not None:
         found = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
     else:
-        return None
-    return isinstance(found, Run) and found.state is RunState.SUCCEEDED
+        return evidence
+    if not isinstance(found, Run):
+        return replace(evidence, upstream_succeeded=False)
+    if found.state is RunState.SUCCEEDED:
+        return replace(evidence, upstream_succeeded=True)
+    has_reported = occurrence.finished_with_reported_success(found, queries.attempts(db, found.run_id))
+    return replace(evidence, upstream_succeeded=False, upstream_reported_success=has_reported)
 
 
 def first_run_of_target(

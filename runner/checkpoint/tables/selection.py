@@ -66,6 +66,7 @@ _LISTED_JOBS: Final = f"schedules ON schedules.schedule_id = listed.value LEFT {
 
 # A cursor tightens one of these bounds, because SQLite seeks by only one of two bounds on the same side.
 _IDS: Final = "runs.run_id >= :first_id AND runs.run_id < :end_id"
+_UNREAD: Final = "+run_id > :after AND +run_id < :before"
 _NAMES: Final = "schedules.name >= :first_name AND schedules.name < :prefix || char(127)"
 _TIMES: Final = f"{IS_JOB} AND watermark_ms >= :first_ms AND (watermark_ms, schedules.schedule_id) < (:end_ms, :end_id)"
 _BY_NAME: Final = "schedules INDEXED BY sqlite_autoindex_schedules_2"
@@ -124,8 +125,18 @@ def page_of_runs(
     db: sqlite3.Connection, selection: Selection, before: str | None, limit: int
 ) -> tuple[list[str], str | None]:
     """Return the IDs of matching runs, newest first, and the next page's `before`."""
-    scan = choose_scan(db, _run_scans(db, selection, before or _LAST))
+    scan = choose_scan(db, _run_scans(db, selection, before=before or _LAST))
     with reading_keys(db, scan, ("runs.run_id",), descending=True) as keys:
+        found, last = _take_matches(db, selection, _LISTED_RUNS, keys, limit)
+    return found, None if last is None else last[0]
+
+
+def page_of_oldest_runs(
+    db: sqlite3.Connection, selection: Selection, after: str | None, limit: int
+) -> tuple[list[str], str | None]:
+    """Return the IDs of matching runs, oldest first, and the next page's `after`."""
+    scan = choose_scan(db, _run_scans(db, selection, after=after or ""))
+    with reading_keys(db, scan, ("runs.run_id",), descending=False) as keys:
         found, last = _take_matches(db, selection, _LISTED_RUNS, keys, limit)
     return found, None if last is None else last[0]
 
@@ -176,13 +187,15 @@ def _namespaces(db: sqlite3.Connection, selection: Selection) -> list[str]:
     return sorted(selection.namespaces)
 
 
-def _run_scans(db: sqlite3.Connection, selection: Selection, before: str) -> list[Scan]:
-    """Return the ways to find a selection's runs below an ID, the likely narrowest first."""
+def _run_scans(db: sqlite3.Connection, selection: Selection, *, after: str = "", before: str = _LAST) -> list[Scan]:
+    """Return the ways to find a selection's runs between two IDs, the likely narrowest first."""
     since_ms, until_ms, values = selection.since_ms, selection.until_ms, selection.sql()[1]
+    next_id = f"{after} "  # sorts between `after` and any later ID
     values |= {
+        "after": after,
         "before": before,
         "first_name": values["prefix"],
-        "first_id": "" if since_ms is None else RunCursor(since_ms, 0, "").first_run_id,
+        "first_id": next_id if since_ms is None else max(next_id, RunCursor(since_ms, 0, "").first_run_id),
         "end_id": before if until_ms is None else min(before, RunCursor(until_ms + 1, 0, "").first_run_id),
     }
     has_times = since_ms is not None or until_ms is not None
@@ -191,14 +204,14 @@ def _run_scans(db: sqlite3.Connection, selection: Selection, before: str) -> lis
     due = f"namespace = :namespace AND {RESCHEDULED} AND triggered_ms BETWEEN IFNULL(:since_ms, 0) AND IFNULL(:until_ms, {MAX_TIMESTAMP_MS})"
     # These ranges are sorted for each page, but keep only the runs that were rescheduled across a time bound.
     rescheduled = [
-        IndexRange("runs INDEXED BY runs_rescheduled", f"{due} AND run_id < :before AND NOT ({_IDS})", each)
+        IndexRange("runs INDEXED BY runs_rescheduled", f"{due} AND {_UNREAD} AND NOT ({_IDS})", each)
         for each in scopes
         if has_times
     ]
     scans = []
     if selection.prefix is not None:
         seek, join = f"schedules.namespace = :namespace AND {_NAMES}", f"CROSS {_ITS_RUN}"
-        ranges = [IndexRange(_BY_NAME, seek, each, join, "+run_id < :before") for each in scopes]
+        ranges = [IndexRange(_BY_NAME, seek, each, join, _UNREAD) for each in scopes]
         scans.append(Scan(ranges, is_ordered=False))
     if selection.task is not None and selection.schedule_id is None:
         seek = f"namespace = :namespace AND {RUN_TASK} = :task AND {_IDS}"

@@ -38,8 +38,8 @@ class QueueCounts:
         pending: of those, how many are Pending.
         beside: concurrent runs that count toward overlap limits.
         newest_ms: the latest scheduled time that has a run.
-        backfilled: of those queued, how many a backfill created.
-        delayed: of those queued, how many queued behind a backfill.
+        backfilled: of those queued, how many were backfilled or rerun.
+        delayed: of those queued, how many queued behind those.
     """
 
     queued: int

@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from msgspec import UNSET, convert
 from msgspec.structs import replace
@@ -39,6 +39,8 @@ from fencepost.runner.management.api.parameters import bad_request, parse_timest
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
 from fencepost.runner.workers.fleet import Fleet
+
+_MAY_REPORT_SUCCESS: Final = (RunState.SUCCEEDED, RunState.QUIESCED, RunState.CANCELLED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +103,8 @@ def _read_recorded_times(
     recorded = {at_ms for skip in skips for at_ms in (skip.first_ms, skip.last_ms)}
     recorded.update(coverage.run_times_within(db, schedule.schedule_id, RunState.SKIPPED, *within))
     if (upstream := coverage.upstream_of(db, schedule)) is not None:
-        recorded.update(coverage.run_times_within(db, upstream.schedule_id, RunState.SUCCEEDED, *within))
+        for state in _MAY_REPORT_SUCCESS if body.force else (RunState.SUCCEEDED,):
+            recorded.update(coverage.run_times_within(db, upstream.schedule_id, state, *within))
     return _build_op(
         body, principal, span, schedule, now_ms, skips, {at for at in recorded if span.first_ms <= at <= span.last_ms}
     )
@@ -166,15 +169,12 @@ def _change_or_preview(
             raise refusal_problem("awaits_workers")
     unstored: Mapping[str, object] = {}  # the counts that results of older cluster versions lack
     if op.force and not commit.has(Feature.BACKFILL_EVIDENCE):
-        unstored = count_possible_repeats(select_occurrences(db, commit.head, schedule, op))
+        unstored = count_possible_repeats(select_occurrences(commit, schedule, op))
     if not commit.has(Feature.COVERAGE):
-        selection = select_occurrences(db, commit.head, schedule, op)
+        selection = select_occurrences(commit, schedule, op)
         unstored = selection.report
         # A set field needs cluster version 2, so an older cluster refuses exactly the backfills that it would get wrong.
-        if (
-            not op.shifted
-            and select_occurrences_v1(db, commit.head, schedule, op).chosen.keys() <= selection.chosen.keys()
-        ):
+        if not op.shifted and select_occurrences_v1(commit, schedule, op).chosen.keys() <= selection.chosen.keys():
             op = replace(op, shifted=UNSET)
     if not body.dry_run:
         return Change(

@@ -39,7 +39,7 @@ from fencepost.runner.management.api.replies import (
     refusal_problem,
     unavailable,
 )
-from fencepost.runner.management.api.rerun_warning import rerun_warning
+from fencepost.runner.management.api.rerun_warning import RerunWarnings, rerun_warnings
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 
@@ -102,16 +102,24 @@ async def submit_batch(voter: Voter, request: Request, items: Sequence[Item], *,
         check = partial(_known_results, request=operation, ops=ops, principal=principal, permanent=permanent)
         known = await voter.node.read(partial(check, version=voter.node.status().cluster_version))
         warnings = await voter.node.read(partial(_warnings, voter=voter, ops=ops))
-        submitted = iter(await submit_all(voter, [op for op, result in zip(ops, known, strict=True) if result is None]))
-    results = [result or next(submitted) for result in known]
+        unsent = [index for index in _submission_order(ops) if known[index] is None]
+        submitted = dict(zip(unsent, await submit_all(voter, [ops[index] for index in unsent]), strict=True))
+    results = [result or submitted[index] for index, result in enumerate(known)]
     if lost := next((each.reason for each in results if each.reason in LOST_RESULT_CODES), None):
         raise refusal_problem(lost)
     return json_reply(BatchResult(list(map(_item_result, ops, results, warnings))))
 
 
-def _warnings(db: sqlite3.Connection, *, voter: Voter, ops: Sequence[Item]) -> list[str | None]:
+def _submission_order(ops: Sequence[Item]) -> list[int]:
+    """Return a batch's indexes: reruns oldest first, because the first takes a free slot; cancellations as given."""
+    run_ids = [op.run_id if isinstance(op, Rerun) else "" for op in ops]  # an ID starts with the run's time
+    return sorted(range(len(ops)), key=lambda index: run_ids[index])
+
+
+def _warnings(db: sqlite3.Connection, *, voter: Voter, ops: Sequence[Item]) -> list[RerunWarnings]:
+    commit = Commit.read_only(db, 0, voter.node.status().cluster_version)
     diagnose = voter.owner.fleet(queries.drained_workers(db)).diagnose
-    return [rerun_warning(db, op.run_id, diagnose) if isinstance(op, Rerun) else None for op in ops]
+    return [rerun_warnings(commit, op, diagnose) if isinstance(op, Rerun) else RerunWarnings() for op in ops]
 
 
 def _known_results(
@@ -145,7 +153,7 @@ async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[
         raise outcome_unknown(f"Part of the batch may have been applied ({error})") from error
 
 
-def _item_result(op: Item, result: OpResult, warning: str | None) -> ItemResult:
+def _item_result(op: Item, result: OpResult, warnings: RerunWarnings) -> ItemResult:
     refusal = refusal_form(result)
     return ItemResult(
         run_id=result.detail.get("run_id") if isinstance(op, CancelJob) else op.run_id,
@@ -153,5 +161,6 @@ def _item_result(op: Item, result: OpResult, warning: str | None) -> ItemResult:
         state=None if refusal else result.detail["state"],
         refusal=refusal,
         again=result.again,
-        warning=UNSET if refusal or warning is None else warning,
+        warning=UNSET if refusal else warnings.cannot_start or UNSET,
+        definition_changed=UNSET if refusal else warnings.definition_changed or UNSET,
     )

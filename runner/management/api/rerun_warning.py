@@ -1,29 +1,59 @@
-"""Warns of a rerun that no connected worker can start."""
+"""Warns of a rerun that keeps an earlier definition, or that no connected worker can start."""
 
-import sqlite3
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply.follow_edit import edited_target
-from fencepost.runner.checkpoint.records import RunState
+from fencepost.models.runs import DEFINITION_CHANGED
+from fencepost.runner.checkpoint.apply.follow_edit import current_target, edited_target, has_earlier_definition
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
+from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget
+from fencepost.worker.protocol import Target
 
 
-def rerun_warning(db: sqlite3.Connection, run_id: str, diagnose: DiagnoseTarget) -> str | None:
-    """Return a warning if a run's pool has workers, but none that can run the target that its rerun keeps.
+class RerunWarnings(NamedTuple):
+    """What to tell the operator of one rerun. It does not name the run, so that equal warnings can be counted.
 
-    It does not name the run, so that equal warnings can be counted.
+    Attributes:
+        cannot_start: why none of the pool's workers can run it; None if one can, or the pool has none.
+        definition_changed: it keeps a definition that its schedule no longer has.
     """
-    run = queries.run(db, run_id)
-    if run is None or diagnose(None, run.pool, run.namespace) is not None:
+
+    cannot_start: str | None = None
+    definition_changed: bool = False
+
+    def sentences(self) -> list[str]:
+        found = [] if self.cannot_start is None else [self.cannot_start]
+        return [*found, DEFINITION_CHANGED] if self.definition_changed else found
+
+
+def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> RerunWarnings:
+    """Return the warnings for a rerun that has yet to be applied."""
+    db = commit.tables
+    if (run := commit.cache.run(op.run_id)) is None:
+        return RerunWarnings()
+    schedule = commit.cache.schedule_of(run)
+    pool = schedule.spec.pool
+    if op.current:
+        return RerunWarnings(_cannot_start(run, current_target(db, run, schedule), pool, "has the current", diagnose))
+    cannot_start = _cannot_start(run, queries.verified_target(db, run.digest), run.pool, "keeps its original", diagnose)
+    if cannot_start is not None:
+        edited = edited_target(db, replace(run, state=RunState.PENDING), schedule)
+        if edited is not None and diagnose(edited, pool, run.namespace) is None:
+            return RerunWarnings()  # it never had a permit, so it will follow the edit
+    return RerunWarnings(cannot_start, has_earlier_definition(commit, run))
+
+
+def _cannot_start(run: Run, target: Target | None, pool: str, which: str, diagnose: DiagnoseTarget) -> str | None:
+    if diagnose(None, pool, run.namespace) is not None:
         return None
-    problem = diagnose(queries.verified_target(db, run.digest), run.pool, run.namespace)
-    if problem is None or not problem.waits or (schedule := queries.schedule(db, run.schedule_id)) is None:
+    problem = diagnose(target, pool, run.namespace)
+    if problem is None or not problem.waits:
         return None
-    edited = edited_target(db, replace(run, state=RunState.PENDING), schedule)
-    if edited is not None and diagnose(edited, schedule.spec.pool, run.namespace) is None:
-        return None  # it never had a permit, so it will follow the edit
     waits = "waits" if run.is_job else "can block its schedule"
-    until = "until a compatible worker connects or you cancel it"
-    return f"{problem.message}; the rerun keeps its original target, and {waits} {until}"
+    return (
+        f"{problem.message}; the rerun {which} target, and {waits} until a compatible worker connects or you cancel it"
+    )

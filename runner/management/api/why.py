@@ -13,6 +13,7 @@ from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Verdict
+from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.coverage import recorded_times
 from fencepost.runner.ids import format_timestamp
@@ -202,7 +203,7 @@ def _deciding_schedule(
     """
     for row, upstream in zip(chain, (*chain[1:], None), strict=True):
         verdict = coverage.classify(db, head, row, at_ms, shifted=shifted and upstream is None, reproduced=reproduced)
-        if verdict.record is not None or verdict.launch is Launch.POSSIBLE:
+        if verdict.record is not None or verdict.launch is Launch.POSSIBLE or verdict.upstream_reported_success:
             return None if row is not chain[0] and verdict.reason == HAS_RUN else (row, verdict)
         if (upstream is None and at_ms <= row.watermark_ms) or (upstream is not None and not verdict.forbidden):
             return row, verdict
@@ -225,12 +226,13 @@ def _explain_one(
     if found is not None:
         blocker = None if found.blocked_by is None else queries.run(db, found.blocked_by)
         return explain_skip(form, found, blocker, row.spec.delivery_endpoint)
-    if chain[1:] and at_ms <= row.watermark_ms:
+    upstream_records = (queries.run_or_skip_at(db, each.schedule_id, at_ms) for each in chain[1:])
+    upstream_record = next((each for each in upstream_records if each is not None), None)
+    is_awaited = isinstance(upstream_record, Run) and upstream_record.state not in TERMINAL
+    if chain[1:] and at_ms <= row.watermark_ms and not is_awaited:
         return explain_before_dependency(form, row, chain[1])
-    for upstream in chain[1:]:
-        upstream_record = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
-        if upstream_record is not None:
-            return explain_dependent(form, upstream_record)
+    if upstream_record is not None:
+        return explain_dependent(form, upstream_record)
     root = chain[-1]
     if at_ms <= root.watermark_ms:
         return explain_unplanned(form, root, at_ms)

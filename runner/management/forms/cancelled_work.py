@@ -11,8 +11,8 @@ from fencepost.models.runs import RunForm, ShowForm
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED
-from fencepost.runner.checkpoint.states.completion import FAILED, reported_result
-from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, reason_if_cancelled, reports_of
+from fencepost.runner.checkpoint.states.completion import FAILED, left_work_in_flight, reported_result
+from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, reason_if_cancelled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.coverage import is_from_backup
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
@@ -37,14 +37,10 @@ def with_cancelled_work(form: Form, db: sqlite3.Connection, run: Run) -> Form:
 
 def _result_of_run(launched: Sequence[Attempt]) -> str | None:
     """Return a success of any attempt, or else the last result, unless work in flight may have completed."""
-    results = [_reported_result(each) for each in launched if not _left_work_in_flight(each)]
+    results = [_reported_result(each) for each in launched if not left_work_in_flight(each)]
     if "succeeded" in results:
         return "succeeded"
     return results[-1] if results and len(results) == len(launched) else None
-
-
-def _left_work_in_flight(attempt: Attempt) -> bool:
-    return any(each.in_flight for each in reports_of(attempt))
 
 
 def _may_have_started(attempt: Attempt) -> bool:

@@ -75,6 +75,11 @@ _ADVICE: Final = {
     "invitation_used": Advice(
         "another host has used this invitation", "if that host is not yours, run {}", "fencepost credential revoke"
     ),
+    "incompatible_definition": Advice(
+        "the schedule now has another kind of target, or parameters that this run's values do not fit",
+        "rerun without --current, or start a new run with {}",
+        "fencepost trigger",
+    ),
     "is_delivery": Advice("the run is a webhook delivery", "send it again with {}", "fencepost redeliver"),
     "is_job": Advice("this is a one-off job, not a schedule", "see {}", "fencepost jobs"),
     "job_already_due": Advice("the job is already due, so it may have started", "see {}", "fencepost job show NS/ID"),

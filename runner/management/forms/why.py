@@ -81,9 +81,7 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
 def explain_before_dependency(form: ExplainedForm, row: Schedule, upstream: Schedule) -> WhyForm:
     """Explain that an occurrence has no run because it predates the dependency of `row` on `upstream`."""
     since = format_timestamp(row.watermark_ms)
-    return WhyForm(
-        form.at, BEFORE_CREATION, None, f"it runs after {schedule_name(upstream)} only for occurrences since {since}"
-    )
+    return WhyForm(form.at, BEFORE_CREATION, None, f"it has followed {schedule_name(upstream)} only since {since}")
 
 
 def explain_dependent(form: ExplainedForm, upstream_record: Run | SkipRange) -> WhyForm:
@@ -143,6 +141,8 @@ def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyFor
         return replace(form, launch=None) if record.state is RunState.PENDING else form, None
     if form.what in DELIBERATE:
         return replace(form, launch=Launch.DECLINED), None
+    if verdict.upstream_reported_success:
+        form = replace(form, says=f"{form.says}; the upstream work reported success, so check that it is complete")
     return form, _backfill_command(row, verdict)
 
 
@@ -153,6 +153,8 @@ def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:
     """
     record = verdict.record
     can_run = row.deleted_ms is None and backfill_unsupported_reason(row, replays=True) is None
+    if verdict.upstream_reported_success and can_run:
+        return f"fencepost backfill {schedule_name(row)} {{span}} --force"
     if verdict.launch is not Launch.NEVER or verdict.reason == BEFORE_CREATION or not can_run:
         return None
     if record is not None and row.spec.is_delivery and verdict.reason == MISSED_WINDOW:

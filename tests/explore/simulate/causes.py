@@ -36,9 +36,17 @@ class CauseChecker:
         if row["cancelled"] and not (before and before["cancelled"]):
             self._check_cancelled(f"run {row['run_id']}", row["run_id"])
 
-    def reopened(self, run_id: str) -> None:
-        """Record that a finished run was reopened, and check that a rerun or redelivery was requested."""
+    def reopened(self, run_id: str, or_after_ms: int | None = None) -> None:
+        """Record that a finished run was reopened, and check that a rerun or redelivery was requested.
+
+        Args:
+            or_after_ms: it is a Skipped dependant, so the rerun of another run of this time is a cause too.
+        """
+        runs = self._world.checker.rows.runs
+        rerun_times = {runs[each]["scheduled_for_ms"] for each in self.reruns - {run_id} if each in runs}
         self.reruns.add(run_id)
+        if or_after_ms is not None and or_after_ms in rerun_times:
+            return
         again = {"/v1/rerun", "/v1/redeliver"}
         asked = (each.path in again and each.body["run_id"] == run_id for each in self._changes())
         self._world.checker.report_all(f"the end of run {run_id}", promises.check_stop_cause(asked))

@@ -11,33 +11,52 @@ Row = dict[str, Any]
 
 
 class DependencyChecker:
-    """Tracks the occurrences that each dependent schedule must account for."""
+    """Tracks the occurrences that each dependent schedule must account for, and those that it may run.
+
+    It may also follow an occurrence from before it was created or enabled. Pair plans check that it does; here a restore
+    or pruning can leave such a one without a record.
+    """
 
     def __init__(self) -> None:
         self._since: dict[str, int] = {}
         self._edited: dict[str, int] = {}  # by the current command, whose edits follow its reports
         self._succeeded: dict[str, set[int]] = defaultdict(set)
+        self._may_follow: dict[str, set[int]] = defaultdict(set)
+        self._created: dict[str, int] = {}
+        self._redefined: dict[str, int] = {}  # until when an earlier trigger, or shadow mode, was responsible
+        self._redefined_now: dict[str, int] = {}
 
     def defined(self, before: Row | None, row: Row, now_ms: int) -> None:
         """Move a dependency's start to `now_ms` if this write creates, toggles, retargets or unshadows the schedule."""
         kept = before is not None and all(before[key] == row[key] for key in ("enabled", "deleted_ms"))
         if before is None or not kept or _resets_dependency(before["spec"], row["spec"]):
             self._edited[row["schedule_id"]] = now_ms
+        if before is None:
+            self._created[row["schedule_id"]] = now_ms
+        elif before["enabled"] and _resets_dependency(before["spec"], row["spec"]):
+            self._redefined_now[row["schedule_id"]] = now_ms
 
     def record_success(self, run: Row, schedules: Mapping[str, Row]) -> None:
         """Record a successful run as due for each of its active dependants among `schedules`."""
         for schedule_id, row in schedules.items():
             is_there = row["enabled"] and not row["deleted_ms"] and row["namespace"] == run["namespace"]
-            if is_there and upstream_of(row) == run["schedule"] and run["scheduled_for_ms"] > self._since[schedule_id]:
-                self._succeeded[schedule_id].add(run["scheduled_for_ms"])
+            if is_there and upstream_of(row) == run["schedule"]:
+                self._record_for(schedule_id, run["scheduled_for_ms"])
+
+    def _record_for(self, schedule_id: str, at_ms: int) -> None:
+        if at_ms > self._since[schedule_id]:
+            self._succeeded[schedule_id].add(at_ms)
+        if not self._created[schedule_id] < at_ms <= self._redefined.get(schedule_id, 0):
+            self._may_follow[schedule_id].add(at_ms)
 
     def check_new_runs(self, runs: Iterable[Row]) -> Iterator[str]:
         """Apply the command's pending edits, and yield a violation for each new run without an upstream success."""
         self._since.update(self._edited)
         self._edited.clear()
+        self._redefined.update(self._redefined_now)
         for run in runs:
             at_ms = {run["scheduled_for_ms"]}
-            yield from promises.check_dependant(at_ms & self._succeeded[run["schedule_id"]], list(at_ms), [])
+            yield from promises.check_dependant(at_ms & self._may_follow[run["schedule_id"]], list(at_ms), [])
 
     def check(self, db: sqlite3.Connection) -> list[str]:
         """Return violations for missing or surplus dependent occurrences, ignoring pruned history."""
@@ -53,6 +72,7 @@ class DependencyChecker:
             )
             runs, skips = ([at_ms for at_ms in each if at_ms is not None and at_ms > (row[0] or 0)] for each in have)
             wanted = {at_ms for at_ms in succeeded if at_ms > (row[0] or 0)}
+            wanted |= self._may_follow[schedule_id].intersection(runs)
             found += [f"{schedule_id}: {each}" for each in promises.check_dependant(wanted, runs, skips)]
         return found
 

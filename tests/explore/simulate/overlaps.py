@@ -89,12 +89,25 @@ class OverlapChecker:
         queue_limit = {"skip": 0, "queue_one": 1, "queue_all": spec.get("queue_limit", 0)}.get(spec["overlap"])
         if queue_limit is None or not self._earlier(schedule_id):
             return
+        if row.get("backlog") is not None:
+            self._check_waits_for_rerun(row)
+            return
         self._expect(queue_limit, f"{row['run_id']} is born Pending beside {self._earlier(schedule_id)[0]['run_id']}")
         waiting = [each for each in self._open(schedule_id) if each["state"] == "Pending" and not each["beside"]]
         before = [each for each in self._before.values() if each["schedule_id"] == schedule_id]
         were = sum(each["state"] == "Pending" and not each["beside"] for each in before)
         fits = len(waiting) <= max(queue_limit + 1, were)
         self._expect(fits, f"{len(waiting)} runs of {row['schedule']} wait in line, {queue_limit} may")
+
+    def _check_waits_for_rerun(self, row: Row) -> None:
+        """Check that only a rerun, of its schedule or one upstream, lets a run queue regardless of the policy."""
+        runs = (*self._before.values(), *self._rows.runs.values())
+        causes = [each for each in runs if each.get("backlog") and each["run_id"] != row["run_id"]]
+        has_cause = any(
+            each["schedule_id"] == row["schedule_id"] or each["scheduled_for_ms"] == row["scheduled_for_ms"]
+            for each in causes
+        )
+        self._expect(has_cause, f"{row['run_id']} is queued regardless of the policy, but follows no rerun")
 
     def _check_launch(self, row: Row) -> None:
         """Check that concurrent runs leave capacity for a run that launches in the schedule's slot."""

@@ -262,7 +262,10 @@ class Rows:
             self._expect(
                 may_reopen or before["state"] != "Skipped", f"run {run_id} was Skipped and becomes {row['state']}"
             )
-            self._world.checker.causes.reopened(run_id)
+            if before["state"] == "Skipped" and self._is_dependent(row):
+                self._world.checker.causes.reopened(run_id, or_after_ms=row["scheduled_for_ms"])
+            else:
+                self._world.checker.causes.reopened(run_id)
         if (
             row["state"] == "Succeeded"
             and row["scheduled_for_ms"]

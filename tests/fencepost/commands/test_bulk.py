@@ -93,15 +93,15 @@ def test_an_interrupted_rerun_resumes_without_repeating_one(shop, monkeypatch):
     monkeypatch.setattr(Client, "change", lose_the_second_response)
     with pytest.raises(Uncertain, match="after 2 of 7 runs") as raised:
         shop.cli("rerun --task charge")
-    for run_id in runs[3:]:
+    for run_id in runs[:4]:
         shop.run(run_id)
     late = shop.run(shop.submit("shop/late"))
     assert shop.cli(f"rerun --task charge {raised.value.retry_flags()}").endswith("queued 3 reruns")
-    assert shop.ids("Pending") == ["0", "1", "2"]
+    assert shop.ids("Pending") == ["4", "5", "6"]
     output = shop.cli(f"rerun --task charge --key {raised.value.key}")
     assert output.endswith("queued 5 reruns, 4 of them in an earlier try with this key")
     assert output.count(" Pending (earlier try)") == 4
-    assert (shop.ids("Failed"), late in output) == (["3", "4", "5", "6"], True)
+    assert (shop.ids("Failed"), late in output) == (["0", "1", "2", "3"], True)
 
 
 def test_each_safeguard_of_a_single_rerun_applies(shop):

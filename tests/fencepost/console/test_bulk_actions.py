@@ -65,9 +65,9 @@ async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_i
             text = await submit(site, "rerun-all", **hidden_fields(text) | {"because": "fixed"})
             titles += re.findall(r"(Queued.*)</h2>", text)
     assert titles[:3] == [
-        "Queued 1 of 5 for rerun …",
-        "Queued 1 of 5 for rerun; the next batch is unconfirmed.",
-        "Queued 3 of 5 for rerun …",
+        "Queued 2 of 5 for rerun …",
+        "Queued 2 of 5 for rerun; the next batch is unconfirmed.",
+        "Queued 4 of 5 for rerun …",
     ]
     assert titles[-1] == "Queued 5 of 5 for rerun."
     assert [len(queries.attempts(shop.owner.db, each)) for each in shop.failed + shop.others] == [2] * 5 + [1] * 2

@@ -144,12 +144,12 @@ def test_a_successful_rerun_replaces_the_skip_and_never_duplicates_the_run() -> 
     assert queries.counts_by_state(driver.db)["Skipped"] == 0
 
 
-def test_a_dependant_follows_only_occurrences_since_it_was_created_or_enabled() -> None:
+def test_a_dependant_follows_each_success_while_it_is_enabled() -> None:
     driver = owned_checkpoint(spec())
     first = driver.admitted(1_000)
     driver.apply(after("b"))
     succeed(driver, first)
-    assert record(driver) == [], "created after that instant"
+    assert record(driver) == [(1_000, "Pending", None)], "created while its upstream ran"
     second = driver.admitted(2_000)
     driver.do(SetEnabled(driver.operation(), "demo", "b", enabled=False))
     succeed(driver, second)
@@ -157,9 +157,7 @@ def test_a_dependant_follows_only_occurrences_since_it_was_created_or_enabled() 
     driver.now_ms = 4_000
     driver.do(SetEnabled(driver.operation(), "demo", "b", enabled=True))
     succeed(driver, third)
-    assert record(driver) == [], "disabled when the one ended, and at the instant of the other"
-    succeed(driver, driver.create_run(5_000))
-    assert [at_ms for at_ms, *_ in record(driver)] == [5_000]
+    assert [at_ms for at_ms, *_ in record(driver)] == [1_000, 3_000], "it was disabled when the second succeeded"
 
 
 def test_an_edit_loses_no_waiting_occurrence() -> None:

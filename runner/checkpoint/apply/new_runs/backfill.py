@@ -1,6 +1,5 @@
 """Backfill: runs past occurrences that never launched, under their original time and idempotency key."""
 
-import sqlite3
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -20,13 +19,14 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import (
     redefine_run,
     start_at_once_ms,
 )
+from fencepost.runner.checkpoint.apply.overlap import delay_live_runs
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE, RUNS_AFTER
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SkipSlice
 from fencepost.runner.checkpoint.records import Backlog, Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt_numbers import forced_backfill_base_number
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE, objections
@@ -43,9 +43,9 @@ from fencepost.runner.checkpoint.states.occurrence import (
     may_backfill,
 )
 from fencepost.runner.checkpoint.states.run import Reopen
-from fencepost.runner.checkpoint.tables import coverage, lost_successes, queries, slot_queue
+from fencepost.runner.checkpoint.tables import coverage, lost_successes, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
-from fencepost.runner.ids import MAX_TIMESTAMP_MS, format_timestamp
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import After, Manual
 
 DELETED: Final = "schedule_deleted"
@@ -74,13 +74,14 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
         return checked
     (schedule, selection), has_coverage = checked, commit.has(Feature.COVERAGE)
     chosen, cause = selection.chosen, Cause(op.operation.principal, "backfill")
-    skip_ranges.remove_occurrences(commit, schedule, chosen, op.slices or (), cause)
-    _update_skipped_definitions(commit, schedule, chosen)
+    clear_skips(commit, schedule, chosen, op.slices or (), cause)
     created: list[str] = []
     for at_ms, verdict in chosen.items():
+        forced = replace(cause, fact=Fact("forced", verdict.reason))
         if op.force and verdict.launch is Launch.POSSIBLE:
-            forced = replace(cause, fact=Fact("forced", verdict.reason))
             created.append(enqueue_past_run(commit, schedule, at_ms, "forced", forced))
+        elif verdict.upstream_reported_success:  # overridden, but known not to have launched
+            created.append(enqueue_past_run(commit, schedule, at_ms, "backfill", forced))
         else:
             created.append(enqueue_past_run(commit, schedule, at_ms, "backfill" if has_coverage else None, cause))
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
@@ -109,7 +110,7 @@ def check_backfill(commit: Commit, op: Backfill) -> tuple[Schedule, Selection] |
     if schedule is None or reason is not None:
         return OpResult("refused", reason)
     select = select_occurrences if commit.has(Feature.COVERAGE) else select_occurrences_v1
-    selection = select(commit.tables, commit.head, schedule, op)
+    selection = select(commit, schedule, op)
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         selection = _without_known_work(commit, schedule, op, selection)
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE):
@@ -144,15 +145,18 @@ def occurrence_run_id(head: Head, schedule: Schedule, at_ms: int) -> str:
     return ids.run_id(head.cluster_id, schedule.schedule_id, format_timestamp(at_ms), at_ms)
 
 
-def select_occurrences(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:
+def select_occurrences(commit: Commit, schedule: Schedule, op: Backfill) -> Selection:
     """Return the occurrences that a backfill's options permit, and a report of the omitted ones. Writes nothing."""
+    db, head = commit.tables, commit.head
     shifted, sliced = frozenset(op.shifted or ()), {at_ms for each in op.slices or () for at_ms in each.instants}
     verdicts = {
         at_ms: coverage.classify(db, head, schedule, at_ms, shifted=at_ms in shifted, reproduced=at_ms in sliced)
         for at_ms in op.instants
     }
     options = {"include_skipped": bool(op.include_skipped), "force": bool(op.force)}
-    chosen = {at_ms: each for at_ms, each in verdicts.items() if may_backfill(each, schedule, **options)}
+    chosen = {
+        at_ms: each for at_ms, each in verdicts.items() if may_backfill(each, schedule, commit.version, **options)
+    }
     omitted = {at_ms: each for at_ms, each in verdicts.items() if at_ms not in chosen}
     reasons = {at_ms: each.reason for at_ms, each in omitted.items()}
     if not (op.include_skipped or op.force):  # the owner compared no skip range with the calendar
@@ -171,8 +175,9 @@ def select_occurrences(db: sqlite3.Connection, head: Head, schedule: Schedule, o
     return Selection(chosen, report | {key: value for key, value in optional.items() if value})
 
 
-def select_occurrences_v1(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:
+def select_occurrences_v1(commit: Commit, schedule: Schedule, op: Backfill) -> Selection:
     """Choose as cluster version 1 does: every occurrence without a record, unless it was pruned or restored."""
+    db, head = commit.tables, commit.head
     omitted: dict[int, str] = {}
     for at_ms in op.instants:
         lost, found = (
@@ -198,8 +203,8 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
     A webhook runs concurrently instead of queuing. The change is audited under `cause`.
     """
     is_webhook = schedule.spec.is_delivery
-    if backlog is not None and not is_webhook and not commit.cache.queue_counts(schedule.schedule_id).backfilled:
-        _exempt_queued_from_expiry(commit, schedule)
+    if backlog is not None and not is_webhook:
+        delay_live_runs(commit, schedule)
     current = commit.cache.schedule(schedule.schedule_id)
     placement = NewRunPlacement(
         skipped=None,
@@ -224,22 +229,14 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
     return run.run_id
 
 
-def _exempt_queued_from_expiry(commit: Commit, schedule: Schedule) -> None:
-    """Remove the start deadline of queued runs and mark them `delayed`, because backfilled runs will overtake them."""
-    for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id):
-        run = commit.cache.run(run_id)
-        if run is not None and run.backlog is None and not run.holds_slot:
-            closing_ms = None if run.closing_ms is None else MAX_TIMESTAMP_MS
-            delayed = replace(run, backlog="delayed", closes_ms=MAX_TIMESTAMP_MS, closing_ms=closing_ms)
-            commit.cache.put_run(replace(delayed, revision=commit.revision))
-            commit.mark_changed(f"run:{run_id}")
+def clear_skips(
+    commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict], slices: Sequence[SkipSlice], cause: Cause
+) -> None:
+    """Prepare skipped occurrences for `enqueue_past_run`, by removing them from their skip ranges.
 
-
-def _update_skipped_definitions(commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict]) -> None:
-    """Give Skipped runs the current definition, so that one backfill never mixes an old command with its fix.
-
-    Payloads that this leaves unused are deleted.
+    Skipped runs get the current definition, so that one backfill never mixes an old command with its fix.
     """
+    skip_ranges.remove_occurrences(commit, schedule, chosen, slices, cause)
     for verdict in chosen.values():
         if isinstance(old := verdict.record, Run) and old.schedule_revision != schedule.definition_revision:
             redefine_run(commit, old, schedule, schedule.digest)

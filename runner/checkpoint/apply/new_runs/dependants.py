@@ -2,13 +2,14 @@
 
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply.new_runs.backfill import enqueue_past_run
+from fencepost.runner.checkpoint.apply.new_runs.backfill import clear_skips, enqueue_past_run
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run, start_at_once_ms
 from fencepost.runner.checkpoint.apply.overlap import Displaced, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
-from fencepost.runner.checkpoint.records import BACKFILLED, Run, RunState, Schedule
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, lost_history_reason
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.records import BACKFILLED, AttemptState, Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, coverage_of, lost_history_reason
 from fencepost.runner.checkpoint.tables import coverage, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
@@ -17,8 +18,7 @@ def trigger_dependants(commit: Commit) -> tuple[str, ...]:
     """Decide the dependent occurrences of each scheduled run that just finished; return the runs cancelled for them.
 
     After a success the occurrence runs, subject to overlap. Any other result skips it, until a rerun succeeds. It gets
-    at most one run, however often the upstream run is repeated. A backfilled
-    run is followed by backfilled runs, also for times before the dependant existed.
+    at most one run, however often the upstream run is repeated. A backfill or rerun is followed by backfilled runs.
     This empties `commit.finished_runs`.
     """
     cancelled: list[str] = []
@@ -27,10 +27,27 @@ def trigger_dependants(commit: Commit) -> tuple[str, ...]:
         for schedule_id in commit.cache.dependants(run.namespace, run.schedule):
             schedule = commit.cache.schedule(schedule_id)
             assert schedule is not None, "it was listed a moment ago"
-            is_eligible = _scheduled_ms(run) > schedule.watermark_ms or run.backlog in BACKFILLED
-            if schedule.enabled and is_eligible and not schedule.reached_max_runs:
-                cancelled += _record_dependent_occurrence(commit, schedule, run)
+            if not schedule.enabled or schedule.reached_max_runs or not _is_followed(commit, schedule, run):
+                continue
+            if run.state is RunState.SUCCEEDED and run.backlog in BACKFILLED and commit.has(Feature.DEPENDANTS_FOLLOW):
+                _replay_skipped(commit, schedule, run)
+            cancelled += _record_dependent_occurrence(commit, schedule, run)
     return tuple(cancelled)
+
+
+def _is_followed(commit: Commit, schedule: Schedule, run: Run) -> bool:
+    """Return whether a finished run decides an occurrence of an enabled dependant."""
+    at_ms = _scheduled_ms(run)
+    if not commit.has(Feature.DEPENDANTS_FOLLOW):
+        return at_ms > schedule.watermark_ms or run.backlog in BACKFILLED
+    covered = coverage_of(schedule)
+    if covered.created_ms < at_ms <= min(covered.served_until_ms, schedule.watermark_ms):
+        return False  # an earlier trigger was responsible, or the scheduler that it shadowed
+    if run.state is not RunState.SUCCEEDED:
+        return True
+    # A cancelled or withdrawn rerun returns to the earlier success, which must start nothing.
+    since_rerun = (each for each in commit.cache.attempts(run.run_id) if each.n > run.reopened_after)
+    return any(each.state is AttemptState.SUCCEEDED for each in since_rerun)
 
 
 def _record_dependent_occurrence(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
@@ -40,7 +57,8 @@ def _record_dependent_occurrence(commit: Commit, schedule: Schedule, run: Run) -
     Shadow mode, pruning or a restore also cause a skip. A backfilled upstream run yields a backfilled run.
     """
     at_ms, succeeded = _scheduled_ms(run), run.state is RunState.SUCCEEDED
-    if commit.cache.has_run(schedule.schedule_id, at_ms) or _predates_dependency(commit, schedule, at_ms):
+    is_decided = at_ms <= schedule.watermark_ms and coverage.is_decided(commit.tables, commit.head, schedule, at_ms)
+    if is_decided or commit.cache.has_run(schedule.schedule_id, at_ms):
         return ()
     skip = commit.cache.skip_at(schedule.schedule_id, at_ms)
     if skip is not None:
@@ -62,12 +80,17 @@ def _record_dependent_occurrence(commit: Commit, schedule: Schedule, run: Run) -
     return _create_or_skip_run(commit, schedule, at_ms, fact, delayed=run.backlog is not None)
 
 
-def _predates_dependency(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
-    """Return whether an earlier definition already decided this time, or may have run it."""
-    if at_ms > schedule.watermark_ms:
-        return False
+def _replay_skipped(commit: Commit, schedule: Schedule, run: Run) -> None:
+    """Queue a dependent occurrence that was skipped and provably never launched, as `--include-skipped` would."""
+    at_ms = _scheduled_ms(run)
     verdict = coverage.classify(commit.tables, commit.head, schedule, at_ms)
-    return verdict.launch is Launch.POSSIBLE or (verdict.record is not None and verdict.reason != NOT_SUCCEEDED)
+    if verdict.launch is not Launch.NEVER or verdict.record is None or schedule.spec.shadow:
+        return
+    cause = Cause(commit.voter, "after", fact=Fact("after", run_id=run.run_id))
+    clear_skips(commit, schedule, {at_ms: verdict}, (), cause)
+    enqueue_past_run(commit, schedule, at_ms, "backfill", cause)
+    if not isinstance(verdict.record, Run):  # a Skipped run was counted when it was created
+        _count_toward_max_runs(commit, schedule)
 
 
 def _create_or_skip_run(

@@ -3,9 +3,10 @@
 import sqlite3
 
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.occurrence import REDEFINED
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 
@@ -13,7 +14,7 @@ from fencepost.runner.schedule_spec import After, ScheduleSpec
 def skip_waiting_occurrences(commit: Commit, db: sqlite3.Connection, stored: Schedule, spec: ScheduleSpec) -> None:
     """Record skips for occurrences that wait for unfinished upstream runs, unless `spec` keeps that dependency.
 
-    One command records a bounded number; the watermark prevents the rest from running.
+    One command records a bounded number; the rest count as covered by the earlier definition, and do not run.
 
     Args:
         db: has all runs and skips. Flushing here instead would write each of an apply's audit events separately.
@@ -25,9 +26,13 @@ def skip_waiting_occurrences(commit: Commit, db: sqlite3.Connection, stored: Sch
     assert upstream is not None, "a schedule stays while another one runs after it"
     reason = "shadow" if stored.spec.shadow else REDEFINED
     limit = max(0, commit.displace_budget)
-    for run in queries.open_scheduled_runs(db, upstream.schedule_id, stored.watermark_ms, limit):
+    awaited_after_ms = -1 if commit.has(Feature.DEPENDANTS_FOLLOW) else stored.watermark_ms
+    for run in queries.open_scheduled_runs(db, upstream.schedule_id, awaited_after_ms, limit):
         at_ms = run.scheduled_for_ms
-        if at_ms is not None and queries.run_or_skip_at(db, stored.schedule_id, at_ms) is None:
+        assert at_ms is not None, "only scheduled runs are listed"
+        if at_ms <= stored.watermark_ms and coverage.is_decided(db, commit.head, stored, at_ms):
+            continue
+        if queries.run_or_skip_at(db, stored.schedule_id, at_ms) is None:
             insert_skip(commit, stored, (at_ms, at_ms, 1), reason, None if stored.spec.shadow else run.run_id)
             commit.displace_budget -= 1
 

@@ -69,10 +69,21 @@ def notification_run(commit: Commit, rule: Schedule, notification_id: str, place
 
 def redefine_run(commit: Commit, run: Run, schedule: Schedule, digest: str) -> None:
     """Give a stored run its schedule's current settings and a stored target, and delete its old target if unused."""
+    commit.db.execute(_REDEFINE, (*_definition(commit, schedule, digest).values(), run.run_id))
+    payloads.delete_unused(commit.db, run.digest)
+
+
+def has_definition(commit: Commit, run: Run, schedule: Schedule, digest: str) -> bool:
+    """Return whether `redefine_run` would change only the run's `schedule_revision`."""
+    definition = _definition(commit, schedule, digest)
+    return all(getattr(run, name) == value for name, value in definition.items() if name != "schedule_revision")
+
+
+def _definition(commit: Commit, schedule: Schedule, digest: str) -> dict[str, object]:
+    """Return the `_DEFINITION` of a new run with this target."""
     fresh = planned_run(commit, schedule, commit.now_ms, NewRunPlacement(skipped=None, holds_slot=False))
     fresh = replace(fresh, digest=digest)
-    commit.db.execute(_REDEFINE, (*(getattr(fresh, name) for name in _DEFINITION), run.run_id))
-    payloads.delete_unused(commit.db, run.digest)
+    return {name: getattr(fresh, name) for name in _DEFINITION}
 
 
 def retried_exit_codes(run: Run) -> frozenset[int] | None:

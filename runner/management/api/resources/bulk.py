@@ -26,11 +26,12 @@ from fencepost.models.bulk import (
 )
 from fencepost.models.jobs import SCHEDULED
 from fencepost.models.queries import LIST_MATCHES, MatchesQuery
+from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
-from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_runs
+from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_oldest_runs, page_of_runs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.batches import Item, predict_refusal, refusal_form, submit_batch
@@ -71,7 +72,7 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
 def post_rerun_batch(request: Request) -> ParsedRequest:
     body = body_without_query(request, RerunBatchBody)
     rerun = partial(Rerun, succeeded=body.succeeded, force=body.force or UNSET, timeout_ms=body.timeout_ms or UNSET)
-    ops = [rerun(UNSENT, run_id) for run_id in body.run_ids]
+    ops = [rerun(UNSENT, run_id, current=body.current or UNSET) for run_id in body.run_ids]
     return OwnerRequest(partial(submit_batch, request=request, items=ops, permanent=body.permanent), is_change=True)
 
 
@@ -121,7 +122,9 @@ def _passes(query: MatchesQuery, selection: Selection, revision: int, at_ms: int
     finds runs that were Active during the scan before, and now await a retry.
     """
     if query.action == "rerun":
-        return [replace(selection, ended_by=revision)]
+        # Before 0.6.0, the first scan listed reruns newest first. It stays empty, so that no owner reads another
+        # release's cursor in the wrong direction.
+        return [replace(selection, states=()), replace(selection, ended_by=revision)]
     states, selection = selection.states or (), replace(selection, created_by=(revision, at_ms))
     has_jobs = SCHEDULED in states and (query.schedule is None or f"/{job_name('')}" in query.schedule)
     pending = ("Pending",) if "Pending" in states else ()
@@ -146,16 +149,19 @@ def _job_matches(
 
 
 def _run_matches(
-    commit: Commit, query: MatchesQuery, selection: Selection, principal: Principal, before: str, limit: int
+    commit: Commit, query: MatchesQuery, selection: Selection, principal: Principal, position: str, limit: int
 ) -> tuple[list[MatchForm], str | None]:
-    """Return a page of runs, and the position of the next."""
-    run_ids, following = page_of_runs(commit.tables, selection, before or None, limit)
+    """Return a page of runs, and the position of the next. Reruns come oldest first, as they are to start."""
+    is_rerun = query.action == "rerun"
+    read_page = page_of_oldest_runs if is_rerun else page_of_runs
+    run_ids, following = read_page(commit.tables, selection, position or None, limit)
     runs = [run for run_id in run_ids if (run := commit.cache.run(run_id)) is not None]
     zones, matches = timezones(commit.tables, {run.schedule_id for run in runs}), list[MatchForm]()
     for run in runs:
-        rerun = Rerun(UNSENT, run.run_id, query.succeeded, force=query.force or UNSET)
-        op = rerun if query.action == "rerun" else CancelOp(UNSENT, run.run_id)
+        rerun = Rerun(UNSENT, run.run_id, query.succeeded, force=query.force or UNSET, current=query.current or UNSET)
+        op = rerun if is_rerun else CancelOp(UNSENT, run.run_id)
         refusal = refusal_form(predict_refusal(commit, op, principal, permanent=query.permanent))
         form = run_form(run, commit.cache.attempts(run.run_id), zones[run.schedule_id])
-        matches.append(MatchForm(run=form, refusal=refusal))
+        is_outdated = is_rerun and not query.current and has_earlier_definition(commit, run)
+        matches.append(MatchForm(run=form, refusal=refusal, definition_changed=is_outdated or UNSET))
     return matches, following

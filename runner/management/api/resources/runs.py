@@ -31,6 +31,7 @@ from fencepost.models.runs import (
     SpanForm,
     WaitingForm,
 )
+from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.idempotency import key_time_ms, lost_result_reason
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
@@ -54,6 +55,7 @@ from fencepost.runner.checkpoint.tables.time_jumps import present_ms
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import parameters, run_output
+from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
 from fencepost.runner.management.api.parameters import (
@@ -80,7 +82,7 @@ from fencepost.runner.management.api.request_kinds import (
     Steps,
     after_yield,
 )
-from fencepost.runner.management.api.rerun_warning import rerun_warning
+from fencepost.runner.management.api.rerun_warning import rerun_warnings
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_name, resolve_run
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
@@ -147,23 +149,23 @@ def post_rerun(request: Request) -> ParsedRequest:
     """Parse a request to run a finished run again; `despite_evidence` must be one plain line."""
     body = body_without_query(request, RerunBody)
     check_statement(body)
-    change = Change(
-        lambda operation, _: Rerun(
-            operation,
-            body.run_id,
-            body.succeeded,
-            body.despite_evidence,
-            force=body.force or UNSET,
-            timeout_ms=body.timeout_ms or UNSET,
-        )
+    op = Rerun(
+        UNSENT,
+        body.run_id,
+        body.succeeded,
+        body.despite_evidence,
+        force=body.force or UNSET,
+        timeout_ms=body.timeout_ms or UNSET,
+        current=body.current or UNSET,
     )
-    read = Read(partial(_warn_if_stranded, change=change, run_id=body.run_id), needs_diagnosis=True)
+    read = Read(partial(_rerun_with_warnings, op=op), needs_commit=True, needs_diagnosis=True)
     return DeferredChange(lambda _: read, retry=lambda _: after_yield(read))
 
 
-def _warn_if_stranded(db: sqlite3.Connection, change: Change, run_id: str, diagnose: DiagnoseTarget) -> Change:
-    warning = rerun_warning(db, run_id, diagnose)
-    return change if warning is None else dataclasses.replace(change, extra_fields={"warnings": [warning]})
+def _rerun_with_warnings(_db: sqlite3.Connection, op: Rerun, commit: Commit, diagnose: DiagnoseTarget) -> Change:
+    change = Change(lambda operation, _: replace(op, operation=operation))
+    warnings = rerun_warnings(commit, op, diagnose).sentences()
+    return dataclasses.replace(change, extra_fields={"warnings": warnings}) if warnings else change
 
 
 def _filter_id(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> str:
@@ -244,6 +246,8 @@ def show_run(
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
+    if has_earlier_definition(Commit.read_only(db, 0, version), run):
+        form = replace(form, definition_changed=True)
     return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form
 
 
