@@ -5,10 +5,13 @@ import re
 from typing import Final
 
 import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent
-from fencepost.runner.checkpoint.tables.notifications import SUBJECT_TYPES, Draft, subject_key
+from fencepost.runner.checkpoint.tables.event_queue import SUBJECT_TYPES, Entry, count_events
+from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.ids import format_timestamp, is_job
 from fencepost.runner.schedule_spec import CONDITION, STRANDED
 
@@ -101,25 +104,51 @@ _NO_MENTIONS: Final = str.maketrans({"<": "(", ">": ")", "@": "@\N{ZERO WIDTH SP
 _NAME_CHARS: Final = 600
 """A job's percent-encoded ID can be four times as long. This keeps a headline within PagerDuty's 1,024 characters, one
 event within a Discord message, and a whole notification within Slack's 40,000 characters."""
+_PAGERDUTY_SUMMARY_CHARS: Final = 1_024
 _PAGERDUTY_KEY_CHARS: Final = 255
-_DISCORD_CHARS: Final = 2_000
-_TEAMS_CHARS: Final = 11_000  # of text: with the card's markup, below 28 KB even in UTF-16
+_MAX_CHARS: Final = {"discord": 2_000, "teams": 11_000}
+"""Of text. With the markup of its card, a Teams message stays below 28 KB even in UTF-16."""
 _CARD_SCHEMA: Final = "http://adaptivecards.io/schemas/adaptive-card.json"
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
 def render(draft: Draft, console_url: str | None = None) -> RenderedNotification:
     """Return the request body or, for a command, the environment variables that carry a notification."""
+    entries = draft.entries
     if console_url is not None:
-        draft = msgspec.structs.replace(draft, news=[_with_link(each, console_url) for each in draft.news])
+        entries = [replace(each, event=_with_link(each.event, console_url)) for each in entries]
+    draft = replace(draft, entries=entries)
+    while len(draft.entries) > 1 and not _fits(draft):
+        draft = replace(draft, entries=draft.entries[:-1])
+    listed = len(draft.entries) if draft.is_queued else UNSET
     if draft.is_webhook:
-        return RenderedNotification(draft.count, body=_encoder.encode(_webhook_body(draft)).decode())
-    return RenderedNotification(draft.count, env=_command_env(draft))
+        return RenderedNotification(draft.count, body=_encoder.encode(_webhook_body(draft)).decode(), listed=listed)
+    return RenderedNotification(draft.count, env=_command_env(draft), listed=listed)
 
 
-def event_text(event: NotificationEvent) -> str:
+def _fits(draft: Draft) -> bool:
+    """Return whether the rule's service accepts all these entries in one message."""
+    if draft.cluster_id is not None:
+        return len(draft.entries) == 1
+    max_chars = _MAX_CHARS.get(draft.trigger.service or "")
+    return max_chars is None or len("\n".join(_event_lines(draft))) <= max_chars
+
+
+def _entry_text(entry: Entry) -> str:
+    """Return an event's text, preceded by the count of any that were folded into it."""
+    return _repeats_prefix(entry) + event_text(entry.event, entry.exception)
+
+
+def _repeats_prefix(entry: Entry) -> str:
+    if not entry.repeats:
+        return ""
+    of_task = "" if entry.task is None else f" for jobs of {entry.task}"
+    return f"{entry.repeats + 1:,} times{of_task}, most recently: "
+
+
+def event_text(event: NotificationEvent, exception: str | None = None) -> str:
     """Return an event's headline, followed by any advice."""
-    headline, advice = _headline_and_advice(event)
+    headline, advice = _headline_and_advice(event, exception)
     # Retries can reorder chat messages, and a late "Resolved" must not pass for the present state.
     as_of = f"As of {format_timestamp(event.at_ms // 1000 * 1000)}." if event.kind == CONDITION else ""
     return " ".join(filter(None, (f"{headline}.", advice, as_of, event.detail.link if event.detail else None)))
@@ -130,32 +159,25 @@ def _with_link(event: NotificationEvent, console_url: str) -> NotificationEvent:
     if event.kind == CONDITION:
         return event
     path = f"runs/{event.run_id}" if event.run_id else _CONSOLE_PAGES.get(event.kind, "").format(event.subject)
-    return msgspec.structs.replace(event, detail=ConditionDetail("", "", f"{console_url.rstrip('/')}/{path}"))
+    return replace(event, detail=ConditionDetail("", "", f"{console_url.rstrip('/')}/{path}"))
 
 
 def _webhook_body(draft: Draft) -> dict[str, object]:
     """Build the notification's JSON body in the rule's format: PagerDuty, Discord, Teams, events or text."""
     if draft.cluster_id is not None:
-        return _pagerduty_body(draft.news[0], draft.cluster_id)
+        return _pagerduty_body(draft.entries[0], draft.cluster_id)
     if draft.trigger.service == "discord":
         return _discord_body(draft)
     if draft.trigger.service == "teams":
         return _teams_body(draft)
     if draft.trigger.body == "events":
-        return {"notice": draft.rule, "count": draft.count, "events": [_event_json(each) for each in draft.news]}
+        return {"notice": draft.rule, "count": _count_covered(draft), "events": list(map(_event_json, draft.entries))}
     return {"text": "\n".join(_event_lines(draft))}
 
 
 def _event_lines(draft: Draft) -> list[str]:
     """Return one line per event of a notification, and a note on any events that were left out."""
-    return [*map(event_text, draft.news), *_overflow_lines(draft)]
-
-
-def _lines_within(draft: Draft, max_chars: int) -> list[str]:
-    """Return the lines of as many events as fit, and one that counts the rest."""
-    while len("\n".join(lines := _event_lines(draft))) > max_chars:
-        draft = msgspec.structs.replace(draft, news=draft.news[:-1])
-    return lines
+    return [*map(_entry_text, draft.entries), *_overflow_lines(draft)]
 
 
 def _shortened(name: str, max_chars: int) -> str:
@@ -168,7 +190,7 @@ def _shortened(name: str, max_chars: int) -> str:
 
 def _discord_body(draft: Draft) -> dict[str, object]:
     """Return a Discord message with mentions disabled."""
-    return {"content": "\n".join(_lines_within(draft, _DISCORD_CHARS)), "allowed_mentions": {"parse": []}}
+    return {"content": "\n".join(_event_lines(draft)), "allowed_mentions": {"parse": []}}
 
 
 def _teams_body(draft: Draft) -> dict[str, object]:
@@ -176,25 +198,26 @@ def _teams_body(draft: Draft) -> dict[str, object]:
 
     A Workflows webhook may reject an attachment that omits `contentUrl`, although it must be null.
     """
-    lines = _lines_within(draft, _TEAMS_CHARS)
+    lines = _event_lines(draft)
     blocks = [{"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in lines]
     card = {"$schema": _CARD_SCHEMA, "type": "AdaptiveCard", "version": "1.2", "body": blocks}
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": None, "content": card}
     return {"type": "message", "attachments": [attachment]}
 
 
-def _pagerduty_body(event: NotificationEvent, cluster_id: str) -> dict[str, object]:
+def _pagerduty_body(entry: Entry, cluster_id: str) -> dict[str, object]:
     """Return an Events API v2 event that triggers an alert or, on recovery, resolves it. It lacks the routing key."""
-    key = _shortened(f"fencepost/{cluster_id}/{subject_key(event)}", _PAGERDUTY_KEY_CHARS)
+    event = entry.event
+    key = _shortened(f"fencepost/{cluster_id}/{entry.topic}", _PAGERDUTY_KEY_CHARS)
     if _ending(event) == "resolved" or event.kind in {"recovered", "endpoint_recovered"}:
         return {"event_action": "resolve", "dedup_key": key}
     payload = {
-        "summary": _headline_and_advice(event)[0],
+        "summary": (_repeats_prefix(entry) + _headline(entry))[:_PAGERDUTY_SUMMARY_CHARS],
         "source": _shortened(event.subject, _PAGERDUTY_KEY_CHARS),
         "severity": _severity(event),
         "timestamp": format_timestamp(event.at_ms),
         "class": _ALL_TYPES[event.kind],
-        "custom_details": _event_json(event),
+        "custom_details": _event_json(entry),
     }
     links = {"links": [{"href": event.detail.link, "text": "Console"}]} if event.detail and event.detail.link else {}
     return {"event_action": "resolve" if event.is_over else "trigger", "dedup_key": key, "payload": payload, **links}
@@ -216,19 +239,33 @@ def _command_env(draft: Draft) -> dict[str, str]:
 
     Control characters below the space are removed, except newline and tab.
     """
-    parts = [f"{event_text(each)}\n\n{each.output.strip()}".rstrip() for each in draft.news]
-    subject = _headline_and_advice(draft.news[0])[0] + (f", and {draft.count - 1} more" if draft.count > 1 else "")
+    parts = [f"{_entry_text(each)}\n\n{each.event.output.strip()}".rstrip() for each in draft.entries]
+    others = _count_covered(draft) - 1
+    subject = _headline(draft.entries[0]) + (f", and {others} more" if others else "")
     env = {"FENCEPOST_SUBJECT": subject, "FENCEPOST_NOTICE": "\n\n".join([*parts, *_overflow_lines(draft)])}
     return {name: "".join(char for char in text if char >= " " or char in "\n\t") for name, text in env.items()}
 
 
 def _overflow_lines(draft: Draft) -> list[str]:
     """Return a line that counts the unlisted events, if there are any."""
-    unlisted = draft.count - len(draft.news)
-    return [f"… and {unlisted} more: `fencepost runs` lists them."] if unlisted else []
+    unlisted = draft.count - count_events(draft.entries)
+    if not unlisted:
+        return []
+    if draft.is_queued:
+        return [f"… {unlisted:,} more will follow."]
+    return [f"… and {unlisted} more: `fencepost runs` lists them."]
 
 
-def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
+def _count_covered(draft: Draft) -> int:
+    """Count the events that this notification stands for, and that no later one will."""
+    return count_events(draft.entries) if draft.is_queued else draft.count
+
+
+def _headline(entry: Entry) -> str:
+    return _headline_and_advice(entry.event, entry.exception)[0]
+
+
+def _headline_and_advice(event: NotificationEvent, exception: str | None) -> tuple[str, str]:
     """Fill in the headline and advice templates for an event's kind and reason. The advice may be empty."""
     if event.kind == CONDITION:
         return _condition_text(event)
@@ -242,7 +279,7 @@ def _headline_and_advice(event: NotificationEvent) -> tuple[str, str]:
     variant = "over" if event.is_over else "job" if is_missed_job else event.reason
     headline, advice = _TEXTS.get(f"{event.kind}:{variant}", _TEXTS[event.kind])
     name = _shortened(event.subject, _NAME_CHARS)
-    fields = {"name": name, "cause": _cause_suffix(event), "at": at, "runs": runs, "run_id": event.run_id}
+    fields = {"name": name, "cause": _cause_suffix(event, exception), "at": at, "runs": runs, "run_id": event.run_id}
     fields["on_host"] = (
         f" on host `{event.host}`" if event.host else ""
     )  # as code, so that chat services do not link it
@@ -257,7 +294,8 @@ def _condition_text(event: NotificationEvent) -> tuple[str, str]:
     """Return a condition's first sentence and the rest, on one line. Names from workers cannot mention anyone."""
     if event.detail is None or event.is_over:
         name, _, subject = event.of.partition("/")
-        about = "/".join(filter(None, (event.namespace, subject)))
+        paged_names = event.detail.names if event.detail else None
+        about = paged_names or "/".join(filter(None, (event.namespace, subject)))
         what = name + (f" ({_shortened(about, _NAME_CHARS)})" if about else "")
         counts = f" Of its subjects: {event.detail.text}." if event.detail and event.detail.text else ""
         text = _ENDINGS[_ending(event) or "resolved"].format(what) + counts
@@ -268,9 +306,11 @@ def _condition_text(event: NotificationEvent) -> tuple[str, str]:
     return headline.removesuffix("."), advice
 
 
-def _cause_suffix(event: NotificationEvent) -> str:
-    """Return a parenthesized suffix with the exit code, HTTP status or sanitized reason, or an empty string."""
+def _cause_suffix(event: NotificationEvent, exception: str | None) -> str:
+    """Return a parenthesized suffix with the exception, exit code, HTTP status or sanitized reason, or an empty string."""
     if event.reason != "timeout":  # after a timeout, the exit code only reflects the kill signal
+        if exception is not None:
+            return f" (raised {exception})"
         if event.exit_code is not None:
             return f" (exit code {event.exit_code})"
         if event.http_status is not None:
@@ -279,8 +319,9 @@ def _cause_suffix(event: NotificationEvent) -> str:
     return f" ({re.sub('[^A-Za-z0-9]', ' ', event.reason)})" if event.reason else ""
 
 
-def _event_json(event: NotificationEvent) -> dict[str, object]:
+def _event_json(entry: Entry) -> dict[str, object]:
     """Return an event's JSON object, without fields that do not apply."""
+    event = entry.event
     subject_type = SUBJECT_TYPES.get(event.kind, "schedule")
     fields: dict[str, object] = {
         "type": _ALL_TYPES[event.kind],
@@ -299,6 +340,7 @@ def _event_json(event: NotificationEvent) -> dict[str, object]:
         "ending": event.detail and event.detail.ending,
         "url": event.detail and event.detail.link,
         "is_over": event.is_over or None,
-        "text": event_text(event),
+        "repeats": entry.repeats or None,
+        "text": _entry_text(entry),
     }
     return {key: value for key, value in fields.items() if value is not None}

@@ -112,6 +112,10 @@ class Authenticator:
         """Return the names of the principals that have a role."""
         return frozenset(each.name for each in self._principals.values() if each.role == role)
 
+    def principals_with_role(self, role: str) -> dict[str, Principal]:
+        """Return the principals that have a role, by name."""
+        return {each.name: each for each in self._principals.values() if each.role == role}
+
     def scoped_namespaces(self, role: str) -> frozenset[str]:
         """Return the namespaces to which some principal with this role is limited."""
         principals = (each for each in self._principals.values() if each.role == role)

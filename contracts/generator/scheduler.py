@@ -72,6 +72,7 @@ EVENT: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     ),
     "scheduled_until": ("Last missed occurrence.", {"type": "string"}),
     "count": ("Number of missed occurrences, if more than one.", {"type": "integer"}),
+    "repeats": ("Earlier events of this type and schedule or task that this one stands for.", {"type": "integer"}),
     "reason": ("Reason code, in snake_case.", {"type": "string"}),
     "exit_code": ("The command's exit code.", {"type": "integer"}),
     "http_status": ("Status of the endpoint's last response.", {"type": "integer"}),
@@ -139,7 +140,7 @@ def _notice() -> dict[str, Any]:
     }
     properties = {
         "notice": {"type": "string", "description": "Notification rule, as NAMESPACE/NAME."},
-        "count": {"type": "integer", "description": "Total number of events; `events` lists the first 20."},
+        "count": {"type": "integer", "description": "Number of events, including `repeats`. `events` lists up to 20."},
         "events": {"type": "array", "items": event},
     }
     body = {"type": "object", "required": list(properties), "properties": properties}

@@ -8853,6 +8853,7 @@ components:
       - says
       - pool
       - is_estimate
+      - absent_workers
       properties:
         namespace:
           type: string
@@ -8892,6 +8893,11 @@ components:
         is_estimate:
           description: '`jobs` comes from a pass over many jobs, which may be unfinished or minutes old.'
           type: boolean
+        absent_workers:
+          description: undrained credentials that may serve this work, and have no connected worker.
+          type: array
+          items:
+            type: string
     SubmissionError:
       description: The error with which POST /v1/jobs would have answered.
       type: object
@@ -9147,6 +9153,7 @@ components:
       - pool
       - user
       - endpoint
+      - exception
       properties:
         name:
           type: string
@@ -9209,6 +9216,11 @@ components:
           - string
           - 'null'
         endpoint:
+          type:
+          - string
+          - 'null'
+        exception:
+          description: the class that the run's task raised, without its module.
           type:
           - string
           - 'null'
@@ -9354,6 +9366,8 @@ components:
       - pools
       - run_id
       - claimed_at
+      - work
+      - more_work
       properties:
         host:
           type:
@@ -9380,6 +9394,14 @@ components:
           type:
           - string
           - 'null'
+        work:
+          description: the first of their schedules, and of the tasks of one-off jobs, as `NAMESPACE/NAME`.
+          type: array
+          items:
+            type: string
+        more_work:
+          description: how many others there are.
+          type: integer
     UnsuccessfulJobsForm:
       description: The one-off jobs of a task that had one outcome in the last 24 hours, and were not rerun.
       type: object
@@ -9397,6 +9419,7 @@ components:
       - worker
       - has_more
       - last_success
+      - exception
       properties:
         namespace:
           type: string
@@ -9438,6 +9461,11 @@ components:
           type: boolean
         last_success:
           description: when a retained job of the task last succeeded.
+          type:
+          - string
+          - 'null'
+        exception:
+          description: the class that the latest raised, without its module.
           type:
           - string
           - 'null'

@@ -199,7 +199,7 @@ webhooks:
                   description: Notification rule, as NAMESPACE/NAME.
                 count:
                   type: integer
-                  description: Total number of events; `events` lists the first 20.
+                  description: Number of events, including `repeats`. `events` lists up to 20.
                 events:
                   type: array
                   items:
@@ -248,6 +248,9 @@ webhooks:
                       count:
                         type: integer
                         description: Number of missed occurrences, if more than one.
+                      repeats:
+                        type: integer
+                        description: Earlier events of this type and schedule or task that this one stands for.
                       reason:
                         type: string
                         description: Reason code, in snake_case.

@@ -22,6 +22,7 @@ class Finding:
         subject: identifies it within its type and namespace, and stays the same while it lasts; "" for the cluster.
         next_step: replaces the type's; "" if `cause` already includes one.
         label: fills `{}` in `cause`, which must then be constant. Findings that differ only in it share a line.
+        names: the work, hosts or workers that its page names, unless that is the subject. The ending repeats them.
         count: the runs, jobs or schedules that it stands for.
         explained_by: conditions that would explain it, best first. Only those that are present count.
         detail: further sentences for its page.
@@ -46,6 +47,7 @@ class Finding:
     may_heal: bool = False
     began: str | None = None
     size: int = 0
+    names: str = ""
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]
@@ -91,6 +93,10 @@ class Condition(NamedTuple):
     @property
     def name(self) -> str:
         return self.type.name
+
+    @property
+    def names(self) -> str:
+        return self.finding.names or "/".join(filter(None, (self.finding.namespace, self.finding.subject)))
 
     @property
     def cause(self) -> str:

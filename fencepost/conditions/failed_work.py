@@ -133,6 +133,8 @@ def _describe_latest(jobs: UnsuccessfulJobsForm) -> str:
 
 
 def _reason_suffix(work: TroubledForm | UnsuccessfulJobsForm) -> str:
+    if work.exception is not None and work.reason != "timeout":
+        return f" (raised {work.exception})"
     if work.reason == "exit" and work.exit_code is not None:
         return f" (exit code {work.exit_code})"
     if work.http_status is not None:
@@ -183,6 +185,7 @@ def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
             run_id=each.run_id,
             schedule_id=each.schedule_id,
             may_heal=each.may_heal,
+            names=each.name,
         )
     if "troubled" in status.truncated:
         yield Finding(f"More than these {plural(len(status.troubled), 'schedule')} are unhealthy.", "*")

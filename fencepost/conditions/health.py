@@ -1,6 +1,6 @@
 """The state of the quorum, the workers and the pools, computed from a status response."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from math import inf
@@ -9,9 +9,9 @@ from typing import Final
 from msgspec.structs import asdict, replace
 
 from fencepost.manual import cite
-from fencepost.models.cluster import StatusForm, WorkerForm, WorkersForm
+from fencepost.models.cluster import StatusForm, StrandedForm, WorkerForm, WorkersForm
 from fencepost.models.conditions import ConditionKey, UnresolvedHostForm
-from fencepost.models.wording import plural
+from fencepost.models.wording import abbreviate, plural
 
 CERTIFICATE_WARNING_DAYS: Final = 60
 CLOCK_HALTS: Final = (ConditionKey("clock_stepped"), ConditionKey("clock_behind"))
@@ -239,3 +239,15 @@ def halts(status: StatusForm) -> list[ConditionKey]:
 
 def unresolved_key(host: UnresolvedHostForm) -> ConditionKey:
     return ConditionKey("unresolved", "", host.host or host.workers[0])
+
+
+def stranded_name(group: StrandedForm) -> str:
+    """Name work that cannot start by a schedule of it. A job's ID is a caller's text, so use its task or pool instead."""
+    is_job = ":" in group.example
+    return f"{group.namespace}/{group.subject}" if is_job else group.example
+
+
+def describe_stranded(groups: Iterable[StrandedForm]) -> str:
+    """Return a sentence for the page about a cause, whose symptoms get no page; empty if there are none."""
+    names = sorted({stranded_name(each) for each in groups if each.cause != "slots"})
+    return f"Work that cannot start includes {abbreviate(names)}." if names else ""

@@ -18,21 +18,23 @@ _LISTS: Final = {
 }
 
 
-def page_text(key: ConditionKey, found: Sequence[Condition], *, is_reminder: bool = False) -> str:
+def page_names(found: Sequence[Condition]) -> str:
+    """Return the names in the page for these conditions, for its ending to repeat."""
+    return abbreviate(list(dict.fromkeys(each.names for each in found)))
+
+
+def page_text(key: ConditionKey, found: Sequence[Condition], *, is_reminder: bool = False, names: str = "") -> str:
     """Name or count every condition, and give the details and next step of the first.
 
-    Without any, the problem is no longer listed, but no success has shown that it is fixed.
+    Without any, the problem is no longer listed, but no success has shown that it is fixed. `names` are then
+    those of its last page.
     """
     if not found:
-        about = "/".join(filter(None, key[1:]))
+        about = names or "/".join(filter(None, key[1:]))
         return f"Still open: {key.name} ({about}). Its work has not succeeded since. {TYPES[key.name].next_step}"
     first = found[0].finding
     labels = [each.finding.label for each in found if first.label and each.finding.cause == first.cause]
-    others = [
-        "/".join(filter(None, each.key[1:]))
-        for each in found[1:]
-        if not first.label or each.finding.cause != first.cause
-    ]
+    others = [each.names for each in found[1:] if not first.label or each.finding.cause != first.cause]
     parts = (
         "Still open:" if is_reminder else "",
         first.cause.replace("{}", abbreviate(labels)) if labels else first.cause,

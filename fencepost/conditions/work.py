@@ -10,7 +10,7 @@ from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, StrandedForm
 from fencepost.models.conditions import CALENDAR_WARNING, ConditionKey, is_calendar_ending
-from fencepost.models.wording import plural
+from fencepost.models.wording import abbreviate, plural
 
 QUOTA_WARNING: Final = 0.8
 _PLAIN_EXAMPLE: Final = re.compile(r"[^:]*(:[\w:-]+)?", re.ASCII)
@@ -54,8 +54,9 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
     for each in status.stranded or ():
         if each.cause != "slots":
             work, count = _describe_work(each)
+            absent = f"; absent workers: {abbreviate(each.absent_workers)}" if each.absent_workers else ""
             yield Finding(
-                f"{work} cannot start: {each.says}.",
+                f"{work} cannot start: {each.says}{absent}.",
                 f"{each.cause}/{each.subject}",
                 each.namespace,
                 next_step="",
@@ -65,6 +66,7 @@ def _stranded(status: StatusForm) -> Iterator[Finding]:
                 f" {cite('docs/incidents/troubleshooting.md#work-that-cannot-start')}.",
                 example=each.example,
                 size=each.schedules,
+                names=f"{health.stranded_name(each)}{absent}",
             )
     for call in (status.uncalled or ()) if status.stranded is None else ():  # all that an older owner reports
         namespace, _, name = call.name.partition("/")
@@ -127,12 +129,16 @@ def _unresolved(status: StatusForm) -> Iterator[Finding]:
         runs, place = plural(each.attempts, "run"), each.host or each.workers[0]
         next_step = each.host and f"See `fencepost unknown --host {each.host}`."
         on_place = f" on {place}" if place else ""  # a restore's placeholders have neither host nor worker
+        work = ", ".join(each.work) + (f" and {each.more_work} more" if each.more_work else "")
+        workers = abbreviate([name for name in each.workers if name])
         yield Finding(
-            f"{runs} with an unknown outcome{on_place}.",
+            f"{runs} with an unknown outcome{on_place}{work and f': {work}'}.",
             place,
             next_step=next_step,
             count=each.attempts,
             run_id=each.run_id,
+            detail=f"The latest is run {each.run_id}." + (workers and f" Workers: {workers}."),
+            names=work and f"{work}{on_place}",
             began=each.claimed_at,
             size=each.attempts,
         )

@@ -42,7 +42,12 @@ def _worker_cut_off(status: StatusForm) -> Iterator[Finding]:
 )
 def _no_workers(status: StatusForm) -> Iterator[Finding]:
     if status.workers == []:
-        yield Finding("No workers are connected, so no job can run.", next_step=_unseen_hint(status))
+        yield Finding(
+            "No workers are connected, so no job can run.",
+            next_step=_unseen_hint(status),
+            detail=health.describe_stranded(status.stranded or ()),
+            names=abbreviate(health.unseen_workers(status)),
+        )
 
 
 @catalog.define(
@@ -60,18 +65,23 @@ def _worker_out_of_contact(status: StatusForm) -> Iterator[Finding]:
         for name in each.workers
     }
     if status.unresolved:
-        next_step = f"Restart the worker; its report may resolve Unknown runs. If its host is lost, see {cite('docs/recovery.md')}."
+        next_step = (
+            f"Restart the worker, and see `fencepost unknown`. If its host is lost, see {cite('docs/recovery.md')}."
+        )
+    labels = {}
     for name, instances in health.workers_by_credential(status).items():
-        is_lost = all(health.worker_state(worker, status) is WorkerState.OUT_OF_CONTACT for worker in instances)
-        if is_lost and name not in cut_off:
-            label = f"{name} ({format_duration(min(worker.last_contact_s for worker in instances))})"
-            yield Finding(
-                "Out of contact: {}.", name, next_step=next_step, label=label, explained_by=holding.get(name, ())
-            )
-    for name in status.missing or ():
+        if all(health.worker_state(worker, status) is WorkerState.OUT_OF_CONTACT for worker in instances):
+            labels[name] = f"{name} ({format_duration(min(worker.last_contact_s for worker in instances))})"
+    labels |= {name: name for name in status.missing or ()}
+    for name, label in labels.items():
         if name not in cut_off:
             yield Finding(
-                "Out of contact: {}.", name, next_step=next_step, label=name, explained_by=holding.get(name, ())
+                "Out of contact: {}.",
+                name,
+                next_step=next_step,
+                label=label,
+                explained_by=holding.get(name, ()),
+                detail=health.describe_stranded(each for each in status.stranded or () if name in each.absent_workers),
             )
 
 
@@ -241,8 +251,15 @@ def _pool_stalled(status: StatusForm) -> Iterator[Finding]:
             unserved = (each for each in status.stranded or () if (each.cause, each.subject) == ("pool", pool))
             causes += [ConditionKey("stranded", each.namespace, f"pool/{pool}") for each in unserved]
         cause = f"Runs are waiting, but {health.pool_problem(pool, status)}."
-        waiting = (each.example for each in status.stranded or () if each.runs and (each.pool or each.subject) == pool)
-        yield Finding(cause, pool, next_step=fix, explained_by=causes, example=next(waiting, ""))
+        waiting = [each for each in status.stranded or () if each.runs and (each.pool or each.subject) == pool]
+        yield Finding(
+            cause,
+            pool,
+            next_step=fix,
+            explained_by=causes,
+            example=waiting[0].example if waiting else "",
+            detail=health.describe_stranded(waiting),
+        )
 
 
 def _unseen_hint(status: StatusForm) -> str:

@@ -143,6 +143,7 @@ class TroubledForm(Struct, frozen=True):
         may_heal: notifications wait, because it may soon succeed by itself.
         run_id: the run that shows the problem, which the fields from `state` to `worker` describe.
         kind: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.
+        exception: the class that the run's task raised, without its module.
     """
 
     name: str
@@ -162,6 +163,7 @@ class TroubledForm(Struct, frozen=True):
     pool: str = ""
     user: str | None = None
     endpoint: str | None = None
+    exception: str | None = None
 
 
 class HeldUpForm(Struct, frozen=True):
@@ -205,6 +207,7 @@ class StrandedForm(Struct, frozen=True, kw_only=True):
         example: one schedule or job, as `NAMESPACE/NAME`.
         says: the reason for the example, and the fix.
         pool: that of the example.
+        absent_workers: undrained credentials that may serve this work, and have no connected worker.
         is_estimate: `jobs` comes from a pass over many jobs, which may be unfinished or minutes old.
     """
 
@@ -219,6 +222,7 @@ class StrandedForm(Struct, frozen=True, kw_only=True):
     says: str
     pool: str | None = None
     is_estimate: bool = False
+    absent_workers: list[str] = []
 
 
 class RollbackForm(Struct, frozen=True):

@@ -86,6 +86,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         run_id: the latest of them, which the fields from `state` to `worker` describe.
         has_more: counting stopped at `count`.
         last_success: when a retained job of the task last succeeded.
+        exception: the class that the latest raised, without its module.
     """
 
     namespace: str
@@ -101,6 +102,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     worker: str | None = None
     has_more: bool = False
     last_success: str | None = None
+    exception: str | None = None
 
 
 class PausedForm(Struct, frozen=True):
@@ -135,6 +137,8 @@ class UnresolvedHostForm(Struct, frozen=True):
         pools: those in which they hold slots.
         run_id: the run of the attempt that was claimed last.
         claimed_at: when that was.
+        work: the first of their schedules, and of the tasks of one-off jobs, as `NAMESPACE/NAME`.
+        more_work: how many others there are.
     """
 
     host: str | None
@@ -143,6 +147,8 @@ class UnresolvedHostForm(Struct, frozen=True):
     pools: list[str] = []
     run_id: str | None = None
     claimed_at: str | None = None
+    work: list[str] = []
+    more_work: int = 0
 
 
 class PastTimeoutForm(Struct, frozen=True):

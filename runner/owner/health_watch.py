@@ -106,6 +106,7 @@ class HealthWatch:
             watched_s=self._watched_s,
             is_clock_ok=status.clock == "ok",
             tracks_members=Feature.ALERT_MEMBERS.is_in(status.cluster_version),
+            tracks_names=Feature.QUEUED_EVENTS.is_in(status.cluster_version),
             console_url=self.console_url,
         )
         self._paged_s = {rule: self._paged_s.get(rule, {}) for rule in (*recorded.subscribers, LOG)}

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from fencepost.conditions import TYPES
 from fencepost.conditions.definition import SOON_S
-from fencepost.conditions.pages import console_path, page_text
+from fencepost.conditions.pages import console_path, page_names, page_text
 from fencepost.models.conditions import ConditionKey
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, AlertUpdate, ConditionChanged, Ending
 from fencepost.runner.checkpoint.tables.alerts import LOG, OpenAlert
@@ -47,6 +47,7 @@ class Check:
         seen_ms: cluster time.
         now_ms: this voter's clock, but no further ahead of cluster time than idleness explains.
         tracks_members: the cluster version stores them. Otherwise an alert stands for all that matches its key.
+        tracks_names: the cluster version stores the names in each page.
     """
 
     problems: Mapping[str, Problem]
@@ -57,6 +58,7 @@ class Check:
     watched_s: float
     is_clock_ok: bool
     tracks_members: bool
+    tracks_names: bool
     console_url: str | None
 
 
@@ -202,15 +204,19 @@ class RuleAlerts:
     def _page(self, key: ConditionKey, names: Sequence[str], *, is_reminder: bool = False) -> ConditionChanged:
         problems, url = filter(None, map(self.check.problems.get, names)), self.check.console_url
         found = [each for problem in problems if not problem.is_over for each in problem.conditions]
+        earlier = self.alerts[key].names if key in self.alerts else None
+        named = page_names(found) or earlier or ""
         page = replace(
             self._op(key),
             severity=TYPES[key.name].severity,
             count=sum(each.finding.count for each in found) or len(names),
-            text=page_text(key, found, is_reminder=is_reminder),
+            text=page_text(key, found, is_reminder=is_reminder, names=named),
         )
         run_id = found[0].finding.run_id if found else None
         link = None if url is None else f"{url.rstrip('/')}/{console_path(found)}"
         update = AlertUpdate(is_reminder=is_reminder, run_id=run_id, link=link)
+        if named and self.check.tracks_names:
+            update = replace(update, names=named)
         return replace(page, update=update) if self.check.tracks_members else page
 
     def _with_members(self, op: ConditionChanged, members: Sequence[AlertMember]) -> Change:

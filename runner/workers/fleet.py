@@ -49,6 +49,9 @@ class Fleet:
         problem = None if names_task else self._diagnose_pool(pool, namespace, serving)
         return self._diagnose_target(target, serving) if problem is None and target is not None else problem
 
+    def worker_names(self) -> list[str]:
+        return [each.worker for each in self._connected]
+
     def running_run_ids(self) -> set[str]:
         """Return the runs whose work a worker observes, including those that the cluster has no record of."""
         rows = (row for each in self._connected for row in each.held.values())

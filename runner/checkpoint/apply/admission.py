@@ -4,7 +4,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notifications
+from fencepost.runner.checkpoint.apply import notification_runs
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.apply.recheck import withdraw_if_refused
 from fencepost.runner.checkpoint.apply.write_run import history_of, put_attempt, run_with_history, write_transition
@@ -65,7 +65,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     if endpoint is None and run.is_delivery:
         return OpResult("denied", "no_such_endpoint")
     assert commit.head.owner is not None, "the machine applies nothing before an Acquire"
-    notification = notifications.target_for_claim(commit, run, op)
+    notification = notification_runs.target_for_claim(commit, run, op)
     if isinstance(notification, OpResult):
         return notification
     command = commands.Claim(
@@ -101,7 +101,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         commit.set_slot_holder(run.schedule_id, run.run_id)
         run = replace(run, holds_slot=True)
     if notification is not None:
-        run = notifications.finalize_target(commit, run, notification)
+        run = notification_runs.finalize_target(commit, run, notification, op)
     if endpoint is not None:
         commit.cache.put_endpoint(endpoint_states.after_claim(endpoint, commit.now_ms))
         run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))

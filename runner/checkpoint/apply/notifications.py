@@ -1,24 +1,19 @@
-"""Queues notifications in the same commit as the event that causes them.
+"""Raises events and passes them to the rules that subscribe, in the same commit as their cause.
 
-A rule is a schedule triggered by events, and its notifications are ordinary runs. A Pending notification collects
-events until its first claim fixes its text.
+A rule is a schedule triggered by events. `notification_runs.py` batches them.
 """
 
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 from typing import Final, TypedDict, Unpack
 
-import msgspec
 from msgspec import UNSET
 from msgspec.structs import astuple, replace
 
 from fencepost.models.common import EventType
 from fencepost.models.conditions import ConditionKey
-from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freeze
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notification_run
-from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
+from fencepost.runner.checkpoint.apply.notification_runs import end_waits, notify_rule, on_notification_ended
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import (
@@ -31,28 +26,11 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
-from fencepost.runner.checkpoint.tables import payloads, queries
-from fencepost.runner.checkpoint.tables.alerts import LOG, MEMBER_COLUMNS, stored_key
-from fencepost.runner.checkpoint.tables.notifications import (
-    TEST_SUFFIX,
-    Draft,
-    alert_id,
-    batch_of,
-    decode_events,
-    draft_of,
-    is_alert,
-)
-from fencepost.runner.checkpoint.tables.schema import Lane, pending_in
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.alerts import LOG, MEMBER_COLUMNS, paged_names, stored_key
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import CONDITION, STRANDED, OnNews, ScheduleSpec
-from fencepost.worker.protocol import INTERRUPTED, CommandTarget, Target, WebhookTarget
-from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
+from fencepost.worker.protocol import INTERRUPTED, TaskTarget
 
-MIN_INTERVAL_MS: Final = 30_000
-"""Minimum interval between a rule's notifications. Events in between are batched."""
-
-MAX_LISTED: Final = 20
-"""How many events one notification lists; it only counts the rest."""
 FAILED: Final = "failed"
 
 _KINDS: Final[dict[RunState, tuple[EventType, str | None]]] = {
@@ -64,16 +42,6 @@ _KINDS: Final[dict[RunState, tuple[EventType, str | None]]] = {
     RunState.SKIPPED: ("missed", run_states.MISSED_WINDOW),
 }
 """The event kind of each run state, and the reason that it requires, if any."""
-
-_WRITE: Final = (
-    "INSERT OR REPLACE INTO notices (schedule_id, run_id, count, news, quiet_until_ms) VALUES (?, ?, ?, ?, ?)"
-)
-
-_LATEST_FIRST: Final = "ORDER BY not_before_ms DESC, run_id LIMIT 100"
-_WAITING: Final = f"SELECT run_id FROM runs WHERE schedule_id = ? AND state = 'Pending' {_LATEST_FIRST}"  # noqa: S608 -- constants only
-_ALL_WAITING: Final = f"SELECT run_id FROM runs {pending_in(Lane.NOTIFICATION)} {_LATEST_FIRST}"  # noqa: S608 -- the same
-
-_encoder = msgspec.msgpack.Encoder()
 
 
 class ExpectColumns(TypedDict):
@@ -88,6 +56,8 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt], before
 
     A failure is notified once until the next success. Unknown and missed runs are notified every time.
     """
+    if run.is_notification and run.ended_ms is not None:
+        on_notification_ended(commit, run)
     is_proved = (before, run.state) == (RunState.ACTIVE, RunState.QUIESCED) and not run.cancelled
     if is_proved and commit.has(Feature.PROVED_STOPS_FAIL):  # it was never Unknown, so nothing else reports it
         run = replace(run, reason=INTERRUPTED)
@@ -159,7 +129,7 @@ def on_cluster_problem(commit: Commit, op: ClusterTrouble) -> OpResult:
     commit.emit(event)
     for rule in commit.cache.rules(None):
         if isinstance(rule.spec.trigger, OnNews) and op.kind in rule.spec.trigger.kinds:
-            _add_to_batch(commit, rule, event)
+            notify_rule(commit, rule, event)
     return OpResult("done")
 
 
@@ -177,8 +147,19 @@ def on_work_stranded(commit: Commit, op: WorkStranded) -> OpResult:
         is_over=op.is_over,
     )
     commit.emit(event)
-    _notify_rules(commit, op.namespace, event)
+    for rule in commit.cache.rules(op.namespace):
+        is_duplicate = commit.has(Feature.QUEUED_EVENTS) and _has_stranded_condition(rule.spec, event)
+        if _subscribes(rule.spec, event) and not is_duplicate:
+            notify_rule(commit, rule, event)
     return OpResult("done")
+
+
+def _has_stranded_condition(rule: ScheduleSpec, event: NotificationEvent) -> bool:
+    """Return whether a rule learns of stranded work from the condition, and has not asked for the event as well."""
+    assert isinstance(rule.trigger, OnNews)
+    if event.is_over and rule.trigger.service == "pagerduty":
+        return False  # it may resolve an alert from before an edit or an upgrade
+    return CONDITION in rule.trigger.kinds and STRANDED not in rule.trigger.kinds
 
 
 def on_condition_changed(commit: Commit, op: ConditionChanged) -> OpResult:
@@ -188,20 +169,22 @@ def on_condition_changed(commit: Commit, op: ConditionChanged) -> OpResult:
         rule = None
     if rule is None and op.rule_id != LOG and not op.is_over:
         return OpResult("refused", "no_such_schedule")
-    if is_change := _record_alert(commit, op):
-        event = _condition_event(op, commit.now_ms)
+    key = stored_key(op.rule_id, ConditionKey(op.name, op.namespace, op.subject))
+    names = paged_names(commit.tables, key) if op.is_over else None
+    if is_change := _record_alert(commit, key, op):
+        event = _condition_event(op, commit.now_ms, names)
         if op.rule_id == LOG:
             commit.emit(event)
         elif rule is not None:
-            _add_to_batch(commit, rule, event)
+            notify_rule(commit, rule, event)
     if op.is_immediate:
-        _end_waits(commit, op.rule_id)
+        end_waits(commit, op.rule_id)
     return OpResult("done", detail={} if is_change else {"unchanged": True})
 
 
-def _record_alert(commit: Commit, op: ConditionChanged) -> bool:
+def _record_alert(commit: Commit, key: tuple[str, str], op: ConditionChanged) -> bool:
     """Store or delete an alert and its members; return whether to notify. An update without text opens no alert."""
-    db, key = commit.tables, stored_key(op.rule_id, ConditionKey(op.name, op.namespace, op.subject))
+    db = commit.tables
     if op.is_over:
         db.execute("DELETE FROM alert_members WHERE kind = ? AND of = ?", key)
     if op.is_over or op.update is UNSET:
@@ -209,35 +192,19 @@ def _record_alert(commit: Commit, op: ConditionChanged) -> bool:
     if op.update.is_reminder:
         _record_problem(commit, key, is_over=True)
     is_change = bool(op.text) and _record_problem(commit, key, is_over=False)
+    if op.update.names is not UNSET:
+        db.execute("UPDATE troubles SET names = ? WHERE kind = ? AND of = ?", (op.update.names, *key))
     if db.execute("SELECT 1 FROM troubles WHERE kind = ? AND of = ?", key).fetchone():
         insert = f"INSERT OR REPLACE INTO alert_members ({MEMBER_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?)"  # noqa: S608 -- constants only
         db.executemany(insert, [(*key, *astuple(each)) for each in op.update.members])
     return is_change
 
 
-def _condition_event(op: ConditionChanged, now_ms: int) -> NotificationEvent:
+def _condition_event(op: ConditionChanged, now_ms: int, names: str | None) -> NotificationEvent:
     update, of = op.update or AlertUpdate(), f"{op.name}/{op.subject}" if op.subject else op.name
-    detail = ConditionDetail(op.severity, op.text, update.link, update.ending)
+    detail = ConditionDetail(op.severity, op.text, update.link, update.ending, names)
     event = NotificationEvent(CONDITION, op.namespace, of, now_ms, update.run_id, count=op.count, reason=op.name)
     return replace(event, is_over=op.is_over, detail=None if op.is_over and update.ending is None else detail)
-
-
-def _end_waits(commit: Commit, rule_id: str) -> None:
-    """End the quiet intervals and backoffs of a rule's notifications, or for `LOG` of all rules'.
-
-    An open circuit breaker of their endpoints allows its next probe.
-    """
-    query, of_rule = (_ALL_WAITING, ()) if rule_id == LOG else (_WAITING, (rule_id,))
-    for (run_id,) in commit.tables.execute(query, of_rule).fetchall():
-        run = commit.cache.run(run_id)
-        assert run is not None
-        if run.not_before_ms > commit.now_ms:
-            commit.cache.put_run(replace(run, not_before_ms=commit.now_ms, revision=commit.revision))
-            commit.mark_changed(f"run:{run_id}")
-        endpoint = None if run.endpoint is None else commit.cache.endpoint(run.namespace, run.endpoint)
-        if endpoint is not None and (endpoint.rests_until_ms or 0) > commit.now_ms:
-            commit.cache.put_endpoint(replace(endpoint, rests_until_ms=commit.now_ms))
-            commit.mark_changed(f"endpoint:{run.namespace}/{run.endpoint}")
 
 
 def _record_problem(commit: Commit, subject: tuple[str, str], *, is_over: bool) -> bool:
@@ -258,69 +225,6 @@ def on_endpoint_state_changed(commit: Commit, endpoint: Endpoint) -> None:
         event = replace(event, kind=kind, run_id=endpoint.failed_run, http_status=endpoint.http_status)
     commit.emit(event)
     _notify_rules(commit, endpoint.namespace, event)
-
-
-def queue_test_notification(commit: Commit, rule: Schedule) -> str:
-    """Queue a test notification and return its run id. Real events never join it, because readers would ignore them."""
-    event = NotificationEvent("test", rule.spec.namespace, rule.spec.name, commit.now_ms)
-    if commit.has(Feature.STORED_FACTS):
-        run = _new_notification(commit, rule, event, commit.now_ms, TEST_SUFFIX)
-    else:
-        assert isinstance(rule.spec.trigger, OnNews)
-        run = _new_notification(commit, rule, event, commit.now_ms)
-        draft = Draft(event.subject, rule.spec.trigger, run.is_delivery, [event], 1)
-        run = _store_target(commit, run, _target_with_text(commit, run, _render_v1(draft)))
-    commit.cache.insert_run(run)
-    return run.run_id
-
-
-def target_for_claim(commit: Commit, run: Run, op: ClaimOp) -> Target | OpResult | None:
-    """Return the final target if this is a notification's first claim, or a denial if its text is missing or stale.
-
-    Returns None for any other claim.
-    """
-    draft = draft_of(commit.tables, run) if run.is_notification else None
-    if draft is None:
-        return None
-    rendered = op.notification if commit.has(Feature.STORED_FACTS) else _render_v1(draft)
-    if rendered is UNSET or rendered.count != draft.count:
-        return OpResult("denied", "stale_plan")
-    return _target_with_text(commit, run, rendered)
-
-
-def _render_v1(draft: Draft) -> RenderedNotification:
-    """Render a notification's body and environment in the frozen wording of cluster version 1."""
-    body = legacy_text.notification_body(draft.trigger.body, draft.rule, draft.news, draft.count)
-    return RenderedNotification(draft.count, body, legacy_text.notification_env(draft.news, draft.count))
-
-
-def _target_with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Target:
-    """Return the run's target with the notification as its webhook body or added to its environment."""
-    target = queries.target(commit.tables, run.digest)
-    if isinstance(target, WebhookTarget):
-        return replace(target, body=rendered.body)
-    assert isinstance(target, CommandTarget), "a rule sends webhooks or runs a command"
-    return replace(target, env={**target.env, **rendered.env})
-
-
-def finalize_target(commit: Commit, run: Run, target: Target) -> Run:
-    """Store a notification's final target, close its batch to later events, and return the updated, unsaved run.
-
-    Closing a batch delays the rule's next one by `MIN_INTERVAL_MS`. An unbatched alert's draft payload is deleted.
-    """
-    if is_alert(run):
-        commit.tables.execute("DELETE FROM payloads WHERE digest = ?", (run.digest,))
-    elif not run.occurrence.endswith(TEST_SUFFIX):
-        commit.tables.execute(_WRITE, (run.schedule_id, None, 0, b"", commit.now_ms + MIN_INTERVAL_MS))
-    return _store_target(commit, run, target)
-
-
-def _store_target(commit: Commit, run: Run, target: Target) -> Run:
-    """Store the target payload and return a copy of the run that refers to it. The run is not stored."""
-    encoded = target_bytes(target)
-    digest = digest_of(encoded)
-    payloads.store(commit.tables, digest, encoded)
-    return replace(run, digest=digest)
 
 
 def _update_schedule(commit: Commit, schedule: Schedule, **updates: Unpack[ScheduleUpdates]) -> None:
@@ -373,10 +277,19 @@ def _emit_and_notify(commit: Commit, schedule: Schedule, event: NotificationEven
 def _notify(commit: Commit, schedule: Schedule, event: NotificationEvent) -> None:
     """Queue notifications of a schedule's event for matching rules, unless the schedule is itself a rule."""
     if not schedule.spec.is_rule:  # failed notifications cause no notifications
-        _notify_rules(commit, schedule.spec.namespace, event, schedule.earlier_names)
+        _notify_rules(commit, schedule.spec.namespace, event, schedule.earlier_names, _job_task(schedule.spec))
 
 
-def _notify_rules(commit: Commit, namespace: str, event: NotificationEvent, former_names: Sequence[str] = ()) -> None:
+def _job_task(spec: ScheduleSpec) -> str | None:
+    """Return the task or `endpoint:NAME` of a one-off job, and None for a schedule."""
+    if not spec.is_job:
+        return None
+    return spec.target.task if isinstance(spec.target, TaskTarget) else f"endpoint:{spec.endpoint}"
+
+
+def _notify_rules(
+    commit: Commit, namespace: str, event: NotificationEvent, former_names: Sequence[str] = (), task: str | None = None
+) -> None:
     """Add the event to the notification batch of each rule in `namespace` that subscribes to it.
 
     A rule's pattern also matches a schedule's former names, so that a rename never silences it.
@@ -385,7 +298,7 @@ def _notify_rules(commit: Commit, namespace: str, event: NotificationEvent, form
         if _subscribes(rule.spec, event) or any(
             _subscribes(rule.spec, replace(event, of=name)) for name in former_names
         ):
-            _add_to_batch(commit, rule, event)
+            notify_rule(commit, rule, event, task)
 
 
 def _subscribes(rule: ScheduleSpec, event: NotificationEvent) -> bool:
@@ -412,56 +325,3 @@ def _subscribes(rule: ScheduleSpec, event: NotificationEvent) -> bool:
         return False  # its event types are frozen in contracts/openapi/scheduler.yaml
     watches_endpoints = "endpoint_off" in kinds or watches_failures
     return watches_endpoints and (event.kind == "endpoint_failing" or "recovered" in kinds)
-
-
-def _queue_alert(commit: Commit, rule: Schedule, event: NotificationEvent) -> str:
-    """Insert and audit a notification run for this event alone, and return its ID.
-
-    Until its first claim, the run's body holds the event without job output, made unique by the run ID.
-    """
-    assert isinstance(rule.spec.target, WebhookTarget)
-    run = _new_notification(commit, rule, event, commit.now_ms, as_alert=True)
-    body = msgspec.json.encode({run.run_id: replace(event, output="")}).decode()
-    commit.cache.insert_run(_store_target(commit, run, replace(rule.spec.target, body=body)))
-    return run.run_id
-
-
-def _add_to_batch(commit: Commit, rule: Schedule, event: NotificationEvent) -> str:
-    """Add an event to a rule's Pending notification, creating one if needed; return its run id.
-
-    A PagerDuty rule gets a separate run for each event instead.
-    """
-    if isinstance(rule.spec.trigger, OnNews) and rule.spec.trigger.service == "pagerduty":
-        return _queue_alert(commit, rule, event)
-    batch = batch_of(commit.tables, rule.schedule_id)
-    waiting = None if batch is None or batch.run_id is None else commit.cache.run(batch.run_id)
-    if batch is not None and waiting is not None and waiting.ended_ms is None:
-        encoded = batch.news if batch.count >= MAX_LISTED else _encoder.encode([*decode_events(batch.news), event])
-        row = (rule.schedule_id, waiting.run_id, batch.count + 1, encoded, batch.quiet_until_ms)
-        commit.tables.execute(_WRITE, row)
-        return waiting.run_id
-    start_ms = commit.now_ms if batch is None else max(commit.now_ms, batch.quiet_until_ms)
-    run = _new_notification(commit, rule, event, start_ms)
-    commit.cache.insert_run(run)
-    commit.tables.execute(_WRITE, (rule.schedule_id, run.run_id, 1, _encoder.encode([event]), start_ms))
-    return run.run_id
-
-
-def _new_notification(
-    commit: Commit, rule: Schedule, event: NotificationEvent, start_ms: int, suffix: str = "", *, as_alert: bool = False
-) -> Run:
-    """Build a notification run and write its audit event. The caller inserts the run.
-
-    The run bypasses the overlap slot and is due at `start_ms`. Its notification ID ends in `suffix`, unless
-    `as_alert` selects the ID format of an unbatched notification.
-    """
-    fact = Fact("notification", event.kind, event.namespace or None, event.of)
-    ordinal = commit.audit(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
-    # The generation keeps the id, and so the idempotency key, unique after a restore.
-    notification_id = f"{commit.head.generation}.{commit.revision}.{ordinal}{suffix}"
-    if as_alert:
-        notification_id = alert_id(event, commit.head.generation, commit.revision, ordinal)
-    placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, start_ms=start_ms)
-    run = notification_run(commit, rule, notification_id, placement)
-    commit.mark_changed(f"run:{run.run_id}")
-    return run

@@ -25,7 +25,10 @@ _DELETE_SKIPS: Final = (
     f"DELETE FROM events WHERE (revision, ordinal) IN (SELECT line_revision, line_ordinal {_SKIPS})",  # noqa: S608 -- a constant
     f"DELETE {_SKIPS}",
 )
-_DELETE_SCHEDULE: Final = tuple(f"DELETE FROM {table} WHERE schedule_id = ?" for table in ("notices", "schedules"))  # noqa: S608 -- two constants
+_DELETE_SCHEDULE: Final = tuple(
+    f"DELETE FROM {table} WHERE schedule_id = ?"  # noqa: S608 -- constants only
+    for table in ("notices", "queued_events", "schedules")
+)
 
 
 def prune(commit: Commit, op: Prune) -> OpResult:

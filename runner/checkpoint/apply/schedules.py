@@ -13,7 +13,7 @@ from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply import (
     dependencies,
     endpoints,
-    notifications,
+    notification_runs,
     quota,
     renames,
     value_changes,
@@ -213,7 +213,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
     if isinstance(values, ParamError):
         return OpResult("refused", INVALID_PARAM, detail={"param": msgspec.to_builtins(values)})
     if schedule.spec.is_rule:
-        return OpResult("done", detail={"run_id": notifications.queue_test_notification(commit, schedule)})
+        return OpResult("done", detail={"run_id": notification_runs.queue_test_notification(commit, schedule)})
     if commit.head.frozen:
         return OpResult("refused", FROZEN)
     return _create_manual_run(commit, schedule, op, values)

@@ -12,11 +12,13 @@ class RenderedNotification(Struct, frozen=True):
 
     Attributes:
         count: how many events it was rendered from. The claim is denied if more have arrived.
+        listed: how many entries of the rule's queue it lists. The others wait for the next notification.
     """
 
     count: int
     body: str = ""
     env: dict[str, str] = {}
+    listed: int | UnsetType = UNSET
 
 
 class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):

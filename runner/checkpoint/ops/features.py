@@ -183,3 +183,5 @@ class Feature(Enum):
     """A dependant follows every success while it is enabled, and a forced backfill can follow a reported success."""
     RESTORED_WEBHOOK_KEYS = 6
     """After a restore, backfilling a webhook needs `force` if its idempotency key may have changed."""
+    QUEUED_EVENTS = 6
+    """Events wait until a notification lists them, repeats fold into a count, and an alert's ending repeats its names."""

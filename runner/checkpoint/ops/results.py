@@ -20,12 +20,17 @@ Kind = Literal[
 
 
 class ConditionDetail(Struct, frozen=True, omit_defaults=True):
-    """A condition's severity, its cause and next step as text, its console page, and its `Ending` once it is over."""
+    """A condition's severity, its cause and next step as text, its console page, and its `Ending` once it is over.
+
+    Attributes:
+        names: in an ending, those of the alert's page.
+    """
 
     severity: str
     text: str
     link: str | None = None
     ending: str | None = None
+    names: str | None = None
 
 
 class NotificationEvent(Struct, frozen=True, omit_defaults=True):

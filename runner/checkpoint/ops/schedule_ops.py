@@ -294,13 +294,18 @@ class AlertMember(Struct, frozen=True, gc=False):
 
 
 class AlertUpdate(Struct, frozen=True):
-    """Members to add to an alert or to replace in it, and details of its notification."""
+    """Members to add to an alert or to replace in it, and details of its notification.
+
+    Attributes:
+        names: the work, hosts or workers that the page names. They are stored for the alert's ending.
+    """
 
     members: tuple[AlertMember, ...] = ()
     is_reminder: bool = False
     ending: Ending | None = None
     run_id: str | None = None
     link: str | None = None
+    names: str | UnsetType = UNSET
 
 
 class ConditionChanged(Struct, frozen=True, tag="condition"):

@@ -79,6 +79,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (ConditionChanged, "update"): Feature.ALERT_MEMBERS,
     AlertUpdate: Feature.ALERT_MEMBERS,
     AlertMember: Feature.ALERT_MEMBERS,
+    (AlertUpdate, "names"): Feature.QUEUED_EVENTS,
+    (RenderedNotification, "listed"): Feature.QUEUED_EVENTS,
     SkipSlice: Feature.COVERAGE,
     (Backfill, "include_skipped"): Feature.COVERAGE,
     (Backfill, "force"): Feature.COVERAGE,

@@ -4,6 +4,7 @@
 sentence if it was recorded under cluster version 1.
 """
 
+import re
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -37,6 +38,10 @@ SUCCEEDED: Final = "succeeded"
 MAX_EVIDENCE_CHARS: Final = 8192
 
 _CODES: Final = {Forfeit: "forfeited", HandOver: "handed_over", Quiet: "quiet"}
+_RAISED: Final = re.compile(
+    r"(was asked to stop, and )?raised ([\w<>]+\.)*(?P<name>[A-Za-z_]\w{0,63})([:;]|$)", re.ASCII
+)
+"""How the workers of every release begin their report of an exception."""
 _encoder = msgspec.json.Encoder(order="sorted")
 _decoder = msgspec.json.Decoder(tuple[int, str, str | None, dict[str, Any]])
 
@@ -197,3 +202,16 @@ def with_reported_liveness(attempt: Attempt, report: Command) -> Attempt:
             return replace(attempt, last_word=SUCCEEDED)
         case _:
             return attempt
+
+
+def exception_class(attempt: Attempt) -> str | None:
+    """Return the name of the class that a failed task raised, if it is a plain identifier.
+
+    Unlike the exception's message, every role and every chat may see it. The module is left out, because chat services
+    turn dotted names into links.
+    """
+    if attempt.kind != "task" or attempt.state is not AttemptState.FAILED:
+        return None
+    messages = (each.message or "" for each in reports_of(attempt) if each.code == "failed")
+    found = _RAISED.match(next(messages, ""))
+    return found["name"] if found else None

@@ -31,6 +31,7 @@ class OpenAlert(NamedTuple):
 
     sent_ms: int
     members: list[AlertMember]
+    names: str | None = None
 
 
 class OpenAlerts(NamedTuple):
@@ -65,15 +66,21 @@ def read_members(db: sqlite3.Connection, members: Members) -> bool:
 
 def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
     events, conditions = set(), dict[str, dict[ConditionKey, OpenAlert]]()
-    for kind, of, sent_ms in db.execute("SELECT kind, of, since_ms FROM troubles ORDER BY kind, of"):
+    for kind, of, sent_ms, names in db.execute("SELECT kind, of, since_ms, names FROM troubles ORDER BY kind, of"):
         if kind.startswith(f"{CONDITION}:"):
             alerts = conditions.setdefault(kind.partition(":")[2], {})
-            alerts[ConditionKey(*of.split("/", 2))] = OpenAlert(sent_ms, members.get((kind, of), []))
+            alerts[ConditionKey(*of.split("/", 2))] = OpenAlert(sent_ms, members.get((kind, of), []), names)
         else:
             events.add((kind, of))
     rules = db.execute(_SUBSCRIBERS).fetchall()
     subscribers = {rule: namespace for rule, namespace, enabled in rules if enabled}
     return OpenAlerts(events, conditions, subscribers, {rule for rule, _, enabled in rules if not enabled})
+
+
+def paged_names(db: sqlite3.Connection, key: tuple[str, str]) -> str | None:
+    """Return the names in an open alert's page, by its `stored_key`. None are stored before cluster version 6."""
+    row = db.execute("SELECT names FROM troubles WHERE kind = ? AND of = ?", key).fetchone()
+    return None if row is None else row[0]
 
 
 def logged_subjects(db: sqlite3.Connection, name: str) -> set[str]:

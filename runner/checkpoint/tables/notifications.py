@@ -11,10 +11,13 @@ from typing import Final
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.records import Run
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.states.evidence import exception_class
+from fencepost.runner.checkpoint.tables import event_queue, queries
+from fencepost.runner.checkpoint.tables.event_queue import Entry, subject_key
 from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, IS_SCHEDULE
 from fencepost.runner.ids import NOTIFICATION_PREFIX
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
@@ -31,14 +34,6 @@ IN_ORDER: Final = (
     " ORDER BY prior.trigger_id DESC LIMIT 1), TRUE))"
 )
 """SQL: no earlier alert about the same subject is unfinished. Otherwise a retried resolve could close a newer alert."""
-SUBJECT_TYPES: Final = {
-    **dict.fromkeys(("endpoint_off", "endpoint_failing", "endpoint_recovered"), "endpoint"),
-    "no_worker": "pool",
-    "voter_away": "voter",
-    "stranded": "group",
-    "condition": "condition",
-}
-"""The subject of each kind of event, if not a schedule."""
 _COVERING: Final = (
     f"SELECT IIF({IS_GLOBAL_RULE}, '*', namespace) FROM schedules, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
     f" WHERE {IS_RULE} AND enabled AND deleted_ms IS NULL AND value IN ('failed', 'unknown', 'condition')"
@@ -66,28 +61,41 @@ class Draft(Struct, frozen=True):
 
     Attributes:
         rule: NAMESPACE/NAME.
-        news: the first events, oldest first; never empty.
+        entries: those that it may list, in order; never empty.
         count: the number of events, including those not listed.
         cluster_id: set for a PagerDuty alert, whose deduplication key contains it.
+        is_queued: the entries are from the rule's queue, which keeps those that do not fit.
     """
 
     rule: str
     trigger: OnNews
     is_webhook: bool
-    news: Sequence[NotificationEvent]
+    entries: Sequence[Entry]
     count: int
     cluster_id: str | None = None
-
-
-def subject_key(event: NotificationEvent) -> str:
-    """Return `TYPE/SUBJECT`, such as `schedule/NAMESPACE/NAME`: the key that a problem and its recovery share."""
-    return f"{SUBJECT_TYPES.get(event.kind, 'schedule')}/{event.subject}"
+    is_queued: bool = False
 
 
 def alert_id(event: NotificationEvent, generation: int, revision: int, ordinal: int) -> str:
     """Return the id of an unbatched notification. Ids sort by subject, then in commit order."""
-    subject = hashlib.sha256(subject_key(event).encode()).hexdigest()[:_SUBJECT_CHARS]
-    return f"{_ALERT}{subject}.{generation:06x}.{revision:012x}.{ordinal:06x}"
+    return f"{_alert_prefix(event)}.{generation:06x}.{revision:012x}.{ordinal:06x}"
+
+
+def _alert_prefix(event: NotificationEvent) -> str:
+    return _ALERT + hashlib.sha256(subject_key(event).encode()).hexdigest()[:_SUBJECT_CHARS]
+
+
+def has_alerted(db: sqlite3.Connection, rule_id: str, event: NotificationEvent) -> bool:
+    """Return whether a rule has an unbatched notification about this event's subject."""
+    prefix = _alert_prefix(event)
+    query = "SELECT 1 FROM runs WHERE schedule_id = ? AND trigger_id BETWEEN ? AND ? LIMIT 1"
+    return db.execute(query, (rule_id, prefix, f"{prefix}~")).fetchone() is not None
+
+
+def has_pending(db: sqlite3.Connection, rule_id: str, at_least: int) -> bool:
+    """Return whether so many notifications of a rule wait for their first attempt or for a retry."""
+    query = "SELECT 1 FROM runs WHERE schedule_id = ? AND state = 'Pending' LIMIT 1 OFFSET ?"
+    return db.execute(query, (rule_id, at_least - 1)).fetchone() is not None
 
 
 def is_alert(run: Run) -> bool:
@@ -126,7 +134,13 @@ def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
     if rule is None or not isinstance(rule.spec.trigger, OnNews):
         return None
     target = queries.target(db, run.digest)
+    # The run's own target decides, because the rule may have changed since.
+    cluster_id = queries.head(db).cluster_id if isinstance(target, WebhookTarget) and target.secret_fields else None
+    draft = Draft(f"{run.namespace}/{run.schedule}", rule.spec.trigger, run.is_delivery, (), 0, cluster_id)
     if batch is not None and batch.run_id == run.run_id:
+        if not batch.news:
+            entries = event_queue.first_entries(db, run.schedule_id)
+            return replace(draft, entries=entries, count=batch.count, is_queued=True)
         events, count = decode_events(batch.news), batch.count
     elif any(each.worker for each in queries.attempts(db, run.run_id)):
         return None
@@ -137,9 +151,7 @@ def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
         events, count = [NotificationEvent("test", run.namespace, run.schedule, run.created_ms)], 1
     else:
         return None
-    # The run's own target decides, because the rule may have changed since.
-    cluster_id = queries.head(db).cluster_id if isinstance(target, WebhookTarget) and target.secret_fields else None
-    return Draft(f"{run.namespace}/{run.schedule}", rule.spec.trigger, run.is_delivery, events, count, cluster_id)
+    return replace(draft, entries=list(map(Entry, events)), count=count)
 
 
 def drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Draft]:
@@ -148,7 +160,19 @@ def drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Draft]:
         db.execute(_AMONG, (msgspec.json.encode(run_ids).decode(), NOTIFICATION_PREFIX)).fetchall() if run_ids else ()
     )
     runs = (queries.run(db, run_id) for (run_id,) in rows)
-    return {run.run_id: draft for run in runs if run is not None and (draft := draft_of(db, run)) is not None}
+    return {
+        run.run_id: replace(draft, entries=[_with_exception(db, each) for each in draft.entries])
+        for run in runs
+        if run is not None and (draft := draft_of(db, run)) is not None
+    }
+
+
+def _with_exception(db: sqlite3.Connection, entry: Entry) -> Entry:
+    if entry.event.kind != "failed" or entry.event.run_id is None:
+        return entry
+    # The run may have been rerun since.
+    attempts = [each for each in queries.attempts(db, entry.event.run_id) if each.claimed_ms <= entry.event.at_ms]
+    return replace(entry, exception=exception_class(attempts[-1])) if attempts else entry
 
 
 def count_pending_notifications(db: sqlite3.Connection, schedule_id: str) -> tuple[int, int]:

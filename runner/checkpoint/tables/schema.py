@@ -58,15 +58,21 @@ CREATE TABLE schedules (
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
-# Each rule's latest notification. `run_id` is set while it collects `news`; `count` includes unlisted events.
+# Each rule's latest notification. `run_id` is set while it collects events, of which `count` wait.
+# They are in `queued_events`. Before cluster version 6, the first 20 are in `news` instead.
 _NOTICES: Final = """
 CREATE TABLE notices (
     schedule_id TEXT PRIMARY KEY, run_id TEXT, count INTEGER NOT NULL, news BLOB NOT NULL, quiet_until_ms INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID"""
+_QUEUED_EVENTS: Final = """
+CREATE TABLE queued_events (
+    schedule_id TEXT NOT NULL, topic TEXT NOT NULL, priority INTEGER NOT NULL, turn INTEGER NOT NULL,
+    count INTEGER NOT NULL, entries BLOB NOT NULL, PRIMARY KEY (schedule_id, topic)
+) STRICT, WITHOUT ROWID"""
 
 # Open alerts, stored so that a new owner does not notify them again. See `alerts.py`.
 _TROUBLES: Final = """
-CREATE TABLE troubles (kind TEXT NOT NULL, of TEXT NOT NULL, since_ms INTEGER NOT NULL, PRIMARY KEY (kind, of)) STRICT, WITHOUT ROWID"""
+CREATE TABLE troubles (kind TEXT NOT NULL, of TEXT NOT NULL, since_ms INTEGER NOT NULL, names TEXT, PRIMARY KEY (kind, of)) STRICT, WITHOUT ROWID"""
 _ALERT_MEMBERS: Final = """
 CREATE TABLE alert_members (
     kind TEXT NOT NULL, of TEXT NOT NULL, problem TEXT NOT NULL, seen_ms INTEGER NOT NULL, size INTEGER NOT NULL,
@@ -396,6 +402,8 @@ _INDEXES: Final = (
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
     "CREATE INDEX attempts_open ON attempts (worker, incarnation) WHERE ended_ms IS NULL",
     f"CREATE INDEX attempts_attestable ON attempts (worker, incarnation, run_id, n) WHERE {ATTESTABLE}",
+    "CREATE INDEX queued_events_in_order ON queued_events (schedule_id, priority, turn, count)",
+    "CREATE INDEX queued_events_by_turn ON queued_events (schedule_id, turn)",
     "CREATE INDEX operations_by_age ON operations (kept_from_ms)",
     "CREATE INDEX events_of_backups ON events (revision, ordinal) WHERE op = 'backup'",
     "CREATE INDEX events_of_deletions ON events (why, at_ms) WHERE op = 'delete'",
@@ -434,6 +442,7 @@ STATEMENTS: Final = (
     _STORED,
     _TIME_JUMPS,
     _LOST_SUCCESSES,
+    _QUEUED_EVENTS,
     *_INDEXES,
     *_TRIGGERS,
 )
@@ -484,9 +493,5 @@ def _columns(db: sqlite3.Connection, table: str) -> Iterator[tuple[str, str]]:
     yield from db.execute("SELECT name, type FROM pragma_table_info(?) ORDER BY cid", (table,))
 
 
-TABLES: Final[tuple[str, ...]] = (
-    *("alert_members", "attempts", "credentials", "drained", "endpoints", "events", "head", "lost_successes"),
-    *("notices", "operations", "payloads", "pools", "retired", "rollbacks", "routine_events", "runs", "schedules"),
-    *("skips", "stored", "tallies", "time_jumps", "troubles"),
-)
+TABLES: Final = tuple(sorted(each.split()[2] for each in STATEMENTS if each.lstrip().startswith("CREATE TABLE")))
 """Names that the cluster listener may read rows of."""

@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.conditions import (
@@ -17,12 +17,13 @@ from fencepost.models.conditions import (
     UnsuccessfulJobsForm,
     plain_reason,
 )
+from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
-from fencepost.runner.checkpoint.states.evidence import ALIVE
+from fencepost.runner.checkpoint.states.evidence import ALIVE, exception_class
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
-from fencepost.runner.checkpoint.tables.schema import ATTESTABLE
+from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_error
 from fencepost.runner.owner.stranded import Survey
@@ -31,10 +32,14 @@ REUSE_S_PER_ROW: Final = 0.000_3
 """About a hundred times the cost of reading a row, so that searching for failures takes 1% of a voter's time."""
 MIN_REUSED_ROWS: Final = 2_000
 
-_LAST_ATTEMPT: Final = "SELECT exit_code, http_status, worker FROM attempts WHERE run_id = ? ORDER BY n DESC LIMIT 1"
 _IS_PAST_TIMEOUT: Final = f"(kind = 'task' AND attempts.reason IS 'cannot_tell' AND last_word IS '{ALIVE}')"
+_WORK: Final = (
+    f"(SELECT namespace || '/' || IIF({JOB_RUN}, {RUN_TASK}, schedule) FROM runs WHERE runs.run_id = attempts.run_id)"  # noqa: S608 -- constants only
+)
+"""SQL: an attempt's schedule, or the task of its one-off job, whose ID is a caller's text."""
 _UNRESOLVED: Final = (
-    "SELECT namespace, host, worker, authority, COUNT(*), MAX(claimed_ms), run_id FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- constants only
+    f"SELECT namespace, host, worker, authority, COUNT(*), group_concat(DISTINCT {_WORK}), MAX(claimed_ms), run_id,"  # noqa: S608 -- the same
+    f" {_WORK} FROM attempts INDEXED BY attempts_attestable"
     f" WHERE {ATTESTABLE} AND released = 0 AND NOT {_IS_PAST_TIMEOUT} GROUP BY 1, 2, 3, 4"
 )
 _PAST_TIMEOUT: Final = (
@@ -42,6 +47,20 @@ _PAST_TIMEOUT: Final = (
     " group_concat(DISTINCT authority)"
     f" FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND {_IS_PAST_TIMEOUT} GROUP BY 1, 2"
 )
+
+
+class _UnresolvedRow(NamedTuple):
+    """A row of `_UNRESOLVED`. The last three fields describe the attempt that was claimed last."""
+
+    namespace: str
+    host: str | None
+    worker: str
+    pool: str
+    attempts: int
+    all_work: str
+    claimed_ms: int
+    run_id: str
+    work: str
 
 
 @dataclass(slots=True, eq=False)
@@ -76,7 +95,7 @@ def unsuccessful_job_forms(
     for each in found.jobs:
         namespace, _, task = each.key.partition("/")
         if may_access(principal, namespace):
-            exit_code, http_status, worker = db.execute(_LAST_ATTEMPT, (each.run_id,)).fetchone() or (None,) * 3
+            last = next(reversed(queries.attempts(db, each.run_id)), None)
             success_ms = each.last_success_ms
             yield UnsuccessfulJobsForm(
                 namespace=namespace,
@@ -87,9 +106,10 @@ def unsuccessful_job_forms(
                 state=each.state,
                 ended_at=format_timestamp(each.ended_ms),
                 reason=plain_reason(each.reason),
-                exit_code=exit_code,
-                http_status=http_status,
-                worker=worker,
+                exit_code=last.exit_code if last else None,
+                http_status=last.http_status if last else None,
+                worker=last.worker if last else None,
+                exception=exception_class(last) if last else None,
                 has_more=each.has_more,
                 last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             )
@@ -107,21 +127,28 @@ def _last_error(db: sqlite3.Connection, run_id: str, principal: Principal) -> st
 
 def unresolved_forms(db: sqlite3.Connection, principal: Principal) -> list[UnresolvedHostForm]:
     """Group the attempts that await attestation by host or, if that is unknown, by worker."""
-    groups: dict[tuple[str, bool], list[tuple[str, str, int, tuple[int, str]]]] = {}
-    for namespace, host, worker, pool, count, claimed_ms, run_id in db.execute(_UNRESOLVED):
-        if may_access(principal, namespace):
-            groups.setdefault((host or worker, host is not None), []).append(
-                (worker, pool, count, (claimed_ms, run_id))
-            )
-    forms = []
-    for (name, is_host), rows in sorted(groups.items()):
-        workers, pools, counts, claims = zip(*rows, strict=True)
-        claimed_ms, run_id = max(claims)
-        latest = run_id, format_timestamp(claimed_ms)
-        forms.append(
-            UnresolvedHostForm(name if is_host else None, sorted({*workers}), sum(counts), sorted({*pools}), *latest)
-        )
-    return forms
+    groups: dict[tuple[str, bool], list[_UnresolvedRow]] = {}
+    for row in map(_UnresolvedRow._make, db.execute(_UNRESOLVED)):
+        if may_access(principal, row.namespace):
+            groups.setdefault((row.host or row.worker, row.host is not None), []).append(row)
+    return [_unresolved_form(groups[key]) for key in sorted(groups)]
+
+
+def _unresolved_form(rows: list[_UnresolvedRow]) -> UnresolvedHostForm:
+    latest = max(rows, key=lambda row: (row.claimed_ms, row.run_id))
+    others = {name for row in rows for name in row.all_work.split(",")} - {latest.work}
+    # The latest goes first, because it is the reason for a repeated page.
+    work = [latest.work, *sorted(others)]
+    return UnresolvedHostForm(
+        host=latest.host,
+        workers=sorted({row.worker for row in rows}),
+        attempts=sum(row.attempts for row in rows),
+        pools=sorted({row.pool for row in rows}),
+        run_id=latest.run_id,
+        claimed_at=format_timestamp(latest.claimed_ms),
+        work=work[:MAX_NAMED],
+        more_work=len(work[MAX_NAMED:]),
+    )
 
 
 def past_timeout_forms(db: sqlite3.Connection, principal: Principal) -> Iterator[PastTimeoutForm]:

@@ -90,7 +90,7 @@ def status_query(
         timing=management.timing,
         certificates={name: (expiry_ms - now_ms) // DAY_MS for name, expiry_ms in management.certificates().items()},
         principal=principal,
-        valid_workers=management.bearers.names_with_role("worker"),
+        valid_workers=management.bearers.principals_with_role("worker"),
         limit=limit,
     )
 

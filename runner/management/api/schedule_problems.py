@@ -14,6 +14,7 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.definition import timing_of
 from fencepost.runner.calendar.timing import next_run
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries, schedule_lists, stalls
 from fencepost.runner.checkpoint.tables.schema import FACT_NAME, PAUSED
@@ -128,6 +129,7 @@ class _Review:
             reason=plain_reason(run.reason) if run else None,
             exit_code=last.exit_code if last else None,
             http_status=last.http_status if last else None,
+            exception=exception_class(last) if last else None,
             worker=last.worker if last else None,
             last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             pool=run.pool if run else spec.pool,

@@ -1,7 +1,7 @@
 """Builds a voter's status and worker responses."""
 
 import sqlite3
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, TypeVar
@@ -54,6 +54,8 @@ T = TypeVar("T")
 MAX_LISTED: Final = 100
 DAY_MS: Final = 86_400_000
 MAX_CLOCK_AGE_S: Final = 10.0
+_LACKS_WORKER: Final = frozenset({"pool", "task", "kind", "user"})
+"""The causes of stranded work that an absent worker can explain."""
 
 
 @dataclass(slots=True)
@@ -71,14 +73,18 @@ class _ListCap:
 
 
 def workers_form(
-    db: sqlite3.Connection, owner: Owner, principal: Principal, valid_workers: Collection[str], limit: int = MAX_LISTED
+    db: sqlite3.Connection,
+    owner: Owner,
+    principal: Principal,
+    valid_workers: Mapping[str, Principal],
+    limit: int = MAX_LISTED,
 ) -> WorkersForm:
     """Return the owner's view of its workers, stranded work, overloaded namespaces and clock state.
 
     It also lists refused workers and undrained ones that have not polled. The other lists stop at `limit`.
 
     Args:
-        valid_workers: the names of valid worker credentials; other workers are omitted.
+        valid_workers: the valid worker credentials by name; other workers are omitted.
     """
     workers = [each for each in _worker_forms(db, owner) if _credential(each.name) in valid_workers]
     refused = {name: why for name, why in sorted(owner.refused_workers().items()) if name in valid_workers}
@@ -88,8 +94,9 @@ def workers_form(
     groups = {key: group for key, group in owner.stranded(db).items() if may_access(principal, key.namespace)}
     cap = _ListCap(limit)
     unserved_tasks = cap.first("uncalled", _uncalled_forms(groups))
+    absent = _absent_credentials(db, owner, valid_workers) if groups else []
     stranded = [
-        _stranded_form(key, groups[key])
+        _stranded_form(key, groups[key], absent)
         for waits in (False, True)  # two conditions, of which neither may displace the other
         for key in cap.first("stranded", [key for key in groups if (key.cause == "slots") == waits])
     ]
@@ -126,7 +133,18 @@ def _uncalled_forms(groups: Mapping[GroupKey, StrandedGroup]) -> Iterator[Uncall
         yield from (UncalledForm(f"{key.namespace}/{name}", describe_problem(why)) for name, why in group.uncalled)
 
 
-def _stranded_form(key: GroupKey, group: StrandedGroup) -> StrandedForm:
+def _absent_credentials(db: sqlite3.Connection, owner: Owner, valid: Mapping[str, Principal]) -> list[Principal]:
+    """Return the undrained worker credentials of which no instance is connected, ordered by name."""
+    connected = {_credential(name) for name in owner.fleet().worker_names()}
+    return [valid[name] for name in sorted(valid.keys() - connected - queries.drained_workers(db).keys())]
+
+
+def _may_serve(worker: Principal, namespace: str, pool: str) -> bool:
+    return may_access(worker, namespace) and (worker.pools is None or pool in worker.pools)
+
+
+def _stranded_form(key: GroupKey, group: StrandedGroup, absent: Sequence[Principal]) -> StrandedForm:
+    candidates = absent if key.cause in _LACKS_WORKER else ()
     return StrandedForm(
         **key._asdict(),
         schedules=group.counts["schedule"],
@@ -137,6 +155,7 @@ def _stranded_form(key: GroupKey, group: StrandedGroup) -> StrandedForm:
         says=group.message,
         pool=group.example.pool,
         is_estimate=group.is_estimate,
+        absent_workers=[each.name for each in candidates if _may_serve(each, key.namespace, group.example.pool)],
     )
 
 
@@ -244,7 +263,7 @@ def status_form(
     timing: Mapping[str, float],
     certificates: Mapping[str, int],
     principal: Principal,
-    valid_workers: Collection[str],
+    valid_workers: Mapping[str, Principal],
     limit: int = MAX_LISTED,
 ) -> StatusForm:
     """Return this voter's status, before `with_schedules` and `with_conditions`. Owner-only fields may be null."""

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.explore.simulate.alerts.bodies import BODIES, SUBSCRIPTIONS
 from tests.explore.simulate.alerts.plans import PROBLEMS, ROUTINE, plan_of
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
@@ -11,16 +12,29 @@ from tests.explore.simulate.scenario import run_plan
 pytestmark = pytest.mark.slow
 
 
-def run(*incidents, version=None):
+def run(*incidents, version=None, rules=()):
     with logs_silenced():
-        return run_plan(replace(plan_of(0, incidents), version=version))
+        return run_plan(replace(plan_of(0, incidents, rules=rules), version=version))
 
 
 def test_every_kind_of_problem_at_once():
-    result = run(*PROBLEMS)
+    result = run(*PROBLEMS, rules=[("*", "discord", ("condition", "failed"))])
     assert result.violations == []
     paged = {each.work for alert in result.oracle.alerts["*"] for each in alert.problems}
     assert all(any(name.replace("_", "") in work for work in paged) for name in PROBLEMS)
+
+
+def test_a_flood_displaces_nothing_in_any_body():
+    result = run("flood", rules=[("*", body, kinds) for body in BODIES for kinds in SUBSCRIPTIONS])
+    assert result.violations == []
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("body", [each for each in BODIES if each != "pagerduty"])
+def test_a_flood_displaces_pages_under_cluster_version_5(body):
+    result = run("flood", rules=[("*", body, ("condition", "failed"))], version=5)
+    assert result.violations[0].startswith("invariant 25: no page for a lasting problem")
+    assert f"rule {body}" in result.violations[0]
 
 
 def test_a_namespace_is_paged_for_a_run_on_a_lost_host():

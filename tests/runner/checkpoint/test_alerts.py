@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply, ClusterTrouble, 
 from fencepost.runner.checkpoint.ops.versions import required_version
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables import queries, schedule_health
+from fencepost.runner.checkpoint.tables.event_queue import Entry
 from fencepost.runner.checkpoint.tables.notifications import Draft, uncovered_namespaces
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.apply import check_request
@@ -207,7 +208,8 @@ def test_the_largest_notification_fits_and_carries_no_mention_or_header(service,
     hostile = "@everyone <!here>\nBcc: x".ljust(64, "x")
     trigger = rule_spec(body(**(PAGERDUTY if service == "pagerduty" else {"body": service}))).trigger
     for kind in TYPES:
-        news = [NotificationEvent(kind, "n" * 64, name, 0, RULE_ID, 0, reason=hostile, output=hostile)] * 20
+        event = NotificationEvent(kind, "n" * 64, name, 0, RULE_ID, 0, reason=hostile, output=hostile)
+        news = [Entry(event, "t" * 64, repeats=1, exception="E" * 64), *[Entry(event)] * 19]
         draft = Draft("ops/all", trigger, True, news, 99, RULE_ID if service == "pagerduty" else None)
         message = json.loads(render(draft, "https://console.example/".ljust(200, "x")).body)
         assert is_valid_payload(service, message | {"routing_key": ROUTING_KEY})
@@ -216,14 +218,19 @@ def test_the_largest_notification_fits_and_carries_no_mention_or_header(service,
         if service == "discord":
             *listed, rest = message["content"].splitlines()
             assert listed
-            assert f"and {99 - len(listed)} more" in rest
+            assert f"and {98 - len(listed)} more" in rest
             assert message["allowed_mentions"] == {"parse": []}
 
 
 def test_a_long_dedup_key_is_stable_and_distinct_and_one_that_fits_is_unchanged():
     def key(kind, name):
         draft = Draft(
-            "ops/all", rule_spec(body(**PAGERDUTY)).trigger, True, [NotificationEvent(kind, "a", name, 0)], 1, "c"
+            "ops/all",
+            rule_spec(body(**PAGERDUTY)).trigger,
+            True,
+            [Entry(NotificationEvent(kind, "a", name, 0))],
+            1,
+            "c",
         )
         return json.loads(render(draft).body)["dedup_key"]
 

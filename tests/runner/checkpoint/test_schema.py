@@ -214,7 +214,7 @@ def test_an_older_schema_is_completed(missing: str) -> None:
 
 def test_a_missing_column_is_added_at_the_same_position_as_in_a_new_file(monkeypatch: pytest.MonkeyPatch) -> None:
     old = owned_checkpoint()
-    last = "since_ms INTEGER NOT NULL, PRIMARY KEY"  # of the cluster's troubles
+    last = "names TEXT, PRIMARY KEY"  # of the cluster's troubles
     later = [each.replace(last, last.replace("PRIMARY", "later INTEGER, PRIMARY")) for each in schema.STATEMENTS]
     monkeypatch.setattr(schema, "STATEMENTS", later)
     schema.expected_objects.cache_clear()

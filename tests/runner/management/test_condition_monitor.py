@@ -168,7 +168,7 @@ async def test_a_lost_host_with_32_runs_is_one_alert(one, worker):
     claims = [await lost.launched() for _ in range(32)]
     (page,) = await serve(worker, 500)
     assert alerts([page]) == [("trigger", "unresolved/rack-7")]
-    assert page["payload"]["summary"] == "Critical: 32 runs with an unknown outcome on rack-7"
+    assert page["payload"]["summary"] == "Critical: 32 runs with an unknown outcome on rack-7: demo/mail"
     for claim in claims:
         await lost.report(lost.finish(claim))
         lost.drop(claim)

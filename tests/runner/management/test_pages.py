@@ -1,15 +1,17 @@
 """The content, reminders and endings of pages, and alerts across an upgrade. Alert plans cover when they are sent."""
 
 import asyncio
+from random import Random
 
 import pytest
 from msgspec import structs
 
+from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint, SetEnabled
 from fencepost.runner.management.api.resources.schedules import Filters, count_schedules, list_schedules
 from fencepost.runner.schedule_spec import At, CatchUp, Manual, OnNews, Retry
-from fencepost.worker.protocol import Interruption, Quiet, WebhookTarget
+from fencepost.worker.protocol import Interruption, Quiet, TaskTarget, WebhookTarget
 from tests.runner.management.test_condition_monitor import HOUR_MS, MAIL, failing, submit
 from tests.support.clock import simulate
 from tests.support.monitored import OPERATOR, PAGER, alerts, monitored, names, rule, serve, status
@@ -67,6 +69,51 @@ async def test_a_page_is_enough_to_start_work_and_is_repeated_daily_until_a_paus
     for each in (page, reminder, end):
         assert f"As of {each['payload']['timestamp'][:19]}Z." in text(each)
     assert one.log.db.execute("SELECT COUNT(*) FROM alert_members").fetchone() == (0,)
+
+
+@scenario
+async def test_pages_name_the_exception_and_an_ending_names_the_schedule(one, worker):
+    await one.apply(spec("report", Manual(), target=TaskTarget("mail"), retry=Retry(1)))
+    await trigger_run(one, "first", "report")
+    await submit(one, 10)
+
+    async def raising(claim):
+        outcome = {"reason": "raised", "exit_code": None, "evidence": "raised smtplib.SMTPException: s3cret"}
+        await worker.report(structs.replace(worker.finish(claim, succeeded=False), **outcome))
+
+    pages = await serve(worker, 50, raising)
+    assert ["(raised SMTPException)" in text(each) for each in pages] == [True, True]
+    assert "s3cret" not in str(pages)
+    await one.runner.submit(Delete(operation("delete"), "demo", "report"))
+    (end,) = await serve(worker, 90)
+    assert text(end).startswith("Removed: unhealthy_schedules (demo/report).")
+
+
+@scenario
+async def test_the_page_for_unknown_runs_names_their_work_worker_and_latest_run(one, worker):
+    def losing(claim):
+        return worker.report(worker.cannot_tell(claim))
+
+    await start(one, "invoices")
+    await serve(worker, 1, losing)
+    (run_id,) = await submit(one, 1)
+    (page,) = await serve(worker, 90, losing)
+    assert page["payload"]["summary"] == "Critical: 2 runs with an unknown outcome on w1: demo/mail, demo/invoices"
+    assert f"The latest is run {run_id}. Workers: w1." in text(page)
+
+
+@scenario
+async def test_stranded_work_names_the_absent_workers_that_may_serve_it(one, worker):
+    scopes = {"w1": None, "shop": frozenset({"demo"}), "bank": frozenset({"bank"})}
+    one.management.bearers.set_local(
+        (Principal(name, "worker", scope), Random(name).randbytes(32).hex().encode()) for name, scope in scopes.items()
+    )
+    await one.apply(tick("invoices", 86_400, target=TaskTarget("send")))
+    (page,) = await serve(worker, 400)
+    assert "(demo/invoices) cannot start: no connected worker has the task send; absent workers: shop." in text(page)
+    await one.runner.submit(Delete(operation("delete"), "demo", "invoices"))
+    (end,) = await serve(worker, 120)
+    assert text(end).startswith("Removed: stranded (demo/invoices; absent workers: shop).")
 
 
 @scenario

@@ -29,7 +29,7 @@ CHAT = EndpointSpec("demo", "chat", Endpoint("https://chat.example/hook", 10_000
 
 
 def counts(one):
-    groups = workers_form(one.log.db, one.runner, OPERATOR, ()).stranded
+    groups = workers_form(one.log.db, one.runner, OPERATOR, {}).stranded
     return {(each.cause, each.subject): (each.schedules, each.jobs, each.runs) for each in groups}
 
 

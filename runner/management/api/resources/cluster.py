@@ -52,7 +52,7 @@ def get_workers(request: Request, _: NoQuery) -> ParsedRequest:
     """Parse a request to list workers, which only the owner can answer."""
 
     async def answer(voter: Voter) -> Reply:
-        valid_workers = voter.bearers.names_with_role("worker")
+        valid_workers = voter.bearers.principals_with_role("worker")
         return json_reply(
             await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, valid_workers))
         )

@@ -59,6 +59,7 @@ class Oracle:
         self._now_s, self._report, self.counts = now_s, report, Counter()
         self.problems, self.schedules, self.alerts, self._open = [], {}, {}, {}
         self._failed_jobs, self._streaks, self._delays, self._launches = {}, {}, [], []
+        self.first_failures = {}
 
     def defined(self, work, every_s, expect_s, *, can_start):
         self.schedules[work] = Schedule(every_s, expect_s, {work.partition("/")[2]}, self._now_s())
@@ -82,6 +83,8 @@ class Oracle:
                 self._begin(work, "schedules", 180)
 
     def finished(self, work, run_id, outcome, late_s):
+        if outcome == "fails":
+            self.first_failures.setdefault(work, self._now_s())
         if (schedule := self.schedules.get(work)) is None:
             self._job_finished(work, run_id, outcome)
         elif outcome == "succeeds":
@@ -135,19 +138,36 @@ class Oracle:
             alert.closed_s, alert.ending = sent_s, payload["summary"].partition(":")[0] if payload else "Resolved"
 
     def check(self, namespace):
-        problems = [each for each in self.problems if namespace in {"*", each.work.partition("/")[0]}]
+        problems = self._problems_in(namespace)
         alerts = self.alerts.get(namespace, [])
         self.counts.update(pages=len(alerts), problems=len(problems))
         for alert in alerts:
             self._match(alert, problems, alerts)
             self._check_alert(alert, problems)
+        self._check_paged(problems, alerts, namespace)
+
+    def check_pages(self, namespace, alerts, rule):
+        """Check pages that have no key, and so cannot be paired with their endings."""
+        problems = self._problems_in(namespace)
+        for alert in alerts:
+            self._match(alert, problems, alerts)
+        self._check_paged(problems, alerts, rule)
+
+    def _problems_in(self, namespace):
+        return [each for each in self.problems if namespace in {"*", each.work.partition("/")[0]}]
+
+    def deadline_s(self, problem):
+        due_s = problem.due_s
+        for at_s, by_s in self._delays:
+            due_s += by_s(problem) * (problem.began_s - by_s(problem) <= at_s <= due_s)
+        return due_s
+
+    def _check_paged(self, problems, alerts, rule):
         for each in problems:
-            due_s = each.due_s
-            for at_s, by_s in self._delays:
-                due_s += by_s(each) * (each.began_s - by_s(each) <= at_s <= due_s)
+            due_s = self.deadline_s(each)
             is_paged = any(each in alert.problems and alert.opened_s <= due_s for alert in alerts)
             if min(each.ended_s, self._now_s()) > due_s and not is_paged and not self._continues(each, alerts):
-                self._report(f"invariant 25: no page for a lasting problem: {each.work}, rule {namespace}")
+                self._report(f"invariant 25: no page for a lasting problem: {each.work}, rule {rule}")
 
     def _match(self, alert, problems, alerts):
         """Find the problems that a page names, and as many unannounced ones as it counts."""

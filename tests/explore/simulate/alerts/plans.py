@@ -5,6 +5,7 @@ Each function yields (seconds after its start, action, arguments...) for work na
 
 from random import Random
 
+from tests.explore.simulate.alerts.bodies import BODIES, SUBSCRIPTIONS
 from tests.explore.simulate.plan import Action, Plan
 
 NAMESPACES = ("shop", "bank")
@@ -77,6 +78,16 @@ def _rollout(random, name):
     yield random.choice((50, 300)), "jobs", name, 1, "interrupted"
 
 
+def _flood(_random, name):
+    """More jobs fail than notifications can list, while a host is lost and other work fails."""
+    yield from ((at_s, "jobs", name, 21, "fails") for at_s in (0, 3, 33, 63))
+    for each, behaviour in ((f"{name}host", "is lost"), (f"{name}daily", "fails")):
+        yield 0, "schedule", each, DAILY_S
+        yield 10, "run", each, behaviour
+    yield 15, "jobs", f"{name}task", 1, "fails"
+    yield 330, "attest", f"{name}host"
+
+
 def _expiry(_random, name):
     yield 0, "jobs", name, 12, "expires"
 
@@ -111,16 +122,20 @@ PROBLEMS = {
     each.__name__[1:]: each
     for each in (
         *(_daily, _mass_failure, _shared_task, _frequent, _hang, _falls_behind),
-        *(_missing_task, _lost, _relapse, _rollout, _expiry),
+        *(_missing_task, _lost, _relapse, _rollout, _expiry, _flood),
     )
 }
 ROUTINE = {each.__name__[1:]: each for each in (_blip, _tolerated, _usual_overlap, _cancellation, _few_failures)}
 
 
-def plan_of(seed, incidents, disturbances=()):
-    """Return a plan in which these problems and routine events, and argumentless actions, begin at random times."""
+def plan_of(seed, incidents, disturbances=(), rules=()):
+    """Return a plan in which these problems and routine events, and argumentless actions, begin at random times.
+
+    `rules` are the scope, body and event types of rules beside the two pagers.
+    """
     random = Random(f"{seed} incidents")
-    actions = [Action(random.randrange(900), each) for each in disturbances]
+    actions = [Action(0, "subscribe", (scope, body, *kinds)) for scope, body, kinds in rules]
+    actions += [Action(random.randrange(900), each) for each in disturbances]
     for n, incident in enumerate(incidents):
         start_s, name = random.randrange(400), f"{random.choice(NAMESPACES)}/{incident.replace('_', '')}{n}"
         steps = (PROBLEMS | ROUTINE)[incident](random, name)
@@ -132,4 +147,6 @@ def draw_alerts(seed):
     random = Random(f"{seed} alerts")
     problems = random.choices(list(PROBLEMS), k=random.randrange(3, 7)) if seed % 5 else []
     disturbances = random.choices(("failover", "receiver_outage"), k=random.randrange(3))
-    return plan_of(seed, problems + random.sample(list(ROUTINE), 2), disturbances)
+    routine = random.sample(list(ROUTINE), 2)
+    rules = [(random.choice(("*", "shop")), random.choice(BODIES), kinds) for kinds in SUBSCRIPTIONS]
+    return plan_of(seed, problems + routine, disturbances, rules)

@@ -1,4 +1,4 @@
-"""Runs an alert plan on the real owner, condition monitor and API, with a scripted worker and two PagerDuty rules."""
+"""Runs an alert plan on the real owner, condition monitor and API, with a scripted worker and notification rules."""
 
 import asyncio
 import json
@@ -12,6 +12,8 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.management.api.condition_monitor import monitor_conditions
 from fencepost.worker.protocol import Accept, Interruption, PollReply, Quiet, WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
+from tests.explore.simulate.alerts import bodies
+from tests.explore.simulate.alerts.inbox import Inbox
 from tests.explore.simulate.alerts.oracle import CANNOT_START_S, CLOSE_WITHIN_S, HOST, Oracle
 from tests.explore.simulate.jobs.deployment import TIMING, Deployment, endpoint
 from tests.explore.simulate.operations.cluster import Cluster, Worker
@@ -41,12 +43,14 @@ class ScriptedWorker(Worker):
 
     Attributes:
         works: the name in the plan, by NAMESPACE/NAME of a schedule or job.
+        inboxes: by the name of their rule.
     """
 
     def __init__(self, cluster, oracle, note, tasks):
         super().__init__(cluster, oracle, note)
         self._client = FakeWorker(cluster, slots=200, reserve=4, host=HOST, tasks=list(map(TaskForm, tasks)))
         self.works, self.behaviours, self.hanging, self.latest, self.down_until_s = {}, {}, {}, {}, 0
+        self.inboxes = {}
 
     async def run(self):
         async with asyncio.TaskGroup() as self._jobs:
@@ -73,16 +77,21 @@ class ScriptedWorker(Worker):
     async def _execute(self, claim):
         client = self._client
         if (await self._retried(client.permit, claim)).kind == "granted":
-            report = self._deliver(claim) if isinstance(claim.target, WebhookTarget) else await self._work(claim)
+            report = self._deliver(claim) if claim.binding.is_notification else await self._work(claim)
             await self._retried(client.report, report)
         client.drop(claim)
         await self._poll(0)  # replaces the poll that lists it
 
     def _deliver(self, claim):
-        if is_up := self._cluster.now_s() >= self.down_until_s:
-            self._note(f"page to {claim.schedule}: {claim.target.body}")
-            self._oracle.received(RULES[claim.schedule], json.loads(claim.target.body), self._cluster.now_s())
-        return self._client.http_result(claim, 202 if is_up else 503)
+        is_webhook, now_s = isinstance(claim.target, WebhookTarget), self._cluster.now_s()
+        if is_webhook and now_s < self.down_until_s:
+            return self._client.http_result(claim, 503)
+        self._note(f"page to {claim.schedule}: {claim.target.body if is_webhook else claim.target.env}")
+        if inbox := self.inboxes.get(claim.schedule):
+            inbox.received(bodies.read_lines(inbox.body, claim.target), now_s)
+        else:
+            self._oracle.received(RULES[claim.schedule], json.loads(claim.target.body), now_s)
+        return self._client.http_result(claim, 202) if is_webhook else self._client.finish(claim)
 
     async def _work(self, claim):
         client, now_ms, run_id = self._client, self._cluster.clock.wall_ms, claim.binding.run_id
@@ -120,7 +129,7 @@ class AlertScenario(Deployment):
 
     async def _set_up(self):
         self._definitions, self._ids, self._jobs = {}, count(), {}
-        tasks = {"settle", *(each.args[0].partition("/")[2] for each in self.plan.actions if each.args)}
+        tasks = {"settle", *(each.args[0].partition("/")[2] for each in self.plan.actions if each.args)} - {""}
         self._worker = ScriptedWorker(self.cluster, self.oracle, self.note, sorted(tasks))
         self._working = self.cluster._tasks.create_task(self._worker.run())
         pager = {"on": ["condition"], "body": "pagerduty", "routing_key": {"secret": "key"}}
@@ -136,6 +145,14 @@ class AlertScenario(Deployment):
         self._working.cancel()
         for namespace in RULES.values():
             self.oracle.check(namespace)
+        for inbox in self._worker.inboxes.values():
+            inbox.check(self.oracle, self._worker.works, self.report)
+
+    async def do_subscribe(self, scope, body, *kinds):
+        name = f"{body}{len(self._worker.inboxes)}"
+        self._worker.inboxes[name] = Inbox(scope, body, kinds)
+        rule = bodies.rule(name, scope, body, kinds)
+        await self._require("apply", {"endpoints": [endpoint(name, "shop")], "notify": [rule]})
 
     def _name(self, work):
         return {key: self._definitions[work][key] for key in ("namespace", "name")}

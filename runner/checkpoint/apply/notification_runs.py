@@ -1,0 +1,265 @@
+"""Turns a rule's events into notifications, which are ordinary runs.
+
+A Pending notification collects events until its first claim fixes its text. An event leaves the rule's queue in the
+commit of the claim that lists it, and that commit creates the next notification for the rest.
+"""
+
+from typing import Final
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint import legacy_text
+from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notification_run
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
+from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.tables import event_queue, payloads, queries
+from fencepost.runner.checkpoint.tables.alerts import LOG
+from fencepost.runner.checkpoint.tables.event_queue import MAX_LISTED, Entry
+from fencepost.runner.checkpoint.tables.notifications import (
+    TEST_SUFFIX,
+    Batch,
+    Draft,
+    alert_id,
+    batch_of,
+    decode_events,
+    draft_of,
+    has_alerted,
+    has_pending,
+    is_alert,
+)
+from fencepost.runner.checkpoint.tables.schema import Lane, pending_in
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.schedule_spec import CONDITION, OnNews
+from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
+from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
+
+MIN_INTERVAL_MS: Final = 30_000
+"""Minimum interval between a rule's notifications. Events in between are batched."""
+URGENT_INTERVAL_MS: Final = 2_000
+"""The interval while conditions are left over. Chat services limit the rate of messages."""
+MAX_PENDING_ALERTS: Final = 20
+"""While this many notifications of a PagerDuty rule wait, the one-off jobs of a task share an alert."""
+
+_WRITE: Final = (
+    "INSERT OR REPLACE INTO notices (schedule_id, run_id, count, news, quiet_until_ms) VALUES (?, ?, ?, ?, ?)"
+)
+
+_LATEST_FIRST: Final = "ORDER BY not_before_ms DESC, run_id LIMIT 100"
+_WAITING: Final = f"SELECT run_id FROM runs WHERE schedule_id = ? AND state = 'Pending' {_LATEST_FIRST}"  # noqa: S608 -- constants only
+_ALL_WAITING: Final = f"SELECT run_id FROM runs {pending_in(Lane.NOTIFICATION)} {_LATEST_FIRST}"  # noqa: S608 -- the same
+
+_encoder = msgspec.msgpack.Encoder()
+
+
+def notify_rule(commit: Commit, rule: Schedule, event: NotificationEvent, task: str | None = None) -> None:
+    """Add an event to a rule's next notification. `task` is that of a one-off job."""
+    assert isinstance(rule.spec.trigger, OnNews)
+    if rule.spec.trigger.service == "pagerduty":
+        _notify_pagerduty(commit, rule, Entry(event, task))
+    elif commit.has(Feature.QUEUED_EVENTS):
+        _enqueue(commit, rule, Entry(event, task))
+    else:
+        _add_to_batch_v1(commit, rule, event)
+
+
+def _notify_pagerduty(commit: Commit, rule: Schedule, entry: Entry) -> None:
+    """Give an event a notification of its own, unless a flood of one-off jobs would then hold up other pages."""
+    may_fold = entry.task is not None and commit.has(Feature.QUEUED_EVENTS)
+    if not (may_fold and has_pending(commit.tables, rule.schedule_id, MAX_PENDING_ALERTS)):
+        _queue_alert(commit, rule, entry.event)
+    elif entry.event.kind != "recovered":
+        _enqueue(commit, rule, entry)
+    elif has_alerted(commit.tables, rule.schedule_id, entry.event):  # otherwise there is nothing to resolve
+        _queue_alert(commit, rule, entry.event)
+
+
+def _enqueue(commit: Commit, rule: Schedule, entry: Entry) -> None:
+    """Add an entry to a rule's queue, and make sure that a Pending notification will take it."""
+    assert isinstance(rule.spec.trigger, OnNews)
+    batch = batch_of(commit.tables, rule.schedule_id)
+    if batch is None or not _is_collecting(commit, batch):
+        # Whatever is queued belongs to a notification that expired or was cancelled.
+        event_queue.discard(commit.tables, rule.schedule_id, keeps_conditions=True)
+        event_queue.add(commit.tables, rule.schedule_id, entry, folds=False)
+        _open_batch(commit, rule, entry.event, _next_start_ms(commit, batch))
+        return
+    # A program that reads structured events gets each one while they fit in a notification.
+    lists_each = rule.spec.trigger.body == "events" and batch.count < MAX_LISTED
+    # Two pages with one key can name different work.
+    folds = not lists_each and entry.event.kind != CONDITION
+    event_queue.add(commit.tables, rule.schedule_id, entry, folds=folds)
+    if not batch.news:  # a batch from before the upgrade is sent as it is
+        commit.tables.execute("UPDATE notices SET count = count + 1 WHERE schedule_id = ?", (rule.schedule_id,))
+
+
+def _add_to_batch_v1(commit: Commit, rule: Schedule, event: NotificationEvent) -> None:
+    """Batch an event as cluster versions 1 to 5 do, which only count those after `MAX_LISTED`."""
+    batch = batch_of(commit.tables, rule.schedule_id)
+    if batch is not None and _is_collecting(commit, batch):
+        encoded = batch.news if batch.count >= MAX_LISTED else _encoder.encode([*decode_events(batch.news), event])
+        commit.tables.execute(_WRITE, (rule.schedule_id, batch.run_id, batch.count + 1, encoded, batch.quiet_until_ms))
+        return
+    start_ms = _next_start_ms(commit, batch)
+    run = _new_notification(commit, rule, event, start_ms)
+    commit.cache.insert_run(run)
+    commit.tables.execute(_WRITE, (rule.schedule_id, run.run_id, 1, _encoder.encode([event]), start_ms))
+
+
+def _is_collecting(commit: Commit, batch: Batch) -> bool:
+    run = None if batch.run_id is None else commit.cache.run(batch.run_id)
+    return run is not None and run.ended_ms is None
+
+
+def _next_start_ms(commit: Commit, batch: Batch | None) -> int:
+    return commit.now_ms if batch is None else max(commit.now_ms, batch.quiet_until_ms)
+
+
+def _open_batch(commit: Commit, rule: Schedule, first: NotificationEvent, start_ms: int) -> None:
+    """Create the notification that will list the first entries of a rule's queue."""
+    run = _new_notification(commit, rule, first, start_ms)
+    commit.cache.insert_run(run)
+    waiting = event_queue.count_waiting(commit.tables, rule.schedule_id)
+    commit.tables.execute(_WRITE, (rule.schedule_id, run.run_id, waiting, b"", start_ms))
+
+
+def _close_batch(commit: Commit, rule: Schedule) -> None:
+    """Start a rule's quiet interval, and carry what is still queued to a new notification."""
+    commit.tables.execute(_WRITE, (rule.schedule_id, None, 0, b"", commit.now_ms + MIN_INTERVAL_MS))
+    is_defined = rule.spec.is_rule and rule.deleted_ms is None
+    if not (is_defined and rule.enabled):
+        # A disabled rule's alerts stay open, so nothing would announce them again.
+        event_queue.discard(commit.tables, rule.schedule_id, keeps_conditions=is_defined)
+    if rest := event_queue.first_entries(commit.tables, rule.schedule_id):
+        first = rest[0].event
+        interval_ms = URGENT_INTERVAL_MS if first.kind == CONDITION else MIN_INTERVAL_MS
+        _open_batch(commit, rule, first, commit.now_ms + interval_ms)
+
+
+def on_notification_ended(commit: Commit, run: Run) -> None:
+    """Pass on the conditions of a notification that ended before its first claim. No page has named them yet."""
+    batch = batch_of(commit.tables, run.schedule_id)
+    if batch is None or batch.run_id != run.run_id:
+        return
+    if any(each.event.kind == CONDITION for each in event_queue.first_entries(commit.tables, run.schedule_id)):
+        event_queue.discard(commit.tables, run.schedule_id, keeps_conditions=True)
+        _close_batch(commit, commit.cache.schedule_of(run))
+
+
+def end_waits(commit: Commit, rule_id: str) -> None:
+    """End the quiet intervals and backoffs of a rule's notifications, or for `LOG` of all rules'.
+
+    An open circuit breaker of their endpoints allows its next probe.
+    """
+    query, of_rule = (_ALL_WAITING, ()) if rule_id == LOG else (_WAITING, (rule_id,))
+    for (run_id,) in commit.tables.execute(query, of_rule).fetchall():
+        run = commit.cache.run(run_id)
+        assert run is not None
+        if run.not_before_ms > commit.now_ms:
+            commit.cache.put_run(replace(run, not_before_ms=commit.now_ms, revision=commit.revision))
+            commit.mark_changed(f"run:{run_id}")
+        endpoint = None if run.endpoint is None else commit.cache.endpoint(run.namespace, run.endpoint)
+        if endpoint is not None and (endpoint.rests_until_ms or 0) > commit.now_ms:
+            commit.cache.put_endpoint(replace(endpoint, rests_until_ms=commit.now_ms))
+            commit.mark_changed(f"endpoint:{run.namespace}/{run.endpoint}")
+
+
+def queue_test_notification(commit: Commit, rule: Schedule) -> str:
+    """Queue a test notification and return its run id. Real events never join it, because readers would ignore them."""
+    event = NotificationEvent("test", rule.spec.namespace, rule.spec.name, commit.now_ms)
+    if commit.has(Feature.STORED_FACTS):
+        run = _new_notification(commit, rule, event, commit.now_ms, TEST_SUFFIX)
+    else:
+        assert isinstance(rule.spec.trigger, OnNews)
+        run = _new_notification(commit, rule, event, commit.now_ms)
+        draft = Draft(event.subject, rule.spec.trigger, run.is_delivery, [Entry(event)], 1)
+        run = _store_target(commit, run, _target_with_text(commit, run, _render_v1(draft)))
+    commit.cache.insert_run(run)
+    return run.run_id
+
+
+def target_for_claim(commit: Commit, run: Run, op: ClaimOp) -> Target | OpResult | None:
+    """Return the final target if this is a notification's first claim, or a denial if its text is missing or stale.
+
+    Returns None for any other claim.
+    """
+    draft = draft_of(commit.tables, run) if run.is_notification else None
+    if draft is None:
+        return None
+    rendered = op.notification if commit.has(Feature.STORED_FACTS) else _render_v1(draft)
+    if rendered is UNSET or rendered.count != draft.count:
+        return OpResult("denied", "stale_plan")
+    return _target_with_text(commit, run, rendered)
+
+
+def _render_v1(draft: Draft) -> RenderedNotification:
+    """Render a notification's body and environment in the frozen wording of cluster version 1."""
+    events = [each.event for each in draft.entries]
+    body = legacy_text.notification_body(draft.trigger.body, draft.rule, events, draft.count)
+    return RenderedNotification(draft.count, body, legacy_text.notification_env(events, draft.count))
+
+
+def _target_with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Target:
+    """Return the run's target with the notification as its webhook body or added to its environment."""
+    target = queries.target(commit.tables, run.digest)
+    if isinstance(target, WebhookTarget):
+        return replace(target, body=rendered.body)
+    assert isinstance(target, CommandTarget), "a rule sends webhooks or runs a command"
+    return replace(target, env={**target.env, **rendered.env})
+
+
+def finalize_target(commit: Commit, run: Run, target: Target, op: ClaimOp) -> Run:
+    """Store a notification's final target, close its batch to later events, and return the updated, unsaved run.
+
+    The entries that the claim lists leave the queue. An unbatched alert's draft payload is deleted.
+    """
+    if is_alert(run):
+        commit.tables.execute("DELETE FROM payloads WHERE digest = ?", (run.digest,))
+    elif not run.occurrence.endswith(TEST_SUFFIX):
+        if op.notification is not UNSET and op.notification.listed is not UNSET:
+            event_queue.remove_first(commit.tables, run.schedule_id, op.notification.listed)
+        _close_batch(commit, commit.cache.schedule_of(run))
+    return _store_target(commit, run, target)
+
+
+def _store_target(commit: Commit, run: Run, target: Target) -> Run:
+    """Store the target payload and return a copy of the run that refers to it. The run is not stored."""
+    encoded = target_bytes(target)
+    digest = digest_of(encoded)
+    payloads.store(commit.tables, digest, encoded)
+    return replace(run, digest=digest)
+
+
+def _queue_alert(commit: Commit, rule: Schedule, event: NotificationEvent) -> None:
+    """Insert and audit a notification run for this event alone.
+
+    Until its first claim, the run's body holds the event without job output, made unique by the run ID.
+    """
+    assert isinstance(rule.spec.target, WebhookTarget)
+    run = _new_notification(commit, rule, event, commit.now_ms, as_alert=True)
+    body = msgspec.json.encode({run.run_id: replace(event, output="")}).decode()
+    commit.cache.insert_run(_store_target(commit, run, replace(rule.spec.target, body=body)))
+
+
+def _new_notification(
+    commit: Commit, rule: Schedule, event: NotificationEvent, start_ms: int, suffix: str = "", *, as_alert: bool = False
+) -> Run:
+    """Build a notification run and write its audit event. The caller inserts the run.
+
+    The run bypasses the overlap slot and is due at `start_ms`. Its notification ID ends in `suffix`, unless
+    `as_alert` selects the ID format of an unbatched notification.
+    """
+    fact = Fact("notification", event.kind, event.namespace or None, event.of)
+    ordinal = commit.audit(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
+    # The generation keeps the id, and so the idempotency key, unique after a restore.
+    notification_id = f"{commit.head.generation}.{commit.revision}.{ordinal}{suffix}"
+    if as_alert:
+        notification_id = alert_id(event, commit.head.generation, commit.revision, ordinal)
+    placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, start_ms=start_ms)
+    run = notification_run(commit, rule, notification_id, placement)
+    commit.mark_changed(f"run:{run.run_id}")
+    return run

@@ -1,0 +1,151 @@
+"""The events that wait for a rule's next notifications, from cluster version 6.
+
+Events are grouped by topic: a schedule, a task with all its one-off jobs, an alert, an endpoint, a pool or a voter.
+Repeats within a topic fold into a count and topics take turns, so a busy topic cannot displace another.
+"""
+
+import sqlite3
+from collections.abc import Sequence
+from enum import IntEnum
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.ops.results import NotificationEvent
+from fencepost.runner.schedule_spec import CONDITION
+from fencepost.worker.protocol import INTERRUPTED
+
+MAX_LISTED: Final = 20
+"""The most entries in one notification."""
+SUBJECT_TYPES: Final = {
+    **dict.fromkeys(("endpoint_off", "endpoint_failing", "endpoint_recovered"), "endpoint"),
+    "no_worker": "pool",
+    "voter_away": "voter",
+    "stranded": "group",
+    "condition": "condition",
+}
+"""The subject of each kind of event, if not a schedule."""
+
+_TOPIC: Final = "SELECT turn, entries FROM queued_events WHERE schedule_id = ? AND topic = ?"
+_FIRST_TOPICS: Final = "SELECT entries FROM queued_events WHERE schedule_id = ? ORDER BY priority, turn LIMIT ?"
+_LAST_TURN: Final = "SELECT IFNULL(MAX(turn), 0) FROM queued_events WHERE schedule_id = ?"
+_WRITE: Final = (
+    "INSERT OR REPLACE INTO queued_events (schedule_id, topic, priority, turn, count, entries)"
+    " VALUES (?, ?, ?, ?, ?, ?)"
+)
+
+
+class Priority(IntEnum):
+    """The order in which topics are sent. A topic has the priority of its most urgent entry."""
+
+    CONDITION = 0
+    PROBLEM = 1
+    SUCCESS = 2
+
+
+class Entry(Struct, frozen=True, omit_defaults=True):
+    """An event, and how many earlier ones like it were folded into it.
+
+    Attributes:
+        task: of a one-off job; `endpoint:NAME` for a webhook job.
+        exception: the class that a failed task raised. The owner adds it for rendering, and it is never stored.
+    """
+
+    event: NotificationEvent
+    task: str | None = None
+    repeats: int = 0
+    exception: str | None = None
+
+    @property
+    def topic(self) -> str:
+        return subject_key(self.event) if self.task is None else f"task/{self.event.namespace}/{self.task}"
+
+    @property
+    def priority(self) -> Priority:
+        if self.event.kind == CONDITION:
+            return Priority.CONDITION
+        return Priority.SUCCESS if self.event.kind == "succeeded" else Priority.PROBLEM
+
+
+_decode: Final = msgspec.msgpack.Decoder(list[Entry]).decode
+
+
+def subject_key(event: NotificationEvent) -> str:
+    """Return `TYPE/SUBJECT`, such as `schedule/NAMESPACE/NAME`: the key that a problem and its recovery share."""
+    return f"{SUBJECT_TYPES.get(event.kind, 'schedule')}/{event.subject}"
+
+
+def count_events(entries: Sequence[Entry]) -> int:
+    """Count the events that these entries stand for."""
+    return sum(1 + each.repeats for each in entries)
+
+
+def add(db: sqlite3.Connection, rule_id: str, entry: Entry, *, folds: bool) -> None:
+    """Queue an entry. Unless `folds`, repeats stay separate until their topic would fill a notification."""
+    row = db.execute(_TOPIC, (rule_id, entry.topic)).fetchone()
+    if row is None:
+        _write(db, rule_id, _next_turn(db, rule_id), [entry])
+        return
+    turn, entries = row[0], _decode(row[1])
+    if folds or len(entries) >= MAX_LISTED:
+        _write(db, rule_id, turn, _fold(entries, entry))
+    else:
+        _write(db, rule_id, turn, [*entries, entry])
+
+
+def _fold(entries: list[Entry], new: Entry) -> list[Entry]:
+    """Merge the latest entry like `new` into it. The result goes last, so that a topic ends with its present state."""
+    for index, earlier in reversed(list(enumerate(entries))):
+        if _variant(earlier.event) == _variant(new.event):
+            others = entries[:index] + entries[index + 1 :]
+            return [*others, replace(new, repeats=earlier.repeats + 1)]
+    return [*entries, new]
+
+
+def _variant(event: NotificationEvent) -> tuple[str, bool, bool]:
+    """Return what repeats have in common. An interruption is no repeat of a failure, because its work may be done."""
+    return event.kind, event.is_over, event.reason == INTERRUPTED
+
+
+def first_entries(db: sqlite3.Connection, rule_id: str) -> list[Entry]:
+    """Return the entries that the rule's next notification may list, in order."""
+    topics = db.execute(_FIRST_TOPICS, (rule_id, MAX_LISTED))
+    return [entry for (encoded,) in topics for entry in _decode(encoded)][:MAX_LISTED]
+
+
+def remove_first(db: sqlite3.Connection, rule_id: str, number: int) -> None:
+    """Remove the entries that a notification listed. A topic that did not fit whole has had its turn."""
+    for (encoded,) in db.execute(_FIRST_TOPICS, (rule_id, number)).fetchall():
+        entries = _decode(encoded)
+        if rest := entries[number:]:
+            _write(db, rule_id, _next_turn(db, rule_id), rest)
+        else:
+            db.execute("DELETE FROM queued_events WHERE schedule_id = ? AND topic = ?", (rule_id, entries[0].topic))
+        number -= len(entries)
+        if number <= 0:
+            break
+
+
+def discard(db: sqlite3.Connection, rule_id: str, *, keeps_conditions: bool) -> None:
+    first = Priority.PROBLEM if keeps_conditions else Priority.CONDITION
+    db.execute("DELETE FROM queued_events WHERE schedule_id = ? AND priority >= ?", (rule_id, first.value))
+
+
+def count_waiting(db: sqlite3.Connection, rule_id: str) -> int:
+    """Count a rule's queued events, including folded ones."""
+    query = "SELECT IFNULL(SUM(count), 0) FROM queued_events WHERE schedule_id = ?"
+    count: int = db.execute(query, (rule_id,)).fetchone()[0]
+    return count
+
+
+def _next_turn(db: sqlite3.Connection, rule_id: str) -> int:
+    last: int = db.execute(_LAST_TURN, (rule_id,)).fetchone()[0]
+    return last + 1
+
+
+def _write(db: sqlite3.Connection, rule_id: str, turn: int, entries: Sequence[Entry]) -> None:
+    priority = min(each.priority for each in entries)
+    encoded = msgspec.msgpack.encode(entries)
+    db.execute(_WRITE, (rule_id, entries[0].topic, priority.value, turn, count_events(entries), encoded))
