@@ -65,6 +65,7 @@ class Node:
         self._flusher.on_finished = self._wake.set
         self._changed, self._seen_leadership = asyncio.Event(), replica.leadership
         self._seen_leader: str | None = None
+        self._leader_callbacks: list[Callable[[], None]] = []
         self._not_ready_reason: str | None = None
         self._logged_refused_frames, self._closing = 0, False
         self._awaited_read_index: int | None = None
@@ -178,6 +179,9 @@ class Node:
         now, leader = self._replica.leadership, self._replica.leader
         if now != self._seen_leadership:
             _log.info("role", role=now.role, term=now.term, leader=leader)
+        if (now, leader) != (self._seen_leadership, self._seen_leader):
+            for callback in self._leader_callbacks:
+                callback()
         can_read = self._awaited_read_index is not None and not self._replica.read_must_wait(self._awaited_read_index)
         was_ahead, self._is_ahead = self._is_ahead, self._replica.log_sync.is_ahead_of_disk
         if (now, leader, was_ahead) != (self._seen_leadership, self._seen_leader, self._is_ahead) or can_read:
@@ -356,6 +360,10 @@ class Node:
             else:
                 yielded = self._seen_leadership
                 yield yielded
+
+    def on_leader_change(self, callback: Callable[[], None]) -> None:
+        """Call `callback`, which must not block, whenever the term, this voter's role or the known leader changes."""
+        self._leader_callbacks.append(callback)
 
     def status(self) -> Status:
         """Return this voter's local, non-linearizable view. If it has no links, include any peer's rejection."""

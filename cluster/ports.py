@@ -1,7 +1,7 @@
 """Injected interfaces (clock, randomness, links, state machine) and the status types returned to callers."""
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -220,3 +220,11 @@ class Status:
     cluster_version: int = 1
     no_tables: str | None = None
     is_retired: bool = False
+
+
+class LeaderSource(Protocol):
+    """A voter's view of who leads; implemented by `fencepost.cluster.node.Node`."""
+
+    def status(self) -> Status: ...
+
+    def on_leader_change(self, callback: Callable[[], None]) -> None: ...

@@ -67,6 +67,9 @@ CERTIFICATES: Final[RoutePermissions] = MappingProxyType(
 SCOPE: Final[RoutePermissions] = MappingProxyType(
     {("GET", "/v1/scope"): Access(frozenset({"worker"}), NamespaceScope.UNRESTRICTED)}
 )
+OWNER_WATCH: Final[RoutePermissions] = MappingProxyType(
+    {("GET", "/v1/owner"): Access(frozenset({"worker", INVITED}), NamespaceScope.UNRESTRICTED)}
+)
 VOTER_JOIN: Final[RoutePermissions] = MappingProxyType(
     {("POST", "/v1/voters/join"): _INVITED, ("POST", "/v1/voters/join/disk"): _INVITED}
 )
@@ -83,6 +86,7 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("GET", "/healthz"): _HEALTH_CHECK,
         ("GET", "/readyz"): _HEALTH_CHECK,
         ("GET", "/metrics"): Access(_READERS, NamespaceScope.OWN, stdin=True),
+        ("GET", "/v1/owner"): Access(_READERS | {INVITED}, NamespaceScope.UNRESTRICTED, stdin=True, remote=True),
         ("GET", "/v1/status"): _READ,
         ("GET", "/v1/workers"): Access(_READERS, NamespaceScope.UNRESTRICTED, stdin=True, remote=True),
         ("GET", "/v1/schedules"): _READ,
@@ -155,7 +159,7 @@ PROBES: Final[RoutePermissions] = MappingProxyType(
 LISTENERS: Final[Mapping[str, RoutePermissions]] = MappingProxyType(
     {
         "cluster": CLUSTER,
-        "admission": {**ADMISSION, **CERTIFICATES, **SCOPE, **VOTER_JOIN},
+        "admission": {**ADMISSION, **CERTIFICATES, **SCOPE, **OWNER_WATCH, **VOTER_JOIN},
         "management": {**MANAGEMENT, **VOTER_INVITE},
         "probes": PROBES,
     }

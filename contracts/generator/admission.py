@@ -14,6 +14,7 @@ from contracts.generator.parts import (
     with_descriptions,
     yaml_text,
 )
+from fencepost.failover import probe
 from fencepost.worker import protocol
 from fencepost.worker.protocol import (
     COPY_HEADER,
@@ -131,17 +132,17 @@ COPY: Final = {
 
 def document() -> dict[str, Any]:
     """Return the whole document."""
-    kinds = (Poll, PollReply, Permits, Fences, Outputs, Reports, Answers, NotOwner)
+    kinds = (Poll, PollReply, Permits, Fences, Outputs, Reports, Answers, NotOwner, probe.OwnerView)
     refs, forms = msgspec.json.schema_components(kinds, ref_template="#/components/schemas/{name}")
     assert len(refs) == len(kinds)
-    structs = structs_of((protocol, history, task_form))
+    structs = structs_of((protocol, history, probe, task_form))
     schemas = {name: with_descriptions(form, structs[name]) for name, form in sorted(forms.items())}
     return {
         "openapi": "3.1.0",
         "info": {"title": "Fencepost: admission", "version": "1", "description": ABOUT},
         "servers": [{"url": "http://127.0.0.1:7201", "description": "The admission listener of one voter."}],
         "security": [{"bearer": []}],
-        "paths": {path: {"post": _operation(path)} for path in OPERATIONS} | _credential_paths(),
+        "paths": {path: {"post": _operation(path)} for path in OPERATIONS} | _local_paths(),
         "components": {
             "securitySchemes": {
                 "bearer": {"type": "http", "scheme": "bearer", "description": "A credential of role worker."}
@@ -182,8 +183,8 @@ def _operation(path: str) -> dict[str, Any]:
     }
 
 
-def _credential_paths() -> dict[str, Any]:
-    """Return the routes about the worker's own credential, which every voter answers."""
+def _local_paths() -> dict[str, Any]:
+    """Return the routes that every voter answers itself."""
     errors = {
         each: {"$ref": f"#/components/responses/{PROBLEMS[each][0]}"} for each in ("400", "401", "403", "429", "503")
     }
@@ -209,7 +210,29 @@ def _credential_paths() -> dict[str, Any]:
         "requestBody": {"description": request, "required": True, "content": as_pem},
         "responses": {"200": {"description": "The certificate.", "content": as_pem}, **errors},
     }
-    return {"/v1/scope": {"get": scope}, "/v1/certificate": {"post": certificate}}
+    return {
+        "/v1/scope": {"get": scope},
+        "/v1/certificate": {"post": certificate},
+        probe.OWNER_PATH: {"get": _owner_probe(errors)},
+    }
+
+
+def _owner_probe(errors: dict[str, Any]) -> dict[str, Any]:
+    after_term = {"description": "The latest term whose owner the worker knows.", "schema": {"type": "integer"}}
+    wait_s = {
+        "description": "How long a follower may hold the request, until it knows an owner of a later term.",
+        "schema": {"type": "number", "minimum": 0, "maximum": probe.MAX_WATCH_S},
+    }
+    as_json = {"application/json": {"schema": {"$ref": "#/components/schemas/OwnerView"}}}
+    return {
+        "operationId": "owner",
+        "summary": "Get or watch the owner as seen by this voter",
+        "parameters": [
+            {"name": "after_term", "in": "query", **after_term},
+            {"name": "wait_s", "in": "query", **wait_s},
+        ],
+        "responses": {"200": {"description": "Success.", "content": as_json}, **errors},
+    }
 
 
 def _content(name: str) -> dict[str, Any]:

@@ -20,6 +20,7 @@ from contracts.generator.parts import (
     yaml_text,
 )
 from fencepost.cluster.http.access import NamespaceScope
+from fencepost.failover import probe
 from fencepost.models import (
     bulk,
     cluster,
@@ -147,6 +148,7 @@ _MODULES: Final = (
     deliveries,
     facts,
     jobs,
+    probe,
     recovery,
     runs,
     schedules,

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, replace
 from typing import Final, get_args, get_origin
 
+from fencepost.failover.probe import OwnerView
 from fencepost.models.cluster import Healthy, Ready, StatusForm
 from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.authorization import JOIN
@@ -74,6 +75,12 @@ OPERATIONS: Final = {
         "Get this voter's Prometheus metrics",
         "See `fencepost docs reference/metrics-and-health-checks`.",
         query=MetricsQuery,
+    ),
+    ("GET", "/v1/owner"): Operation(
+        "owner",
+        "Get the owner as seen by this voter",
+        "Answered from memory, and never forwarded.",
+        answer=(OwnerView,),
     ),
     ("GET", "/v1/status"): Operation(
         "status", "Get cluster status as seen by this voter", "Never forwarded to the owner.", answer=(StatusForm,)

@@ -374,6 +374,40 @@ paths:
           $ref: '#/components/responses/TooManyRequests'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/owner:
+    get:
+      operationId: owner
+      summary: Get or watch the owner as seen by this voter
+      parameters:
+      - name: after_term
+        in: query
+        description: The latest term whose owner the worker knows.
+        schema:
+          type: integer
+      - name: wait_s
+        in: query
+        description: How long a follower may hold the request, until it knows an owner of a later term.
+        schema:
+          type: number
+          minimum: 0
+          maximum: 300
+      responses:
+        '200':
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OwnerView'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '503':
+          $ref: '#/components/responses/Unavailable'
 components:
   securitySchemes:
     bearer:
@@ -1372,6 +1406,25 @@ components:
           minimum: 0
           maximum: 9007199254740991
           default: 0
+    OwnerView:
+      description: One voter's view of who owns the checkpoint.
+      type: object
+      required:
+      - voter
+      - owner
+      - term
+      properties:
+        voter:
+          description: the voter that answered.
+          type: string
+        owner:
+          description: None during an election, or while that voter is cut off.
+          anyOf:
+          - type: string
+          - type: 'null'
+        term:
+          description: the Raft term. A later owner has a higher one.
+          type: integer
     Parameter:
       description: One parameter of a task.
       type: object

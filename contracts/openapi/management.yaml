@@ -158,6 +158,49 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/owner:
+    get:
+      operationId: owner
+      summary: Get the owner as seen by this voter
+      description: Answered from memory, and never forwarded.
+      security:
+      - bearer:
+        - inspector
+      - bearer:
+        - invited
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      - bearer:
+        - viewer
+      responses:
+        '200':
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OwnerView'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/status:
     get:
       operationId: status
@@ -6770,6 +6813,25 @@ components:
           type:
           - string
           - 'null'
+    OwnerView:
+      description: One voter's view of who owns the checkpoint.
+      type: object
+      required:
+      - voter
+      - owner
+      - term
+      properties:
+        voter:
+          description: the voter that answered.
+          type: string
+        owner:
+          description: null during an election, or while that voter is cut off.
+          type:
+          - string
+          - 'null'
+        term:
+          description: the Raft term. A later owner has a higher one.
+          type: integer
     Param:
       description: A value that a manual trigger may set.
       type: object

@@ -6,6 +6,8 @@ from typing import Final
 import msgspec
 
 OWNER_PATH: Final = "/v1/owner"
+MAX_WATCH_S: Final = 300
+"""The longest that the admission listener holds a probe that has `wait_s`."""
 
 
 class OwnerView(msgspec.Struct, frozen=True):

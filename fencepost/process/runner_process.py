@@ -44,6 +44,7 @@ from fencepost.process.voter_invitations import VoterInvitations
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.runner.admission.certificates import certificate_route
 from fencepost.runner.admission.credential_scope import scope_route
+from fencepost.runner.admission.owner_watch import OwnerWatch
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.authorization import LISTENERS
@@ -303,7 +304,7 @@ def _served_routes(
             [
                 *admission_routes(admission),  # a retired voter is never the owner, so these only redirect
                 join_route(management),
-                *guarded(renewal_route, scope, *invitations.admission_routes()),
+                *guarded(renewal_route, scope, OwnerWatch(node).route(), *invitations.admission_routes()),
             ],
             MAX_ADMISSION_BODY_BYTES,
         ),

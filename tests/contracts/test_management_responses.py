@@ -41,7 +41,16 @@ from tests.support.raw_http import RawResponse, request_bytes, send_raw
 
 
 async def reads(at: Rig, incident: IncidentDriver) -> None:
-    for path in ("/healthz", "/readyz", "/metrics", "/metrics?schedules=0", "/v1/status", "/v1/workers", "/v1/backup"):
+    for path in (
+        "/healthz",
+        "/readyz",
+        "/metrics",
+        "/metrics?schedules=0",
+        "/v1/owner",
+        "/v1/status",
+        "/v1/workers",
+        "/v1/backup",
+    ):
         await at.ask(200, f"GET {path}")
     for path in ("schedules", "endpoints", "notify", "runs", "deliveries", "events", "unknown"):
         for limit in ("", "?limit=1"):

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
+from fencepost.failover.probe import OwnerView
 from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm, TroubledForm
 from fencepost.models.queries import MetricsQuery, NoQuery
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -35,6 +36,13 @@ from fencepost.runner.management.api.status import (
 )
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
+
+
+async def get_owner(management: Management, request: Request) -> Reply:
+    """Respond with the owner that this voter knows, without reading its tables; 400 for any query parameter."""
+    decode_query(request, NoQuery)
+    status = management.node.status()
+    return json_reply(OwnerView(status.name, status.leader, status.term))
 
 
 async def get_status(management: Management, request: Request) -> Reply:

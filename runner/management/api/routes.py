@@ -59,6 +59,7 @@ OnRefusal = Callable[[Refusal], None]
 def management_routes(management: Management) -> list[Route]:
     """Return every route of the management listener."""
     routes = [
+        Route("GET", "/v1/owner", partial(probes.get_owner, management)),
         Route("GET", "/v1/status", partial(probes.get_status, management)),
         Route("GET", "/metrics", partial(probes.get_metrics, management)),
         Route("GET", "/healthz", probes.get_healthz),
