@@ -47,6 +47,7 @@ CLUSTER: Final[RoutePermissions] = MappingProxyType(
         ("GET", "/cluster/data/{table}"): VOTERS,
         ("GET", "/cluster/invitations"): VOTERS,
         ("POST", "/cluster/refusals"): VOTERS,
+        ("POST", "/cluster/admission"): VOTERS,  # the worker is then checked against ADMISSION
         ("*", "/cluster/relay"): VOTERS,  # the original caller is then checked against MANAGEMENT
     }
 )

@@ -1,14 +1,17 @@
 """The interfaces that the runner needs, implemented by `fencepost.cluster.node.Node` and `Checkpoint`."""
 
+import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from fencepost.cluster.errors import Applied
 from fencepost.cluster.ports import Leadership, PeerClock, Status
 from fencepost.runner.checkpoint.records import Attempt, Pool, Run, Schedule
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.checkpoint.tables.run_counts import RunCount
+
+_APPLIED_POLL_S: Final = 0.01
 
 T = TypeVar("T")
 
@@ -56,6 +59,12 @@ class Node(Protocol):
     async def transfer(self, within_s: float) -> str | None:
         """Transfer leadership within `within_s`, or else step down; return the new leader, if known."""
         ...
+
+
+async def wait_until_applied(node: Node, index: int) -> None:
+    """Wait, without a time limit, until a voter has applied the entry at `index`."""
+    while await node.read(lambda _: node.status().applied_index) < index:  # noqa: ASYNC110 - no event reports it
+        await asyncio.sleep(_APPLIED_POLL_S)
 
 
 class CredentialHook(Protocol):

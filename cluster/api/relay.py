@@ -4,7 +4,8 @@ import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Final
+from typing import Final, NamedTuple, Protocol
+from urllib.parse import quote, unquote, urlsplit
 
 import aiohttp
 
@@ -14,9 +15,13 @@ from fencepost.cluster.http.problem import CONTENT_TYPE, Problem
 from fencepost.tls.faults import describe_tls_error
 
 PATH: Final = "/cluster/relay"
+WORKER_PATH: Final = "/cluster/admission"
 REFUSALS_PATH: Final = "/cluster/refusals"
 STATUS_PATH: Final = "/cluster/status"
 MAX_REPLY_BYTES: Final = 8 << 20
+MAX_WORKER_REPLY_BYTES: Final = 136 << 20  # as much as a worker accepts
+INSTANCE_HEADER: Final = "Fencepost-Caller-Instance"
+CERTIFICATE_HEADER: Final = "Fencepost-Caller-Certificate"
 CALLER_HEADER: Final = "Fencepost-Caller"
 PATH_HEADER: Final = "Fencepost-Path"
 RELAYED_HEADER: Final = "Fencepost-Relayed"
@@ -34,6 +39,18 @@ class ReplyLost(Exception):
     """The other voter may have handled the request; its answer did not arrive."""
 
 
+class WorkerIdentity(NamedTuple):
+    """What a follower knows about a worker, besides its token.
+
+    Attributes:
+        instance: its name among the workers that share the token; may be empty.
+        certificate: the name in its verified client certificate; empty if the follower requires none.
+    """
+
+    instance: str
+    certificate: str
+
+
 @dataclass(frozen=True, slots=True)
 class RelayRequest:
     """A request to forward to another voter. The token and body are excluded from its repr.
@@ -41,6 +58,7 @@ class RelayRequest:
     Attributes:
         path: the path and query as the caller sent them.
         caller: the caller's raw Authorization header, which the receiver verifies again.
+        worker: set for a request to the admission API.
     """
 
     method: str
@@ -49,10 +67,28 @@ class RelayRequest:
     body: bytes = field(default=b"", repr=False)
     idempotency_key: str | None = None
     content_type: str = "application/json"
+    worker: WorkerIdentity | None = None
+
+
+class Relay(Protocol):
+    """Sends requests to other voters' cluster listeners."""
+
+    async def relay(self, voter: str, request: RelayRequest, /) -> Reply:
+        """Forward a request with the caller's bearer token.
+
+        Raises:
+            Unreachable: it was definitely not handled.
+            ReplyLost: it may have been handled.
+        """
+        ...
+
+    async def fetch(self, voter: str, path: str, /) -> bytes | None:
+        """GET a path of a voter's cluster listener; return the body, or None after any failure."""
+        ...
 
 
 class RelayClient:
-    """Forwards requests to other voters' cluster listeners."""
+    """Implements `Relay` over HTTP."""
 
     def __init__(
         self,
@@ -62,8 +98,9 @@ class RelayClient:
         connect_s: float = 2.0,
         reply_s: float = 10.0,
         tls: ssl.SSLContext | None = None,
+        linked_host: Callable[[str], str | None] = lambda _: None,
     ) -> None:
-        """Configure the client; connections are opened per request.
+        """Configure the client; connections are opened on demand.
 
         Args:
             urls: base URL of each voter's cluster listener, looked up for each request.
@@ -71,12 +108,15 @@ class RelayClient:
             connect_s: connection timeout.
             reply_s: timeout for the whole request.
             tls: the context for https URLs. A voter's certificate must match its name.
+            linked_host: returns the IP address at the other end of a voter's Raft link, if it has one.
         """
         self._urls = urls
         self.token = token
         self._timeout = aiohttp.ClientTimeout(total=reply_s, connect=connect_s)
         self._tls = tls
-        self._session: aiohttp.ClientSession | None = None
+        self._linked_host = linked_host
+        self._working_urls: dict[str, str] = {}
+        self._sessions: dict[bool, aiohttp.ClientSession] = {}
 
     async def relay(self, voter: str, request: RelayRequest) -> Reply:
         """Send one request to one voter and return its answer, of any status.
@@ -88,21 +128,11 @@ class RelayClient:
             Unreachable: the voter did not handle the request.
             ReplyLost: the voter may have handled the request.
         """
-        if voter not in self._urls:
-            raise Unreachable(f"no address is configured for {voter}")
+        path = PATH if request.worker is None else WORKER_PATH
+        max_bytes = MAX_REPLY_BYTES if request.worker is None else MAX_WORKER_REPLY_BYTES
         try:
-            async with self._get_session().request(
-                request.method,
-                self._urls[voter].rstrip("/") + PATH,
-                data=request.body,
-                headers=self._headers_for(request),
-                allow_redirects=False,
-                server_hostname=None if self._tls is None else voter,
-            ) as response:
-                body = await _read_bounded_body(response, voter)
-        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-            why = describe_tls_error(error) or type(error).__name__
-            raise Unreachable(f"cannot connect to {voter} ({why})") from None
+            async with await self._send(voter, request.method, path, request.body, _headers_for(request)) as response:
+                body = await _read_bounded_body(response, voter, max_bytes)
         except (aiohttp.ClientError, TimeoutError, ConnectionError) as error:
             raise ReplyLost(f"the response from {voter} was lost ({type(error).__name__})") from None
         if RELAYED_HEADER not in response.headers:
@@ -120,47 +150,99 @@ class RelayClient:
 
     async def _request_as_voter(self, method: str, voter: str, path: str, body: bytes | None) -> bytes | None:
         try:
-            async with self._get_session().request(
-                method,
-                self._urls[voter].rstrip("/") + path,
-                data=body,
-                headers={"Authorization": f"Bearer {self.token.decode('ascii')}"},
-                allow_redirects=False,
-                server_hostname=None if self._tls is None else voter,
-            ) as response:
-                return await _read_bounded_body(response, voter) if response.status == HTTPStatus.OK else None
-        except (aiohttp.ClientError, TimeoutError, ConnectionError, ReplyLost):
+            async with await self._send(voter, method, path, body, {}) as response:
+                if response.status != HTTPStatus.OK:
+                    return None
+                return await _read_bounded_body(response, voter, MAX_REPLY_BYTES)
+        except (aiohttp.ClientError, TimeoutError, ConnectionError, ReplyLost, Unreachable):
             return None
+
+    async def _send(
+        self, voter: str, method: str, path: str, body: bytes | None, headers: Mapping[str, str]
+    ) -> aiohttp.ClientResponse:
+        """Send a request to the first of a voter's URLs that accepts a connection; raise `Unreachable` if none does."""
+        if voter not in self._urls:
+            raise Unreachable(f"no address is configured for {voter}")
+        # A reused connection can close mid-request. That must not leave the outcome of an operator's change unknown.
+        session = self._get_session(keep_alive=path in {WORKER_PATH, STATUS_PATH})
+        failures = []
+        for url in self._urls_of(voter):
+            try:
+                response = await session.request(
+                    method,
+                    url + path,
+                    data=body,
+                    headers={**headers, "Authorization": f"Bearer {self.token.decode('ascii')}"},
+                    allow_redirects=False,
+                    server_hostname=None if self._tls is None else voter,
+                )
+            except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
+                failures.append(describe_tls_error(error) or type(error).__name__)
+                continue
+            if response.status == HTTPStatus.OK and RELAYED_HEADER in response.headers:  # only an owner answers so
+                self._working_urls[voter] = url
+            return response
+        raise Unreachable(f"cannot connect to {voter} ({failures[0]})")
+
+    def _urls_of(self, voter: str) -> list[str]:
+        """Return a voter's URL, and the same with the IP address of its link; first the one that worked last.
+
+        Links outlive a DNS record, so a voter can lead although its name no longer resolves.
+        """
+        url = self._urls[voter].rstrip("/")
+        host = self._linked_host(voter)
+        by_address = url if host is None else _with_host(url, host)
+        if by_address == url:
+            return [url]
+        return [by_address, url] if self._working_urls.get(voter) == by_address else [url, by_address]
 
     async def close(self) -> None:
         """Close the connections; answers that have not arrived are lost. Idempotent."""
-        session, self._session = self._session, None
-        if session is not None:
+        while self._sessions:
+            _, session = self._sessions.popitem()
             await session.close()
 
-    def _get_session(self) -> aiohttp.ClientSession:
-        """Return the HTTP session; the first call creates it and installs redaction of aiohttp's logs."""
-        if self._session is None:
+    def _get_session(self, *, keep_alive: bool) -> aiohttp.ClientSession:
+        """Return an HTTP session; the first call creates it and installs redaction of aiohttp's logs."""
+        if keep_alive not in self._sessions:
             redact_aiohttp_logs()
-            self._session = aiohttp.ClientSession(
-                # One connection per request: a reused one could close mid-request and leave the outcome unknown.
-                connector=aiohttp.TCPConnector(force_close=True, ssl=self._tls or True),
-                timeout=self._timeout,
-                cookie_jar=aiohttp.DummyCookieJar(),
+            if keep_alive:  # callers limit these connections, which held polls occupy
+                connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or True)
+            else:
+                connector = aiohttp.TCPConnector(force_close=True, ssl=self._tls or True)
+            self._sessions[keep_alive] = aiohttp.ClientSession(
+                connector=connector, timeout=self._timeout, cookie_jar=aiohttp.DummyCookieJar()
             )
-        return self._session
+        return self._sessions[keep_alive]
 
-    def _headers_for(self, request: RelayRequest) -> dict[str, str]:
-        """Return the relay headers: this voter's token, and the caller's credential, path and idempotency key."""
-        headers = {
-            "Authorization": f"Bearer {self.token.decode('ascii')}",
-            CALLER_HEADER: request.caller.decode("ascii"),
-            PATH_HEADER: request.path,
-            "Content-Type": request.content_type,
-        }
-        if request.idempotency_key is not None:
-            headers[IDEMPOTENCY_HEADER] = request.idempotency_key
-        return headers
+
+def _with_host(url: str, ip_address: str) -> str:
+    parts = urlsplit(url)
+    host = f"[{ip_address}]" if ":" in ip_address else ip_address
+    port = "" if parts.port is None else f":{parts.port}"
+    return parts._replace(netloc=host + port).geturl()
+
+
+def _headers_for(request: RelayRequest) -> dict[str, str]:
+    """Return the headers that carry the caller's identity, path and idempotency key."""
+    headers = {
+        CALLER_HEADER: request.caller.decode("ascii"),
+        PATH_HEADER: request.path,
+        "Content-Type": request.content_type,
+    }
+    if request.idempotency_key is not None:
+        headers[IDEMPOTENCY_HEADER] = request.idempotency_key
+    if request.worker is not None:
+        headers[INSTANCE_HEADER] = request.worker.instance
+        headers[CERTIFICATE_HEADER] = quote(request.worker.certificate)
+    return headers
+
+
+def _worker_identity(headers: Mapping[str, str]) -> WorkerIdentity:
+    return WorkerIdentity(
+        instance=headers.get(INSTANCE_HEADER.lower(), ""),
+        certificate=unquote(headers.get(CERTIFICATE_HEADER.lower(), "")),
+    )
 
 
 def make_relay_handler(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Callable[[Request], Awaitable[Reply]]:
@@ -187,6 +269,7 @@ def make_relay_handler(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Cal
                     body=request.body,
                     idempotency_key=request.headers.get(IDEMPOTENCY_HEADER.lower()),
                     content_type=request.content_type,
+                    worker=_worker_identity(request.headers) if request.path == WORKER_PATH else None,
                 )
             )
         except Problem as problem:
@@ -196,13 +279,13 @@ def make_relay_handler(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Cal
     return handle
 
 
-async def _read_bounded_body(response: aiohttp.ClientResponse, voter: str) -> bytes:
-    """Read the response body; raise `ReplyLost` if it exceeds `MAX_REPLY_BYTES`."""
+async def _read_bounded_body(response: aiohttp.ClientResponse, voter: str, max_bytes: int) -> bytes:
+    """Read the response body; raise `ReplyLost` if it exceeds `max_bytes`."""
     body = bytearray()
     async for chunk in response.content.iter_any():
         body += chunk
-        if len(body) > MAX_REPLY_BYTES:
-            raise ReplyLost(f"the response from {voter} is longer than {MAX_REPLY_BYTES} bytes")
+        if len(body) > max_bytes:
+            raise ReplyLost(f"the response from {voter} is longer than {max_bytes} bytes")
     return bytes(body)
 
 

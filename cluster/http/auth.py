@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.cluster.errors import Unfit
+from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.token_file import check_token
 
 INVITED: Final = "invited"
@@ -50,6 +51,7 @@ class Authenticator:
 
     Attributes:
         refresh_replicated: refreshes the replicated credentials through `set_replicated`; called for unknown tokens.
+            It returns whether they are now current.
     """
 
     def __init__(self, entries: Iterable[tuple[Principal, bytes]]) -> None:
@@ -57,7 +59,7 @@ class Authenticator:
         self._local: dict[bytes, Principal] = {}
         self._replicated: dict[bytes, Principal] = {}
         self._invitations: dict[bytes, Principal] = {}
-        self.refresh_replicated: Callable[[], Awaitable[None]] | None = None
+        self.refresh_replicated: Callable[[], Awaitable[bool]] | None = None
         self.set_local(entries)
 
     def set_local(self, entries: Iterable[tuple[Principal, bytes]]) -> None:
@@ -101,11 +103,22 @@ class Authenticator:
         return tuple(dict.fromkeys(self._local.values()))
 
     async def authenticate_with_refresh(self, authorization: Sequence[bytes]) -> Principal | None:
-        """Authenticate; on failure, refresh the replicated credentials and retry, in case the token is new."""
+        """Authenticate; on failure, refresh the replicated credentials and retry, in case the token is new.
+
+        Raises:
+            Problem: 503 if the token is unknown, but this voter may lack recent credentials.
+        """
         found = self.authenticate(authorization)
-        if found is None and self.refresh_replicated is not None:
-            await self.refresh_replicated()
-            found = self.authenticate(authorization)
+        if found is not None or self.refresh_replicated is None or not _parse_bearer_token(authorization):
+            return found
+        is_current = await self.refresh_replicated()
+        found = self.authenticate(authorization)
+        if found is None and not is_current:
+            detail = (
+                "This voter does not know the token, and cannot confirm with the owner that it is invalid;"
+                " check the token, or try another voter."
+            )
+            raise Problem(503, "Service Unavailable", detail, "not_done", code="token_unverified")
         return found
 
     def names_with_role(self, role: str) -> frozenset[str]:

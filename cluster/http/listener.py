@@ -329,18 +329,26 @@ class Listener:
         public_route = self._public_routes.get((_routed_method(request), request.rel_url.raw_path))
         if public_route is not None:  # skip the body, so that a slow anonymous sender cannot hold a slot
             return _to_response(await public_route.handler(_to_request(request, {}, ANYONE, b"")))
-        principal = await self._authenticator.authenticate_with_refresh(
-            [v for name, v in request.raw_headers if name.lower() == b"authorization"]
-        )
-        if principal is None:
-            self._on_refusal(Refusal(None, request.remote, self._name))
-            raise unauthorized()
+        principal = await self._authenticate(request)
         try:
             return await self._serve_authenticated(request, principal)
         except Problem as problem:
             if problem.status == HTTPStatus.FORBIDDEN:
                 self._on_refusal(Refusal(principal.account, request.remote, self._route_label(request)))
             raise
+
+    async def _authenticate(self, request: web.BaseRequest) -> Principal:
+        """Return the caller, or report an unknown token for auditing and raise a `Problem`."""
+        authorization = [value for name, value in request.raw_headers if name.lower() == b"authorization"]
+        principal = None
+        try:
+            principal = await self._authenticator.authenticate_with_refresh(authorization)
+        finally:
+            if principal is None:
+                self._on_refusal(Refusal(None, request.remote, self._name))
+        if principal is None:
+            raise unauthorized()
+        return principal
 
     def _route_label(self, request: web.BaseRequest) -> str:
         """Return the matched route pattern or the listener's name, never caller-supplied text."""

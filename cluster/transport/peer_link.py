@@ -46,6 +46,12 @@ class PeerLink:
         self._close_reason = ""
         self._closed_locally = False
 
+    @property
+    def host(self) -> str | None:
+        """The IP address of the other end; None once the connection is lost."""
+        address = self._socket.get_extra_info("peername")
+        return address[0] if address else None
+
     def send(self, frame: bytes) -> None:
         """Queue a frame without blocking or raising. Overflow closes the link."""
         if self._closed.is_set():

@@ -194,6 +194,11 @@ class PeerLinks:
             for link in list(self._links.values()):
                 link.close("this voter is shutting down")
 
+    def linked_host(self, peer: str) -> str | None:
+        """Return the IP address at the other end of a peer's link, if it has one."""
+        link = self._links.get(peer)
+        return None if link is None else link.host
+
     async def accept(self, socket: web.WebSocketResponse, principal: Principal) -> None:
         """Handshake with a peer that connected to `PATH`, then carry its frames until it closes; log a rejection."""
         del principal  # all voters share the cluster bearer; the hello says which one this is

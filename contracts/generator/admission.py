@@ -35,7 +35,8 @@ from fencepost.worker.protocol import (
 
 ABOUT: Final = (
     "The protocol between workers and the checkpoint owner. A worker may contact any voter; a non-owner "
-    "responds with 421 and the URLs of all voters. Every request is idempotent. Bodies are JSON or msgpack, "
+    "responds with 421 and the URLs of all voters. If the worker comes back, it forwards the request and adds "
+    "`Fencepost-Relayed` to the response. Every request is idempotent. Bodies are JSON or msgpack, "
     "selected by Content-Type, and responses use the request's format. A message has up to 1,000 items and "
     "1 MiB, and each item gets its own response. Timestamps are milliseconds, in fields named `..._ms`. With TLS, a "
     "token also needs a matching certificate from the cluster CA, or the response is 403. Errors are always "

@@ -223,7 +223,7 @@ def _body(form: type) -> dict[str, Any]:
 def _success_response(operation: Operation, *, via_owner: bool) -> dict[str, Any]:
     """Return an operation's OpenAPI 200 response, with its staleness, paging and relay headers."""
     headers = (STALE if operation.stale else {}) | (NEXT if operation.paged else {})
-    if via_owner and (operation.body or not operation.stale):
+    if via_owner:
         headers |= RELAYED
     content: dict[str, Any]
     if operation.file is not None:

@@ -4,13 +4,14 @@ info:
   title: 'Fencepost: admission'
   version: '1'
   description: 'The protocol between workers and the checkpoint owner. A worker may contact any voter; a non-owner
-    responds with 421 and the URLs of all voters. Every request is idempotent. Bodies are JSON or msgpack, selected
-    by Content-Type, and responses use the request''s format. A message has up to 1,000 items and 1 MiB, and each
-    item gets its own response. Timestamps are milliseconds, in fields named `..._ms`. With TLS, a token also needs
-    a matching certificate from the cluster CA, or the response is 403. Errors are always application/problem+json;
-    `certainty` reports whether the request took effect. Ignore unknown fields, except in bindings and targets,
-    which must match exactly. Errors are checked in this order: 431, and 400 for malformed HTTP with a valid token;
-    401; 404 and 405; 403; 429 and 503 for overload; 413; then the operation''s own errors.'
+    responds with 421 and the URLs of all voters. If the worker comes back, it forwards the request and adds `Fencepost-Relayed`
+    to the response. Every request is idempotent. Bodies are JSON or msgpack, selected by Content-Type, and responses
+    use the request''s format. A message has up to 1,000 items and 1 MiB, and each item gets its own response. Timestamps
+    are milliseconds, in fields named `..._ms`. With TLS, a token also needs a matching certificate from the cluster
+    CA, or the response is 403. Errors are always application/problem+json; `certainty` reports whether the request
+    took effect. Ignore unknown fields, except in bindings and targets, which must match exactly. Errors are checked
+    in this order: 431, and 400 for malformed HTTP with a valid token; 401; 404 and 405; 403; 429 and 503 for overload;
+    413; then the operation''s own errors.'
 servers:
 - url: http://127.0.0.1:7201
   description: The admission listener of one voter.

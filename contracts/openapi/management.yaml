@@ -353,6 +353,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -409,6 +411,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -450,6 +454,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -516,6 +522,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -580,6 +588,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -667,6 +677,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -815,6 +827,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -867,6 +881,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1042,6 +1058,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1125,6 +1143,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1198,6 +1218,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1281,6 +1303,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -1427,6 +1451,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2094,6 +2120,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2227,6 +2255,8 @@ paths:
               $ref: '#/components/headers/Fencepost-Stale'
             Fencepost-Next:
               $ref: '#/components/headers/Fencepost-Next'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2287,6 +2317,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:
@@ -2740,6 +2772,8 @@ paths:
           headers:
             Fencepost-Stale:
               $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
           content:
             application/json:
               schema:

@@ -60,6 +60,7 @@ class VoterSelector:
         self.mono_s = mono_s
         self._avoid_until_s = dict.fromkeys(urls, -math.inf)
         self._owner_url: str | None = None
+        self._replaced_s: dict[str, float] = {}
         self._probes: tuple[Probe, ...] = ()
         self._probing_since_s = -math.inf
         self._probed_s = -math.inf
@@ -92,6 +93,11 @@ class VoterSelector:
     def record_failure(self, url: str) -> None:
         """Move an address that did not lead to the owner behind all working ones, for `AVOID_S`."""
         self._move_back(url, self.mono_s() + AVOID_S)
+
+    def record_replaced(self, url: str) -> None:
+        """Record that the owner behind `url` has a successor, which is evidence against the requests sent until now."""
+        self._replaced_s[url] = self.mono_s()
+        self.record_failure(url)
 
     def _move_back(self, url: str, until_s: float) -> None:
         if url == self._owner_url:
@@ -131,7 +137,7 @@ class VoterSelector:
     def reason_to_abandon(self, url: str, sent_s: float) -> str | None:
         """Return the evidence against a request that has waited at `url` since `sent_s`; None to keep waiting."""
         probes = [probe for probe in self._probes if probe.sent_s >= sent_s]
-        if _has_owner_changed(url, probes):
+        if sent_s <= self._replaced_s.get(url, -math.inf) or _has_owner_changed(url, probes):
             return "no response before the owner changed"
         if _is_ignoring_probes(url, probes, self.mono_s()):
             return "no response, while another voter responds"

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 import structlog
 
 from fencepost.client.messages import Response
+from fencepost.cluster.api.leader_relay import LeaderRelay
 from fencepost.cluster.api.relay import RelayClient
 from fencepost.cluster.api.routes import cluster_routes
 from fencepost.cluster.errors import FailStop
@@ -41,11 +42,12 @@ from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_for
 from fencepost.process.standard_streams import Streams, open_standard_streams
 from fencepost.process.system import SystemClock, dropped_log_lines, log_to_stderr, raise_gc_threshold
 from fencepost.process.voter_invitations import VoterInvitations
+from fencepost.process.worker_api import WorkerApi, build_worker_api
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.runner.admission.certificates import certificate_route
 from fencepost.runner.admission.credential_scope import scope_route
 from fencepost.runner.admission.owner_watch import OwnerWatch
-from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
+from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.calendar import zones
@@ -140,34 +142,34 @@ async def _serve(
         node = _open_node(config, machine := Checkpoint(config.cluster_id), clock, randomness)
         stack.push_async_callback(node.close)
         addresses = open_address_book(config)
-        relay = RelayClient(urls=addresses.cluster_urls, token=config.cluster_tokens[0], tls=client_tls)
-        stack.push_async_callback(relay.close)
         runner = _build_runner(config, node, machine, clock, trust_clock=trust_clock)
         peers = PeerLinks(
             node=node, addresses=addresses, token=config.cluster_tokens[0], randomness=randomness, tls=client_tls
         )
+        relay = RelayClient(
+            urls=addresses.cluster_urls, token=peers.token, tls=client_tls, linked_host=peers.linked_host
+        )
+        stack.push_async_callback(relay.close)
+        to_leader = LeaderRelay(relay, node)
         credentials = FileCredentials(config, partial(load_node, config_file), relay, peers)
         credentials.reload_on_sighup()
-        shared = CredentialSync(node=node, memory=machine, clock=clock, bearers=credentials.callers)
-        management = _build_management(config, node, machine, runner, relay, credentials, addresses, tls, clock)
-        admission = Admission(
-            runner=runner,
+        shared = CredentialSync(
             node=node,
             memory=machine,
             clock=clock,
-            urls=addresses.admission_urls,
-            timing=config.timing,
-            keys=lambda: credentials.cluster_tokens,
-            connections=min(pool.per_listener, DEFAULT_LIMITS.connections),
+            bearers=credentials.callers,
+            leader_last_index=to_leader.leader_last_index,
         )
+        management = _build_management(config, node, machine, runner, to_leader, credentials, addresses, tls, clock)
+        workers = build_worker_api(config, node, runner, management, credentials, pool)
         refusals = RefusalAuditor(name=config.name, owner=runner, send_summary=relay.send_refusals)
         invitations = _open_invitations(config, config_file, node, addresses, credentials, management, refusals)
-        served = _served_routes(node, peers, management, admission, invitations, credentials, refusals, tls)
-        listeners = _build_listeners(config, sockets, served, refusals, admission, pool, tls)
+        served = _served_routes(node, peers, management, workers, invitations, credentials, refusals, tls)
+        listeners = _build_listeners(config, sockets, served, refusals, workers.admission, pool, tls)
         handler = StdinHandler(management, credentials.callers, refusals.note)
         stdin = None if open_input is None else open_input(config.name, handler, clock.wall_ms)
         await _run_components(
-            config, node, peers, runner, management, shared, refusals, invitations, listeners, stdin, tls
+            config, node, peers, runner, management, shared, refusals, invitations, workers.watch, listeners, stdin, tls
         )
 
 
@@ -176,7 +178,7 @@ def _build_management(
     node: Node,
     machine: Checkpoint,
     runner: Runner,
-    relay: RelayClient,
+    relay: LeaderRelay,
     credentials: FileCredentials,
     addresses: AddressBook,
     tls: "VoterTls | None",
@@ -248,7 +250,6 @@ def _open_invitations(
 
     async def send(token: bytes, change: Change[object]) -> Response:
         key = uuid7(clock.wall_ms(), management.randomness)
-        await credentials.callers.authenticate_with_refresh([b"Bearer " + token])  # it may be new
         headers = {"authorization": f"Bearer {token.decode('ascii')}", "idempotency-key": key}
         reply = await handler.answer("POST", change.target, change.body, headers)
         return Response(reply.status, reply.headers, reply.body)
@@ -276,7 +277,7 @@ def _served_routes(
     node: Node,
     peers: PeerLinks,
     management: Management,
-    admission: Admission,
+    workers: WorkerApi,
     invitations: VoterInvitations,
     credentials: FileCredentials,
     refusals: RefusalAuditor,
@@ -293,6 +294,7 @@ def _served_routes(
         refusals=refusals.receive_summary,
         program=version("fencepost"),
     )
+    for_voters.append(workers.forwarding.cluster_route())
 
     def guarded(*routes: Route | SocketRoute) -> list[Route | SocketRoute]:
         return [unless_retired(each, node) if isinstance(each, Route) else each for each in routes]
@@ -302,9 +304,9 @@ def _served_routes(
         "admission": (
             credentials.callers,
             [
-                *admission_routes(admission),  # a retired voter is never the owner, so these only redirect
+                *workers.forwarding.admission_routes(),  # a retired voter knows no owner, so these only redirect
                 join_route(management),
-                *guarded(renewal_route, scope, OwnerWatch(node).route(), *invitations.admission_routes()),
+                *guarded(renewal_route, scope, workers.watch.route(), *invitations.admission_routes()),
             ],
             MAX_ADMISSION_BODY_BYTES,
         ),
@@ -370,6 +372,7 @@ async def _run_components(
     shared: CredentialSync,
     refusals: RefusalAuditor,
     invitations: VoterInvitations,
+    watch: OwnerWatch,
     listeners: Sequence[Listener],
     stdin: CommandInput | None,
     tls: "VoterTls | None",
@@ -410,6 +413,7 @@ async def _run_components(
         if stdin is not None:
             stdin.stop_accepting()
         await runner.stand_down("this voter is stopping")
+        watch.close()
         for part in tasks:
             part.cancel()
     _log.info("stopped")

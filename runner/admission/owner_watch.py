@@ -18,6 +18,8 @@ from fencepost.failover.probe import MAX_WATCH_S, OWNER_PATH, OwnerView
 
 HELD_SHARE: Final = 0.5
 """The share of the listener's connections that watches may hold. Further ones are answered at once."""
+MAX_PROXIED_HOLD_S: Final = 25.0
+"""Less than the read timeout in deploy/nginx/fencepost.conf."""
 
 
 class _Query(msgspec.Struct):
@@ -28,11 +30,14 @@ class _Query(msgspec.Struct):
 class OwnerWatch:
     """Serves the owner probe of the admission listener."""
 
-    def __init__(self, node: LeaderSource, connections: int = DEFAULT_LIMITS.connections) -> None:
+    def __init__(
+        self, node: LeaderSource, connections: int = DEFAULT_LIMITS.connections, *, may_be_proxied: bool = False
+    ) -> None:
         """`connections` is the listener's limit."""
         self._node = node
         self._held = 0
         self._max_held = connections * HELD_SHARE
+        self._max_hold_s = MAX_PROXIED_HOLD_S if may_be_proxied else MAX_WATCH_S
         self._changed = asyncio.Event()
         self._is_closed = False
         node.on_leader_change(self._wake)
@@ -63,7 +68,7 @@ class OwnerWatch:
         self._held += 1
         try:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(query.wait_s):
+                async with asyncio.timeout(min(query.wait_s, self._max_hold_s)):
                     while self._should_hold(query.after_term):
                         await self._changed.wait()
         finally:

@@ -66,7 +66,7 @@ def _post_route(path: str, kind: type[Message], handler: Handler[Message]) -> Ro
         """
         message, unreadable = _decode_request(request, kind)
         try:
-            response = await handler(_worker_principal(request), message)
+            response = await handler(worker_principal(request), message)
         except (NotApplied, OutcomeUnknown, IncarnationRefused, LineageRefused) as error:
             raise problem_of(error) from error
         if isinstance(response, Answers):
@@ -77,7 +77,7 @@ def _post_route(path: str, kind: type[Message], handler: Handler[Message]) -> Ro
     return Route("POST", path, handle, is_paced=kind is Poll)
 
 
-def _worker_principal(request: Request) -> Principal:
+def worker_principal(request: Request) -> Principal:
     """Return the caller's principal, named `CREDENTIAL/INSTANCE` if the request identifies an instance.
 
     Raises:
@@ -120,15 +120,20 @@ def problem_of(error: NotApplied | OutcomeUnknown | IncarnationRefused | Lineage
             return Problem(503, "Not Applied", detail, "not_done", retry_after_s=retry_after_s)
 
 
+def require_media_type(request: Request) -> None:
+    """Raise a 415 `Problem` unless the body is JSON or MessagePack."""
+    if request.content_type not in {"", _JSON, _MSGPACK}:
+        detail = f"Send {_JSON} or {_MSGPACK}, not {request.content_type[:64]!r}."
+        raise Problem(415, "Unsupported Media Type", detail, "not_done")
+
+
 def _decode_request(request: Request, kind: type[Message]) -> tuple[Message, list[int]]:
     """Decode a request; return the message without its invalid items, and their positions.
 
     Raises:
         Problem: 415 for an unsupported content type, 400 for an invalid body or protocol version.
     """
-    if request.content_type not in {"", _JSON, _MSGPACK}:
-        detail = f"Send {_JSON} or {_MSGPACK}, not {request.content_type[:64]!r}."
-        raise Problem(415, "Unsupported Media Type", detail, "not_done")
+    require_media_type(request)
     decode = msgspec.msgpack.decode if request.content_type == _MSGPACK else msgspec.json.decode
     unreadable: list[int] = []
     try:

@@ -22,7 +22,7 @@ from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, ans
 from fencepost.runner.owner.overload import LOOKAHEAD_MS
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
 from fencepost.runner.owner.proposer import Proposer
-from fencepost.runner.owner.successor import can_transfer, has_disk_space
+from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import (
     MAX_TRUSTED_OUTAGE_MS,
     TimeEstimate,
@@ -224,8 +224,6 @@ class Loop:
             answer_all((entry for entry in entries if id(entry) not in waiting), _ownership_lost_error())
             owned.served.record_turn(self._clock.mono_s(), could_commit=could_commit)
             self._in_turn = False
-        if owned.should_transfer and could_commit:
-            owned.end()
         self._wake_in(owned.next_turn_in_s(could_commit=could_commit))
         has_more = len(self._queue) > 0 or not owned.fire_times.complete or owned.set_aside.is_behind
         return could_commit and (again or has_more)
@@ -264,7 +262,6 @@ class Loop:
             queue_empty=drained,
             budget=query.budget,
             check_deadlines=check_deadlines,
-            can_transfer=can_transfer(status),
             has_disk_space=self._check_disk_space(status),
             console_url=self._console_url,
         )
@@ -323,7 +320,6 @@ class Loop:
             owned.on_committed(op, result, batch.fire_times)
             for event in result.news:
                 _log_event(event)
-        owned.should_transfer = batch.should_transfer
         owned.backlogs.record_turn(now_ms, batch.unplanned, batch.unclaimed)
         owned.record_claims(batch.claimed)
         owned.turnover.stop_pacing(batch.unpaced)

@@ -100,7 +100,6 @@ class OwnedEpoch:
         next_job_ms: the earliest due time of a one-off job that has no run.
         winding_down: this voter is shutting down and starts no new work.
         draining_attempts: during shutdown, the open attempts that can still finish; None until counted.
-        should_transfer: leadership should be transferred, because this voter may be cut off from the workers.
         ended: no more commands may be proposed in this epoch.
     """
 
@@ -139,7 +138,6 @@ class OwnedEpoch:
     next_job_ms: int | None = None
     winding_down: bool = False
     draining_attempts: int | None = None
-    should_transfer: bool = False
     ended: bool = False
 
     def __post_init__(self) -> None:

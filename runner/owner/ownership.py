@@ -171,7 +171,7 @@ class Ownership:
         return owned
 
     async def _run_epoch(self, owned: OwnedEpoch) -> None:
-        """Run the loop for one epoch, then transfer leadership if the loop asked for it.
+        """Run the loop for one epoch.
 
         Errors that end the epoch are logged and followed by a delay of `RETRY_S`, not raised.
         """
@@ -181,13 +181,10 @@ class Ownership:
             await self._loop.run_epoch(owned)
         except (NotApplied, OutcomeUnknown, Overtaken) as ended:
             error = ended
-        why = str(error) if error else "lost contact with most workers" if owned.should_transfer else "leadership moved"
+        why = str(error) if error else "leadership moved"
         _log.info("no longer owner", epoch=owned.epoch, why=why)
         if error is not None:
             await asyncio.sleep(RETRY_S)
-        elif owned.should_transfer and self._eligible:
-            leader = await self._node.transfer(TRANSFER_S)
-            _log.warning("transferred leadership after losing contact with most workers", leader=leader)
 
     def _resign(self, why: str) -> None:
         """Give up Raft leadership, if this voter holds it."""

@@ -17,12 +17,6 @@ def count_healthy_peers(status: Status) -> int:
     )
 
 
-def can_transfer(status: Status) -> bool:
-    """Whether another voter could become the owner while this one keeps voting."""
-    peers = count_healthy_peers(status)
-    return peers > 0 and 1 + peers > len(status.voters) // 2
-
-
 def has_successor(status: Status) -> bool:
     """Whether another voter could become the owner without this one."""
     return count_healthy_peers(status) > len(status.voters) // 2

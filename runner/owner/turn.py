@@ -54,7 +54,6 @@ from fencepost.runner.workers.attempt_history import refusals_among, with_reject
 from fencepost.runner.workers.failure_detector import (
     attempts_to_check,
     is_handed_over,
-    is_mass_silence,
     overdue_attempt_ops,
     update_timers,
 )
@@ -201,7 +200,6 @@ class TurnBatch:
         put_back: edits deferred until earlier occurrences are recorded or the next fire time is known.
         enumerated: occurrences enumerated to catch up before edits.
         toggles_freeze: the batch starts or lifts a freeze, so later edits wait for the next turn.
-        should_transfer: leadership should be transferred.
         fire_times: each planned schedule's next occurrence.
         claimed: the claims, in order.
         unplanned: namespaces left with due schedules or many postponed ones.
@@ -213,7 +211,6 @@ class TurnBatch:
     put_back: list[QueuedOp] = field(default_factory=list)
     enumerated: int = 0
     toggles_freeze: bool = False
-    should_transfer: bool = False
     fire_times: dict[str, NextFireTime] = field(default_factory=dict)
     claimed: list[Assignment] = field(default_factory=list)
     unplanned: set[str] = field(default_factory=set)
@@ -231,7 +228,6 @@ class TurnContext:
             because it moves the watermark to `now_ms`.
         queue_empty: the queue is empty, so no message from a silent worker is waiting in it.
         budget: the limit on the owner's own operations.
-        can_transfer: another voter could become the owner.
         check_deadlines: check the deadlines of open attempts.
         has_disk_space: there is disk space for planning and claiming.
     """
@@ -240,7 +236,6 @@ class TurnContext:
     halted: bool
     queue_empty: bool
     budget: int
-    can_transfer: bool
     check_deadlines: bool = True
     has_disk_space: bool = True
     console_url: str | None = None
@@ -252,7 +247,6 @@ def plan_turn(
     """Choose this turn's operations, without I/O.
 
     This also updates the jobs' turns in `owned`. Edits that must wait are returned in `put_back`.
-    It sets `should_transfer`, rather than declaring workers lost, if most are silent and another voter can take over.
 
     Args:
         entries: callers' operations, in queue order.
@@ -276,15 +270,7 @@ def plan_turn(
             batch.toggles_freeze = batch.toggles_freeze or isinstance(entry.op, SetFrozen | RecordRollback)
         else:
             batch.put_back.append(entry)
-    batch.should_transfer = (
-        context.check_deadlines
-        and context.can_transfer
-        and any(each.worker in view.by_worker for each in owned.workers.silent(owned.served.served_s, timing.contact_s))
-        and _is_cut_off(view, owned, timing)
-    )
-    deadlines = _deadline_ops(
-        view, owned, context, timing, lose_silent=context.queue_empty and not batch.should_transfer
-    )
+    deadlines = _deadline_ops(view, owned, context, timing)
     batch.items += islice(
         _unquarantined(deadlines, owned), context.budget
     )  # separate, so that they cannot starve launches
@@ -359,20 +345,10 @@ def _plan_before_edit(
     return True
 
 
-def _is_cut_off(view: TurnView, owned: OwnedEpoch, timing: Timing) -> bool:
-    """Whether most workers are silent, and not because this owner turns them away, as its successor would too."""
-    served_s = owned.served.served_s
-    reachable, _ = owned.congestion.split(view.attempts, served_s - timing.contact_s)
-    return is_mass_silence(owned.workers, reachable, served_s=served_s, timing=timing)
-
-
-def _deadline_ops(
-    view: TurnView, owned: OwnedEpoch, context: TurnContext, timing: Timing, *, lose_silent: bool
-) -> Iterator[Op]:
+def _deadline_ops(view: TurnView, owned: OwnedEpoch, context: TurnContext, timing: Timing) -> Iterator[Op]:
     """Yield the operations for expired attempts, runs, expectations and pauses.
 
     Attempts are checked only with `context.check_deadlines`, and the rest not while the clocks are doubtful.
-    `lose_silent` allows declaring the attempts of silent workers lost.
     """
     contacts, served_s = owned.workers, owned.served.served_s
     if context.check_deadlines:
@@ -385,7 +361,7 @@ def _deadline_ops(
             epoch=owned.epoch,
             served_s=served_s,
             now_ms=context.now_ms,
-            lose_silent=lose_silent,
+            lose_silent=context.queue_empty,
         )
         yield from overdue(reachable, timing=timing)
         if turned_away:  # unlike `lose_silent`, an endless timeout also covers webhooks

@@ -1,9 +1,6 @@
-"""Decides which open attempts to fence or declare lost (docs/internals/failover.md, Worker failure).
+"""Decides which open attempts to fence or declare lost (docs/internals/failover.md, Worker failure)."""
 
-If so many workers go silent that the owner is the likelier cause, leadership moves instead (`is_mass_silence`).
-"""
-
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
@@ -13,16 +10,14 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker
 from fencepost.runner.settings import Timing
-from fencepost.runner.workers.assignment import FRESH_POLLS
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.runner.workers.orphans import awaits_adoption
-from fencepost.runner.workers.registry import PermitRequestSeen, credential_of
+from fencepost.runner.workers.registry import PermitRequestSeen
 
 ContactOf = Callable[[str], Contact | None]
 
 HANDOVER_TIMEOUT_MS: Final = 600_000
 """How long a gracefully stopped worker may be down before the attempts that it left running are lost."""
-MIN_SILENT_WORKERS: Final = 2
 """Minimum silent workers for a leadership transfer. A single one is assumed to be at fault itself."""
 
 
@@ -92,7 +87,7 @@ def overdue_attempt_ops(
         timers: the result of `update_timers` for these attempts.
         permit_requests: each attempt's last permit request to this owner.
         contact_of: a worker's latest poll in this epoch.
-        lose_silent: whether silence makes a worker lost. False while messages are queued or a transfer is due.
+        lose_silent: whether silence makes a worker lost. False while messages are queued.
     """
     ops: list[FenceOp | LoseOp] = [
         _lose_op(attempt, NO_ANSWER, contact_of(attempt.worker))
@@ -283,45 +278,3 @@ def _describe_last_poll(attempt: Attempt, contact: Contact | None) -> str:
     row = contact.held.get((attempt.run_id, attempt.n))
     status = "does not list it" if row is None else f"lists it as {row.phase}"
     return f"the last poll heard, number {contact.number} of incarnation {contact.incarnation}, {status}"
-
-
-def is_mass_silence(
-    contacts: Iterable[Contact], attempts: Sequence[Attempt], *, served_s: float, timing: Timing
-) -> bool:
-    """Whether to transfer leadership instead of declaring silent workers lost.
-
-    True when a worker is about to be lost and more than half of the active workers, at least two, have polled this
-    owner and then missed two polls. They must span half the credentials, since one worker could invent instances and
-    silence them. Active workers are those with open attempts, or with recent polls and no announced shutdown.
-
-    Only workers seen by this owner count as silent. Its successor therefore declares them lost if they never connect,
-    and leadership does not keep moving.
-    """
-    seen = list(contacts)
-    silence_s = {contact.worker: served_s - contact.served_s for contact in seen}
-    if all(silent_s < timing.contact_s for silent_s in silence_s.values()):
-        return False  # the common case needs no pass over the attempts
-    busy = {attempt.worker for attempt in attempts if _can_be_lost(attempt)}
-    recent = {each.worker for each in seen if silence_s[each.worker] < 2 * timing.contact_s and not each.leaves}
-    missing_s = min(FRESH_POLLS * timing.poll_s, timing.contact_s)
-    silent = {worker for worker in busy | recent if silence_s.get(worker, 0.0) >= missing_s}
-    is_due = any(silence_s[worker] >= timing.contact_s for worker in silent & busy)
-    credentials, all_credentials = (set(map(credential_of, names)) for names in (silent, busy | recent))
-    is_majority = 2 * len(silent) > len(busy | recent) and 2 * len(credentials) >= len(all_credentials)
-    return is_due and len(silent) >= MIN_SILENT_WORKERS and is_majority
-
-
-def _can_be_lost(attempt: Attempt) -> bool:
-    """Return whether the failure detector watches this attempt: Admitted, Accepted or Cancelling.
-
-    Webhook deliveries, handed-over attempts and already unresolved cancellations are excluded.
-    """
-    if attempt.handed_by is not None or attempt.is_delivery:
-        return False  # handed over, or a webhook with its own timeout
-    match attempt.state:
-        case AttemptState.ADMITTED | AttemptState.ACCEPTED:
-            return True
-        case AttemptState.CANCELLING:
-            return not attempt.unresolved
-        case _:
-            return False

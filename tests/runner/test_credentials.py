@@ -35,10 +35,19 @@ def named(bearers: Authenticator, token: bytes) -> str | None:
     return None if found is None else f"{found.name} {found.role}"
 
 
+def sync_of(one, bearers):
+    async def last_index():
+        return one.node.status().last_index
+
+    return CredentialSync(
+        node=one.node, memory=one.log.machine, clock=one.clock, bearers=bearers, leader_last_index=last_index
+    )
+
+
 @asynccontextmanager
 async def following(one: Voter) -> AsyncIterator[Authenticator]:
     bearers = Authenticator([(OWN, b"a-value-of-olga-0001")])
-    shared = CredentialSync(node=one.node, memory=one.log.machine, clock=one.clock, bearers=bearers)
+    shared = sync_of(one, bearers)
     task = asyncio.create_task(shared.run())
     async with running(one):
         await shared.loaded.wait()
@@ -92,7 +101,7 @@ def test_an_expired_token_stays_expired_when_the_clock_goes_back(monkeypatch: py
             await do(one, AddCredential, "w2", "worker", None, ("default",), digest(b"of-w2"))
             assert (named(bearers, VALUE), named(bearers, NEWER)) == (None, "w1 worker")
             again = Authenticator([])
-            restarted = CredentialSync(node=one.node, memory=one.log.machine, clock=one.clock, bearers=again)
+            restarted = sync_of(one, again)
             task = asyncio.create_task(restarted.run())
             await restarted.loaded.wait()
             assert (named(again, VALUE), named(again, NEWER)) == (None, "w1 worker")

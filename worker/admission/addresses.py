@@ -13,7 +13,7 @@ _log = get_logger("worker.polling")
 
 
 class UrlOrder:
-    """The order in which to try the admission URLs.
+    """The known admission URLs, in the order that applies until the voter selector has evidence.
 
     A voter's list of URLs is adopted only if `may_learn` allows it. Configured URLs are never dropped.
     """
@@ -36,27 +36,21 @@ class UrlOrder:
         self._store = store
 
     def order(self) -> list[str]:
-        """Return the URLs, the most likely owner first."""
+        """Return the URLs, the obsolete ones last."""
         return sorted(self._urls, key=self.is_obsolete)
 
     def is_obsolete(self, url: str) -> bool:
         """Whether voters no longer list a URL, and all that they list have responded, so it is not a needed proxy."""
         return url not in self._listed and self._responded.issuperset(self._listed)
 
-    def demote(self, url: str) -> None:
-        """Move a URL that did not reach the owner to the back."""
-        self._urls.sort(key=url.__eq__)
-
     def apply_owner_hint(self, url: str, urls: Sequence[str]) -> None:
-        """Apply the not-owner response from `url`: move it to the back, and the other known `urls` to the front.
+        """Learn the `urls` in the not-owner response from `url`.
 
         That voter may be out of date, so its list only adds URLs, until the owner sends its own.
         """
         self._responded.add(url)
         if not set(urls).issubset(self._listed) and may_learn(url, urls):
             self._adopt(url, [*urls, *self._listed])
-        self.demote(url)
-        self._urls.sort(key=lambda each: each == url or each not in urls)
 
     def apply_owner_list(self, url: str, urls: Sequence[str]) -> None:
         """Adopt and store the list that the owner at `url` sent."""

@@ -2,19 +2,24 @@
 
 import asyncio
 import ssl
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack
 from copy import copy as shallow_copy
 from types import TracebackType
-from typing import Final, Self, TypeVar
+from typing import Final, NamedTuple, Self, TypeVar
 
 import aiohttp
 import msgspec
 from msgspec.structs import replace
 
+from fencepost.failover.probe import OwnerView, read_view
+from fencepost.failover.selector import Abandoned
 from fencepost.tls.faults import describe_tls_error
 from fencepost.worker.admission.addresses import MAX_URLS, UrlOrder
 from fencepost.worker.admission.client import Rejected, ReplyLost, RequestFailed, Unreachable
 from fencepost.worker.admission.connect_timeout import TIMEOUTS_S, ConnectTimeout
+from fencepost.worker.admission.owner_finder import OwnerFinder
 from fencepost.worker.admission.poll_replies import read_poll_reply
 from fencepost.worker.engine.address_filter import unfiltered_resolver
 from fencepost.worker.protocol import (
@@ -32,11 +37,15 @@ from fencepost.worker.protocol import (
 )
 from fencepost.worker.protocol.resources import Resources
 
-MAX_REPLY_BYTES: Final = 64 << 20  # 1,000 claims with targets of at most 64 KiB
+MAX_REPLY_BYTES: Final = 136 << 20  # 1,000 claims with targets of at most 128 KiB
 _REPLY_S: Final = 5.0
 _MAX_RETRY_AFTER_S: Final = 30.0
 _UNAUTHORIZED: Final = 401
 _MISDIRECTED: Final = 421
+_OWNERS_REFUSALS: Final = frozenset({409, 429})  # another voter would only forward the request to the same owner
+_RELAYED_HEADER: Final = "Fencepost-Relayed"
+_REDIRECTS_PER_VOTER: Final = 1  # a follower forwards the request of a worker that comes back
+_REDIRECTS_PER_BALANCER: Final = 4  # one from each follower of five voters
 _OK: Final = 200
 _SERVER_FAULT: Final = 500
 _MAX_DETAIL_CHARS: Final = 400
@@ -44,6 +53,14 @@ _MAX_DETAIL_CHARS: Final = 400
 _read_answers: Final = msgspec.json.Decoder(Answers).decode
 
 T = TypeVar("T")
+
+
+class Response(NamedTuple):
+    """A voter's HTTP response."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
 
 
 class HttpAdmission:
@@ -73,27 +90,34 @@ class HttpAdmission:
         """
         self._instance_id, self._reload_token = copy, reload_token or (lambda: token)
         self._tls, self._resources = tls, resources
-        self._route = urls if isinstance(urls, UrlOrder) else UrlOrder(url.rstrip("/") for url in urls)
+        known = urls if isinstance(urls, UrlOrder) else UrlOrder(url.rstrip("/") for url in urls)
+        self._finder = OwnerFinder(known, self._ask_owner)
         self._token = token
         self._connect_timeout = ConnectTimeout()
         self._session: aiohttp.ClientSession | None = None
+        self._unpooled_session: aiohttp.ClientSession | None = None
+        self._opened = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        """Open the HTTP session, which ignores cookies."""
-        self._session = aiohttp.ClientSession(
-            headers={"Content-Type": "application/json"},
-            connector=aiohttp.TCPConnector(ssl=self._tls or True, resolver=unfiltered_resolver()),
-            cookie_jar=aiohttp.DummyCookieJar(),
-        )
+        """Open the HTTP sessions, and start watching for a new owner."""
+        self._session = await self._opened.enter_async_context(self._new_session(force_close=False))
+        self._unpooled_session = await self._opened.enter_async_context(self._new_session(force_close=True))
+        finding = asyncio.create_task(self._finder.run())  # noqa: TID251 - a group would wrap the caller's errors
+        self._opened.push_async_callback(asyncio.wait, [finding])
+        self._opened.callback(finding.cancel)
         return self
+
+    def _new_session(self, *, force_close: bool) -> aiohttp.ClientSession:
+        connector = aiohttp.TCPConnector(ssl=self._tls or True, resolver=unfiltered_resolver(), force_close=force_close)
+        return aiohttp.ClientSession(
+            headers={"Content-Type": "application/json"}, connector=connector, cookie_jar=aiohttp.DummyCookieJar()
+        )
 
     async def __aexit__(
         self, kind: type[BaseException] | None, fault: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close the HTTP session, if it is open."""
-        if self._session is not None:
-            await self._session.close()
-            self._session = None
+        """Stop watching, and close the HTTP sessions."""
+        await self._opened.aclose()
 
     def as_instance(self, instance: str) -> Self:
         """Return a client for another instance of this credential. It shares the session, so do not enter or close it."""
@@ -103,8 +127,17 @@ class HttpAdmission:
 
     async def poll(self, message: Poll) -> PollReply:
         """Long-poll the owner for claims and instructions; raise RequestFailed on failure."""
-        message = msgspec.structs.replace(message, resources=self._resources())
-        return await self._send("/v1/poll", msgspec.json.encode(message), read_poll_reply, message.wait_s + _REPLY_S)
+        message = replace(message, resources=self._resources())
+
+        async def poll_at(url: str) -> PollReply:
+            # Until an address has named its owner, holding the poll would look the same as hanging.
+            sent = message if self._finder.knows_owner_at(url) else replace(message, wait_s=0.0)
+            response = await self._post(url, "/v1/poll", msgspec.json.encode(sent), message.wait_s + _REPLY_S)
+            reply = _decode(url, response, read_poll_reply)
+            self._finder.record_poll_reply(url, reply, is_forwarded=_RELAYED_HEADER in response.headers)
+            return reply
+
+        return await self._send(poll_at)
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
         """Request launch permits and return one answer per item; raise RequestFailed on failure."""
@@ -127,17 +160,14 @@ class HttpAdmission:
 
         May wait a few seconds per voter. Raises RequestFailed.
         """
-        last_error: RequestFailed | None = None
-        for url in self._route.order():
+
+        async def sign_at(url: str) -> bytes:
             try:
-                status, headers, raw = await self._post(url, "/v1/certificate", request, _REPLY_S, tls)
-                if status == _OK:
-                    return raw
-                raise _error_for_response(url, status, headers, raw)
-            except RequestFailed as fault:
-                last_error = fault
-        assert last_error is not None, "a route has a URL"
-        raise last_error
+                return _decode(url, await self._post(url, "/v1/certificate", request, _REPLY_S, tls), bytes)
+            except (Rejected, ReplyLost) as fault:
+                raise Unreachable(str(fault)) from fault  # signing changes nothing, so the next voter may be asked
+
+        return await self._send(sign_at, failure="no voter issued a certificate")
 
     async def _send_batch(self, path: str, message: Permits | Fences | Reports | Outputs) -> Sequence[Answer]:
         """Send a batch, halving it until it fits the body limit; return one answer per item or raise RequestFailed."""
@@ -146,46 +176,75 @@ class HttpAdmission:
             first, second = message.items[: count // 2], message.items[count // 2 :]
             answered = await self._send_batch(path, replace(message, items=first))
             return [*answered, *await self._send_batch(path, replace(message, items=second))]
-        answers = await self._send(path, body, _read_answers, _REPLY_S)
+
+        async def send_at(url: str) -> Answers:
+            return _decode(url, await self._post(url, path, body, _REPLY_S), _read_answers)
+
+        answers = await self._send(send_at)
         if len(answers.items) != count:
             raise ReplyLost(f"{path}: received {len(answers.items)} answers for {count} items")
         return answers.items
 
-    async def _send(self, path: str, body: bytes, decode: Callable[[bytes], T], timeout_s: float) -> T:
-        """Try each URL until one is the owner. Stop at a rejection or a lost reply.
+    async def _send(self, send_at: Callable[[str], Awaitable[T]], failure: str = "no owner found") -> T:
+        """Send a request to the selector's candidates, one at a time, for as long as it has certainly had no effect.
 
-        Returns the response decoded with `decode`. Raises RequestFailed, and moves a failing URL down the order.
+        Raises RequestFailed. After a lost reply, only the caller can decide to send it again.
         """
-        tried: dict[str, str] = {}
-        found_voter = False
+        finder = self._finder
+        failures: dict[str, str] = {}
+        redirects = Counter[str]()
+        max_redirects = _REDIRECTS_PER_VOTER if len(finder.selector.urls) > 1 else _REDIRECTS_PER_BALANCER
         for _ in range(MAX_URLS):
-            url = next((each for each in self._route.order() if each not in tried), None)
+            url = next((each for each in finder.candidates() if each not in failures), None)
             # A dead host takes seconds to time out, during which an election ends.
-            if url is None or (found_voter and self._route.is_obsolete(url)):
+            if url is None or (redirects and finder.urls.is_obsolete(url)):
                 break
             try:
-                return await self._send_to(url, path, body, decode, timeout_s)
+                return await send_at(url)
+            except _Redirected as redirect:
+                finder.record_redirect(url, redirect.hint)
+                redirects[url] += 1
+                if redirect.hint.owner is None:
+                    self._connect_timeout.record_no_owner()
+                if redirect.hint.owner is None or redirects[url] > max_redirects:
+                    failures[url] = f"{url}: not the owner"
             except Unreachable as fault:
-                tried[url] = str(fault)
-                found_voter = found_voter or fault.status == _MISDIRECTED
-            except RequestFailed:
-                self._route.demote(url)
+                finder.record_failure(url)
+                failures[url] = str(fault)
+            except RequestFailed as fault:
+                if fault.status not in _OWNERS_REFUSALS:
+                    finder.record_failure(url)
                 raise
-        raise Unreachable(f"no owner found; {'; '.join(tried.values())}")
-
-    async def _send_to(self, url: str, path: str, body: bytes, decode: Callable[[bytes], T], timeout_s: float) -> T:
-        """POST once to one voter and decode the response with `decode`; raise RequestFailed on failure."""
-        return self._decode_response(url, *await self._post(url, path, body, timeout_s), decode)
+        raise Unreachable(f"{failure}; {'; '.join(failures.values())}")
 
     async def _post(
         self, url: str, path: str, body: bytes, timeout_s: float, tls: ssl.SSLContext | None = None
-    ) -> tuple[int, Mapping[str, str], bytes]:
-        """POST to one voter and return status, headers and body. Retry a 401 if the token has been rotated.
+    ) -> Response:
+        """POST to one voter. Raises as `_request`, and ReplyLost if the selector abandons the request."""
+        try:
+            async with self._finder.attempt(url):
+                return await self._request(url, path, body, timeout_s, tls)
+        except Abandoned as evidence:
+            raise ReplyLost(f"{url}{path}: {evidence}") from None
 
-        Raises Unreachable, and marks the URL as failed, if it cannot connect; ReplyLost if the request may have been
-        sent.
+    async def _ask_owner(self, url: str, target: str, timeout_s: float) -> OwnerView | None:
+        try:
+            response = await self._request(url, target, None, timeout_s)
+        except RequestFailed:
+            return None
+        return read_view(response.status, response.body)
+
+    async def _request(
+        self, url: str, path: str, body: bytes | None, timeout_s: float, tls: ssl.SSLContext | None = None
+    ) -> Response:
+        """POST a body to one voter, or send a probe without one. Retry a 401 if the token has been rotated.
+
+        Raises Unreachable if it cannot connect, and ReplyLost if the request may have been sent.
         """
-        assert self._session is not None, "entered as a context manager"
+        is_probe = body is None
+        # Behind a load balancer, the pooled connections lead to the voter that is to be watched from elsewhere.
+        session = self._unpooled_session if is_probe and len(self._finder.selector.urls) == 1 else self._session
+        assert session is not None, "entered as a context manager"
         loop = asyncio.get_running_loop()
         connect_s = self._connect_timeout.seconds(loop.time())
         extra_s = connect_s - TIMEOUTS_S[0]  # only for connecting: a hung owner must not be awaited any longer
@@ -197,14 +256,19 @@ class HttpAdmission:
         if self._instance_id:
             sender[COPY_HEADER] = self._instance_id
         try:
-            async with self._session.post(
-                url + path, data=body, headers=sender, timeout=limits, allow_redirects=False, ssl=tls or True
+            async with session.request(
+                "GET" if is_probe else "POST",
+                url + path,
+                data=body,
+                headers=sender,
+                timeout=limits,
+                allow_redirects=False,
+                ssl=tls or True,
             ) as reply:
-                status, headers, raw = reply.status, reply.headers, await _read_body(reply)
+                response = Response(reply.status, reply.headers, await _read_body(reply))
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as fault:
-            if isinstance(fault, aiohttp.ConnectionTimeoutError):
+            if isinstance(fault, aiohttp.ConnectionTimeoutError) and not is_probe:
                 self._connect_timeout.record_timeout(loop.time())
-            self._route.demote(url)
             raise Unreachable(
                 f"{url}: {describe_tls_error(fault) or f'no connection ({type(fault).__name__})'}"
             ) from fault
@@ -212,30 +276,30 @@ class HttpAdmission:
             raise ReplyLost(
                 f"{url}{path}: the reply was lost ({describe_tls_error(fault) or type(fault).__name__})"
             ) from fault
-        if status == _UNAUTHORIZED and (reloaded := self._reload_token()) != token:
+        if response.status == _UNAUTHORIZED and (reloaded := self._reload_token()) != token:
             self._token = reloaded
-            return await self._post(url, path, body, timeout_s, tls)
-        return status, headers, raw
+            return await self._request(url, path, body, timeout_s, tls)
+        return response
 
-    def _decode_response(
-        self, url: str, status: int, headers: Mapping[str, str], raw: bytes, decode: Callable[[bytes], T]
-    ) -> T:
-        """Decode a 200 response with `decode`, or raise RequestFailed. Pass on any list of admission URLs."""
-        try:
-            if status == _OK:
-                reply = decode(raw)
-                if isinstance(reply, PollReply):
-                    self._route.apply_owner_list(url, reply.urls)
-                return reply
-            if status == _MISDIRECTED:
-                hint = msgspec.json.decode(raw, type=NotOwner)
-                self._route.apply_owner_hint(url, hint.urls)
-                if hint.owner is None:
-                    self._connect_timeout.record_no_owner()
-                raise Unreachable(f"{url}: not the owner", status=status)
-        except msgspec.MsgspecError as fault:
-            raise ReplyLost(f"{url}: the reply cannot be read: {fault}") from fault
-        raise _error_for_response(url, status, headers, raw)
+
+class _Redirected(Exception):
+    """A voter that is not the owner did nothing."""
+
+    def __init__(self, hint: NotOwner) -> None:
+        super().__init__()
+        self.hint = hint
+
+
+def _decode(url: str, response: Response, decode: Callable[[bytes], T]) -> T:
+    """Decode a 200 response with `decode`; raise `_Redirected` for a 421, and otherwise RequestFailed."""
+    try:
+        if response.status == _OK:
+            return decode(response.body)
+        if response.status == _MISDIRECTED:
+            raise _Redirected(msgspec.json.decode(response.body, type=NotOwner))
+    except msgspec.MsgspecError as fault:
+        raise ReplyLost(f"{url}: the reply cannot be read: {fault}") from fault
+    raise _error_for_response(url, *response)
 
 
 class _Problem(msgspec.Struct):

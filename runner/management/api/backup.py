@@ -17,10 +17,10 @@ from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.ports import Member
 from fencepost.runner.management.api.replies import STALE, require_tables, unavailable
 from fencepost.runner.management.api.service import Management
+from fencepost.runner.ports import wait_until_applied
 
 SQLITE: Final = "application/vnd.sqlite3"
 CATCH_UP_TIMEOUT_S: Final = 5.0
-_POLL_S: Final = 0.02
 _BARRIER_READ: Final = "/v1/events"
 """A cheap read, which the owner of any release answers only after a barrier."""
 
@@ -89,8 +89,7 @@ async def _wait_until_applied(node: Member, index: int) -> None:
     """Wait until this voter has applied the entry at `index`; raise a 503 after `CATCH_UP_TIMEOUT_S`."""
     try:
         async with asyncio.timeout(CATCH_UP_TIMEOUT_S):
-            while await node.read(lambda _: node.status().applied_index) < index:  # noqa: ASYNC110 - no event reports it
-                await asyncio.sleep(_POLL_S)
+            await wait_until_applied(node, index)
     except TimeoutError:
         name = node.status().name
         raise unavailable(f"{name} lacks recent changes and is catching up; wait, or use another voter") from None

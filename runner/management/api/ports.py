@@ -5,9 +5,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
-from fencepost.cluster.api.relay import RelayRequest
 from fencepost.cluster.http.auth import Authenticator, Principal
-from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.checkpoint.ops import Op
@@ -230,23 +228,6 @@ class Member(Node, Protocol):
         Raises:
             NotApplied: no copy is available now.
         """
-        ...
-
-
-class Relay(Protocol):
-    """Forwards requests over the cluster listener; implemented by `fencepost.cluster.api.relay.RelayClient`."""
-
-    async def relay(self, voter: str, request: RelayRequest, /) -> Reply:
-        """Forward a request with the caller's bearer token.
-
-        Raises:
-            Unreachable: it was definitely not handled.
-            ReplyLost: it may have been handled.
-        """
-        ...
-
-    async def fetch(self, voter: str, path: str, /) -> bytes | None:
-        """GET a path of a voter's cluster listener; return the body, or None after any failure."""
         ...
 
 

@@ -105,8 +105,9 @@ class StdinHandler:
     async def answer(self, method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
         """Handle a request as the listener would, returning errors as replies and auditing any 401 or 403."""
         bearer = headers.get("authorization")
-        principal = LOCAL if bearer is None else self._bearers.authenticate([bearer.encode()])
+        principal = None
         try:
+            principal = LOCAL if bearer is None else await self._bearers.authenticate_with_refresh([bearer.encode()])
             return await self._answer(principal, method, target, body, headers)
         except Problem as problem:
             _report_refusal(self._refused, problem, principal, "standard input")
@@ -167,7 +168,7 @@ class RelayHandler:
         Raises:
             Problem: 401, 404, 405, 403 as a listener would, then as `Management.answer_relayed`.
         """
-        principal = self.bearers.authenticate([relayed.caller])
+        principal = await self.bearers.authenticate_with_refresh([relayed.caller])
         try:
             return await self._answer(principal, relayed)
         except Problem as problem:

@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 
 from msgspec import structs
 
-from fencepost.cluster.api.relay import RelayRequest, ReplyLost, Unreachable
+from fencepost.cluster.api.relay import Relay, RelayRequest, ReplyLost, Unreachable
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Authenticator, Principal
 from fencepost.cluster.http.listener import Reply, Request
@@ -39,7 +39,7 @@ from fencepost.runner.management.api.idempotency_key import (
 from fencepost.runner.management.api.measurements import FailureCache
 from fencepost.runner.management.api.parameters import resolve_relative_times
 from fencepost.runner.management.api.permissions import LOCAL
-from fencepost.runner.management.api.ports import JoinConfig, Member, Owner, Relay
+from fencepost.runner.management.api.ports import JoinConfig, Member, Owner
 from fencepost.runner.management.api.reader import Reader
 from fencepost.runner.management.api.replies import (
     RELAYED,
@@ -156,9 +156,10 @@ class Management:
     async def _read(self, parsed: Read, request: Request) -> Reply:
         """Answer as the owner or through it; if neither works, from this voter's own checkpoint, marked as stale."""
         principal = request.principal
-        reply = await (
-            self._read_as_owner(parsed, principal) if self.owner.is_owner else self.read_through_owner(request)
-        )
+        owner = self.owner.owner()
+        reply = await self._read_at_owner(parsed, request)
+        if reply is None and self.owner.owner() != owner:
+            reply = await self._read_at_owner(parsed, request)
         if reply is not None:
             return reply
         status = self.node.status()
@@ -169,6 +170,12 @@ class Management:
         except Problem as problem:
             problem.headers = {**problem.headers, STALE: str(applied_index)}
             raise
+
+    async def _read_at_owner(self, parsed: Read, request: Request) -> Reply | None:
+        if self.owner.is_owner:
+            return await self._read_as_owner(parsed, request.principal)
+        reply = await self.read_through_owner(request)
+        return None if reply is None else _marked_relayed(reply)
 
     async def _read_as_owner(self, parsed: Read, principal: Principal) -> Reply | None:
         """Answer linearizably; None if this voter cannot confirm that it still leads."""
@@ -351,12 +358,16 @@ class Management:
             raise unavailable(f"The owner {owner} cannot be reached from {self.name}; try another voter") from error
         except ReplyLost as error:
             raise outcome_unknown(f"The response of the owner {owner} was lost") from error
-        return replace(reply, headers={**reply.headers, RELAYED: "true"})
+        return _marked_relayed(reply)
 
     def _other_owner(self) -> str | None:
         """Return the owner's name, or None if it is this voter or unknown."""
         owner = self.owner.owner()
         return None if owner == self.name else owner
+
+
+def _marked_relayed(reply: Reply) -> Reply:
+    return replace(reply, headers={**reply.headers, RELAYED: "true"})
 
 
 def _is_local(request: Request) -> bool:

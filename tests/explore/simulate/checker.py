@@ -13,7 +13,7 @@ import msgspec
 
 from fencepost.cluster.entry import TABLES_INDEX, Entry
 from fencepost.cluster.http.auth import Principal
-from fencepost.cluster.http.listener import Reply
+from fencepost.cluster.http.listener import Reply, Request
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import CommandResult
 from fencepost.worker.engine.outcome_table import StopCause
@@ -24,7 +24,6 @@ from tests.explore.simulate.causes import CauseChecker
 from tests.explore.simulate.client_history import ClientHistory
 from tests.explore.simulate.crash_rows import CrashTableChecker
 from tests.explore.simulate.faults import CORRUPT_COMMAND
-from tests.explore.simulate.network import Call
 from tests.explore.simulate.responses import ResponseChecker
 from tests.explore.simulate.rows import Key, Row, Rows
 from tests.explore.simulate.upgrades import as_current_version
@@ -182,7 +181,7 @@ class Checker:
 
     # ---- answers
 
-    def admission_answered(self, voter: "Voter", principal: Principal, call: Call, reply: Reply) -> None:
+    def admission_answered(self, voter: "Voter", principal: Principal, call: Request, reply: Reply) -> None:
         """Record a successful response to a worker, and check its permits, fences and acknowledgements against the rows."""
         if reply.status != 200:
             return

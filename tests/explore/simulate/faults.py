@@ -172,12 +172,14 @@ class Faults:
     def partition(self, who: str, direction: str, width: str, duration_s: float, salt: int) -> None:
         """Temporarily block a host's traffic in the direction "in", "out" or "both".
 
-        `width` selects the peers: "all" hosts, all "voters", or "some" or "one" of them, drawn from `salt`.
+        `width` selects the peers: "all" hosts, all "workers", all "voters", or "some" or "one" of the voters, drawn from `salt`.
         """
         world, name = self._world, who if who == "desk" else self.resolve_host(who)
         if name is None:
             return
         others = [each for each in (*world.voters, *(world.workers if width == "all" else ())) if each != name]
+        if width == "workers":
+            others = [each for each in world.workers if each != name]
         drawn = Random(salt)
         if width in {"some", "one"} and others:
             others = drawn.sample(others, 1 if width == "one" else drawn.randint(1, len(others)))

@@ -229,13 +229,14 @@ def _kill_worker(random: Random, plan: Plan) -> Args:
 
 def _partition(random: Random, plan: Plan) -> Args:
     """Draw the arguments of `Faults.partition`."""
-    return (
-        random.choice((_host(random, plan), _voter(random, plan), "desk")),
-        random.choice(("both", "both", "in", "out")),
-        random.choice(("all", "voters", "some", "one")),
-        _duration_s(random, 0.3, 1.0, 3.0, 6.0),
-        random.randrange(1 << 16),
-    )
+    who = random.choice((_host(random, plan), _voter(random, plan), "desk"))
+    direction = random.choice(("both", "both", "in", "out"))
+    width = random.choice(("all", "voters", "some", "one"))
+    duration_s = _duration_s(random, 0.3, 1.0, 3.0, 6.0)
+    salt = random.randrange(1 << 16)
+    if salt % 5 == 0:  # followers must forward
+        who, width = "owner", "workers"
+    return who, direction, width, duration_s, salt
 
 
 def _slow(random: Random, plan: Plan) -> Args:

@@ -5,16 +5,19 @@ import sqlite3
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
 
 import msgspec
 
-from fencepost.cluster.api.relay import STATUS_PATH, RelayRequest, ReplyLost, Unreachable
+from fencepost.cluster.api.leader_relay import LeaderRelay
+from fencepost.cluster.api.relay import STATUS_PATH, RelayRequest, ReplyLost, Unreachable, WorkerIdentity
 from fencepost.cluster.entry import Entry
 from fencepost.cluster.errors import FailStop, NotApplied
 from fencepost.cluster.http.auth import Authenticator
+from fencepost.cluster.http.connection_pool import ConnectionPool
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, not_applied_problem, unauthorized
 from fencepost.cluster.http.routing import RouteTable
@@ -24,6 +27,8 @@ from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from fencepost.cluster.storage.trial import Trial
+from fencepost.runner.admission.forwarding import Forwarding
+from fencepost.runner.admission.owner_watch import OwnerWatch
 from fencepost.runner.admission.routes import admission_routes
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.authorization import LISTENERS
@@ -153,13 +158,20 @@ class Voter:
         """Create the credential sync, the management and admission services, and their route tables."""
         world = self.world
         self.bearers = Authenticator(world.credentials)
-        self.shared = CredentialSync(node=self.node, memory=self.machine, clock=self.clock, bearers=self.bearers)
+        relay = LeaderRelay(self, self.node)
+        self.shared = CredentialSync(
+            node=self.node,
+            memory=self.machine,
+            clock=self.clock,
+            bearers=self.bearers,
+            leader_last_index=relay.leader_last_index,
+        )
         management = Management(
             name=self.name,
             node=self.node,
             memory=self.machine,
             owner=self.runner,
-            relay=self,
+            relay=relay,
             clock=self.clock,
             randomness=self.random,
             timing={**dataclasses.asdict(world.timing.raft), **dataclasses.asdict(world.timing.owner)},
@@ -176,8 +188,22 @@ class Voter:
             keys=lambda: [b"cluster token"],
         )
         self._relayed = relay_handler(management, self.bearers)
+        self._forwarding = Forwarding(
+            [
+                dataclasses.replace(each, handler=partial(self._serve_worker, each))
+                for each in admission_routes(admission)
+            ],
+            runner=self.runner,
+            node=self.node,
+            relay=relay,
+            urls=world.urls,
+            bearers=self.bearers,
+            mono_s=self.clock.mono_s,
+            pool=ConnectionPool(1_000, 1),
+            requires_certificates=False,
+        )
         routes = {
-            "admission": [*admission_routes(admission), join_route(management)],
+            "admission": [*self._forwarding.admission_routes(), OwnerWatch(self.node).route(), join_route(management)],
             "management": management_routes(management),
         }
         self._tables = {
@@ -198,8 +224,9 @@ class Voter:
     async def serve(self, call: Call) -> Reply:
         """Handle a request as a listener would, converting errors to responses. Unexpected errors are violations."""
         try:
-            if call.listener == "relay":
-                return await self._relayed(_relay_request(call))
+            if call.listener in {"relay", "forwarded"}:
+                handler = self._relayed if call.listener == "relay" else self._forwarding.answer_forwarded
+                return await handler(_relay_request(call))
             if call.listener == "cluster":
                 return Reply(body=msgspec.json.encode(self.node.status()))
             return await self._serve(call)
@@ -224,7 +251,7 @@ class Voter:
             return Reply(500, b"{}", CONTENT_TYPE)
 
     async def _serve(self, call: Call) -> Reply:
-        """Authenticate, route, authorize and handle a request, and pass admission responses to the checker."""
+        """Authenticate, route, authorize and handle a request."""
         world = self.world
         principal = await self.bearers.authenticate_with_refresh([call.headers["authorization"].encode()])
         if principal is None:
@@ -233,8 +260,6 @@ class Voter:
         LISTENERS[call.listener][route.method, route.path].authorize(principal)
         if call.listener == "admission" and principal.role == "worker":
             world.refusals.check_listener_limit(self._admission, principal)
-        polls = call.path == "/v1/poll" and self.runner.is_owner
-        arrived_s = world.loop.now_s
         request = Request(
             method=call.method,
             path=call.path.partition("?")[0],
@@ -246,16 +271,22 @@ class Voter:
             principal=principal,
             target=call.path,
         )
+        return await route.handler(request)
+
+    async def _serve_worker(self, route, request):
+        """Handle a worker's direct or forwarded request, and pass the response to the checker."""
+        checker, principal = self.world.checker, request.principal
+        polls = request.path == "/v1/poll" and self.runner.is_owner
+        arrived_s = self.world.loop.now_s
         with ExitStack() as stack:
             if polls:
-                sender = principal.name, msgspec.json.decode(call.body)["incarnation"]
-                world.checker.statements.open_polls.append(sender)
-                stack.callback(world.checker.statements.open_polls.remove, sender)
+                sender = principal.name, msgspec.json.decode(request.body)["incarnation"]
+                checker.statements.open_polls.append(sender)
+                stack.callback(checker.statements.open_polls.remove, sender)
             reply = await route.handler(request)
         if polls and reply.status == OK:
-            world.checker.statements.polled(principal.name, msgspec.json.decode(call.body), arrived_s)
-        if call.listener == "admission":
-            self.world.checker.admission_answered(self, principal, call, reply)
+            checker.statements.polled(principal.name, msgspec.json.decode(request.body), arrived_s)
+        checker.admission_answered(self, principal, request, reply)
         return reply
 
     async def relay(self, voter: str, request: RelayRequest, /) -> Reply:
@@ -263,7 +294,14 @@ class Voter:
         headers = {"authorization": request.caller.decode()}
         if request.idempotency_key is not None:
             headers["idempotency-key"] = request.idempotency_key
-        call = Call(self.name, "relay", request.method, request.path, headers, request.body)
+        call = Call(
+            self.name,
+            "relay" if request.worker is None else "forwarded",
+            request.method,
+            request.path,
+            headers,
+            request.body,
+        )
         try:
             return await self.world.network.call(voter, call, RELAY_S)
         except NoConnection as fault:
@@ -302,6 +340,7 @@ def _relay_request(call: Call) -> RelayRequest:
         caller=call.headers["authorization"].encode(),
         body=call.body,
         idempotency_key=call.headers.get("idempotency-key"),
+        worker=WorkerIdentity("", "") if call.listener == "forwarded" else None,
     )
 
 

@@ -4,13 +4,13 @@ import sqlite3
 from collections.abc import Iterable
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import structlog
 
 from fencepost.worker.admission.client import ReplyLost, Unreachable
-from fencepost.worker.admission.http_client import HttpAdmission
+from fencepost.worker.admission.http_client import HttpAdmission, Response
 from fencepost.worker.engine.container import Container
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Ledger
@@ -33,7 +33,6 @@ from tests.explore.simulate.slots import SMALL
 if TYPE_CHECKING:
     from tests.explore.simulate.world import World
 
-T = TypeVar("T")
 _log = structlog.get_logger("simulation.worker")
 
 
@@ -69,11 +68,11 @@ class SimulatedHttp(HttpAdmission):
         super().__init__(list(urls), token)
         self._process, self._bearer = process, f"Bearer {token.decode()}"
 
-    async def _send_to(self, url: str, path: str, body: bytes, form: type[T], within_s: float) -> T:
-        """Send one request and decode its response, recording permit and fence calls in the client history."""
+    async def _request(self, url, path, body, within_s, _tls=None):
+        """Send one request or probe, recording permit and fence calls in the client history."""
         process = self._process
         headers = {"authorization": self._bearer}
-        call = Call(process.host_name, "admission", "POST", path, headers, body)
+        call = Call(process.host_name, "admission", "GET" if body is None else "POST", path, headers, body or b"")
         linear, asks = process.world.checker.linear, path in {"/v1/permits", "/v1/fences"}
         sent = linear.record_requests(path, msgspec.json.decode(body)["items"]) if asks else []
         if path == "/v1/permits":
@@ -81,11 +80,12 @@ class SimulatedHttp(HttpAdmission):
         timing = process.world.timing
         limit_s = min(within_s, timing.reply_s + (timing.worker.poll_wait_s if path == "/v1/poll" else 0.0))
         try:
-            reply = await process.world.network.call(url.removeprefix("http://"), call, limit_s)
+            reply = await process.world.network.call(
+                url.removeprefix("http://"), call, within_s if body is None else limit_s
+            )
         except NoConnection as fault:
             for pending in sent:
                 pending.mark_not_done()
-            self._route.demote(url)
             raise Unreachable(str(fault)) from None
         except ResponseLost as fault:
             raise ReplyLost(str(fault)) from None
@@ -94,7 +94,7 @@ class SimulatedHttp(HttpAdmission):
         elif reply.status == 421 or b'"unknown"' not in reply.body:
             for pending in sent:
                 pending.mark_not_done()
-        return self._decode_response(url, reply.status, reply.headers, reply.body, form)
+        return Response(reply.status, reply.headers, reply.body)
 
 
 HANDS_OVER = 0.5  # share of incarnations that leave jobs running when stopped
@@ -126,13 +126,14 @@ class WorkerProcess:
         engine, self._pods = SimulatedEngine(world, self.machine, self.life), None
         if has_pods(world.plan):
             engine, self._pods = engines_with_pods(self)
+        admission = SimulatedHttp(self, world.urls, world.tokens[name])
         self.worker = Worker(
             places=_slot_limits(world.plan),
             ledger=self.ledger,
             engine=engine,
             pods=self._pods,
             serves=None if self._pods is None else TARGET_KINDS,
-            admission=SimulatedHttp(self, world.urls, world.tokens[name]),
+            admission=admission,
             clock=clock,
             randomness=self.random,
             timing=world.timing.worker,
@@ -143,6 +144,7 @@ class WorkerProcess:
         host = world.network.hosts[host_name]
         host.life, host.powered = self.life, True
         world.loop.spawn(self.life, self._run())
+        world.loop.spawn(self.life, admission._finder.run())
 
     def _open_ledger(self) -> None:
         world, clock = self.world, self.world.clocks[self.host_name]

@@ -242,13 +242,7 @@ async def test_a_poll_can_be_cut_short() -> None:
         over.set()
 
 
-def test_hinted_urls_come_first_and_failed_ones_last() -> None:
-    route = UrlOrder(["a", "b", "c", "b"])
-    assert route.order() == ["a", "b", "c"]
-    route.apply_owner_hint("a", ["c", "x"])
-    assert route.order() == ["c", "b", "a"]
-    route.demote("c")
-    assert route.order() == ["b", "a", "c"]
+def test_a_url_is_required() -> None:
     with pytest.raises(ValueError, match="at least one"):
         UrlOrder([])
 
@@ -281,6 +275,7 @@ def hung_voter():
 
 
 async def virtual_seconds_to_fail(admission):
+    admission._finder._is_starting = False  # at startup, probes end the wait sooner
     loop = asyncio.get_running_loop()
     started_s = loop.time()
     with pytest.raises(Unreachable):
@@ -338,6 +333,7 @@ def test_a_longer_connect_timeout_does_not_delay_giving_up_on_a_hung_owner():
             assert [await virtual_seconds_to_fail(admission) for _ in range(4)] == [2, 2, 4, 8]
             connected = hung.replace("https", "http")  # without a handshake, the kernel completes the connection
             route.apply_owner_list(connected, [connected])
+            admission._finder.selector.set_urls([connected])
             started_s = loop.time()
             with pytest.raises(ReplyLost):
                 await admission.permits(PERMITS)
