@@ -23,7 +23,7 @@ catalog: Final = Catalog()
     "worker_cut_off",
     "warning",
     subject="worker",
-    cause="A worker reaches the responding voter, but not the owner.",
+    cause="A worker reaches the responding voter but not the owner, and that voter cannot forward its requests.",
     next_step="Run `fencepost doctor` on the worker's host, and check the firewall and that `admission_urls` leads to"
     " the owner.",
     notify_after_s=None,

@@ -8,6 +8,7 @@ from hashlib import sha256
 import pytest
 
 from fencepost.cluster.http.auth import Authenticator, Principal
+from fencepost.cluster.http.problem import Problem
 from fencepost.runner.checkpoint.apply import credentials
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
@@ -19,6 +20,7 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.credentials import CredentialSync
 from fencepost.runner.workers.registry import IncarnationRefused
 from tests.support.clock import simulate
+from tests.support.leader import FollowerView
 from tests.support.runner import FakeWorker, Voter, running, tick, trigger_run, voter
 
 SECRET, VALUE, NEWER = b"an-invitation-of-w1", b"a-value-of-worker-w1", b"a-newer-value-of-w1"
@@ -192,5 +194,34 @@ def test_revoking_the_previous_token_does_not_disturb_a_running_worker() -> None
             worker.drop(claim)
             await trigger_run(one, "t2")
             assert (await worker.claim()).binding.run_id != claim.binding.run_id
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(
+    ("token", "lag_s", "leader_index", "expected"),
+    [(VALUE, 1, 2, "w1"), (NEWER, 1, 2, None), (VALUE, 9, 2, 503), (VALUE, 1, None, 503), (b"", 1, None, None)],
+)
+def test_a_lagging_follower_never_calls_a_new_token_invalid(token, lag_s, leader_index, expected):
+    async def scenario():
+        one, view, bearers = voter(), FollowerView(), Authenticator([])
+        view.read = one.node.read
+        CredentialSync(
+            node=view,
+            memory=one.log.machine,
+            clock=one.clock,
+            bearers=bearers,
+            leader_last_index=lambda: asyncio.sleep(0, leader_index),
+        )
+        async with running(one):
+            request = asyncio.create_task(bearers.authenticate_with_refresh([b"Bearer " + token]))
+            await asyncio.sleep(lag_s)
+            await joined(one)
+            view.change(applied_index=2)
+            try:
+                result = getattr(await request, "name", None)
+            except Problem as problem:
+                result = problem.status
+            assert result == expected
 
     simulate(scenario)

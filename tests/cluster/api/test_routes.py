@@ -364,3 +364,20 @@ async def test_send_refusals_returns_whether_the_summary_was_accepted(client: Re
     gone = RelayClient(urls={"node1": "http://127.0.0.1:1"}, token=TOKEN)
     assert not await gone.send_refusals("node1", b"nobody there")
     await gone.close()
+
+
+async def test_an_owner_without_a_dns_name_is_reached_at_the_address_of_its_link(port, above, monkeypatch):
+    lookups = []
+
+    async def fail_lookup(_resolver, host, *_, **__):
+        lookups.append(host)
+        raise OSError("no such name")
+
+    monkeypatch.setattr("aiohttp.resolver.DefaultResolver.resolve", fail_lookup)
+    client = RelayClient(urls={"node1": f"http://localhost:{port}"}, token=TOKEN, linked_host=lambda _: "127.0.0.1")
+    try:
+        assert [(await client.relay("node1", RELAYED)).status for _ in range(2)] == [200, 200]
+    finally:
+        await client.close()
+    assert above.requests == [RELAYED, RELAYED]
+    assert lookups == ["localhost"], "a lookup may take seconds to fail"

@@ -444,3 +444,15 @@ async def test_status_reports_unhealthy_items_within_the_callers_scope() -> None
         ("ops/nightly-backup", "unknown"),
     ]
     assert decoded(await owner.ask("GET", "/v1/status", principal=TENANT))["troubled"] == []
+
+
+async def test_a_read_whose_relay_ends_in_a_failover_goes_to_the_new_owner() -> None:
+    _, follower = cluster()
+
+    async def win_election(*_):
+        follower.owner.owned_by = follower.owner.name
+        raise ReplyLost("node1 no longer leads")
+
+    follower.relay.relay = win_election
+    reply = await follower.ask("GET", "/v1/runs")
+    assert (reply.status, "Fencepost-Stale" in reply.headers) == (200, False)
