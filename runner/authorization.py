@@ -157,11 +157,14 @@ PROBES: Final[RoutePermissions] = MappingProxyType(
     }
 )
 """For the optional `listen.probes` listener."""
+LEADER_CHECK_PATH: Final = "/readyz/leader"
+LEADER_CHECK: Final[RoutePermissions] = MappingProxyType({("GET", LEADER_CHECK_PATH): PROBES["GET", "/readyz"]})
+"""For the console on a voter's host, which has no token."""
 LISTENERS: Final[Mapping[str, RoutePermissions]] = MappingProxyType(
     {
         "cluster": CLUSTER,
         "admission": {**ADMISSION, **CERTIFICATES, **SCOPE, **OWNER_WATCH, **VOTER_JOIN},
-        "management": {**MANAGEMENT, **VOTER_INVITE},
+        "management": {**MANAGEMENT, **VOTER_INVITE, **LEADER_CHECK},
         "probes": PROBES,
     }
 )

@@ -216,26 +216,26 @@ def add_change(commands: Commands, name: str, description: str, handler: Handler
 def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) -> Exit:
     """Call `handler` with a client that rejects stale reads, since they could decide what is changed.
 
-    A dry run keeps the client's setting. An earlier process may have sent a `--key`, so a command that fails before it
-    sends that key again, for example in a lookup, has an unknown outcome too.
+    A dry run keeps the client's setting. An earlier process may have sent a `--key`, so a command that fails before the
+    cluster has answered for that key, for example in a lookup, has an unknown outcome too.
     """
     is_dry_run = getattr(arguments, "dry_run", False)
     retried_key = None if arguments.key is None or is_dry_run else parse_key(arguments.key)
-    has_sent = False
+    is_settled = False
 
-    def note_change() -> None:
-        nonlocal has_sent
-        has_sent = True
+    def note_settled() -> None:
+        nonlocal is_settled
+        is_settled = True
 
     def connect() -> Client:
         client = shell.connect()
         allow_stale = client.allow_stale and is_dry_run
-        return replace(client, retried_key=retried_key, on_change=note_change, allow_stale=allow_stale)
+        return replace(client, retried_key=retried_key, on_settled=note_settled, allow_stale=allow_stale)
 
     try:
         return handler(arguments, replace(shell, connect=cache(connect)))
     except Failure as error:
-        if retried_key is None or has_sent:
+        if retried_key is None or is_settled:
             raise
         raise unsettled(retried_key, error) from error
 

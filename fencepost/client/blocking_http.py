@@ -5,6 +5,7 @@ import ssl
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -61,7 +62,7 @@ class HttpTransport:
         """Connect to a request's address; return None if it is unreachable, or raise NotSent."""
         connection = new_connection(request.voter, self.tls, min(CONNECT_TIMEOUT_S, request.timeout_s))
         try:
-            watch.call(connection.connect, clean_up=connection.close)
+            watch.call(partial(_connect, connection), clean_up=connection.close)
         except Abandoned as error:
             raise NotSent(str(error), is_temporary=True) from None
         except ssl.SSLError as error:
@@ -92,6 +93,16 @@ class HttpTransport:
         except ResponseLost:
             return None
         return read_view(response.status, response.body)
+
+
+def _connect(connection: http.client.HTTPConnection) -> None:
+    try:
+        connection.connect()
+    except TimeoutError:
+        if connection.sock is None:
+            raise
+        # Something accepted the connection, so this may be a load balancer that chose a hung voter.
+        raise NotSent("the TLS handshake timed out", is_temporary=True) from None
 
 
 def new_connection(url: str, tls: ssl.SSLContext | None, timeout_s: float) -> http.client.HTTPConnection:

@@ -66,7 +66,7 @@ class Client:
         downloading: returns a `send` that streams successful responses to a sink; None if unsupported.
         allow_stale: if no voter reaches an owner, a read returns the most recent local state instead of failing.
         on_result: receives the result of every read.
-        on_change: called before every change.
+        on_settled: called when a change is known to be done or not done.
         retried_key: an idempotency key that an earlier process may have sent.
         page: `limit` and `after`; if given, `read_all` returns only that page.
         prefetch: `read_pages` requests the next page in a thread while the caller processes the current one.
@@ -80,7 +80,7 @@ class Client:
     downloading: Callable[[FileSink], Send] | None = None
     allow_stale: bool = False
     on_result: Callable[[Result[Any]], None] = lambda _: None
-    on_change: Callable[[], None] = lambda: None
+    on_settled: Callable[[], None] = lambda: None
     retried_key: str | None = None
     page: Mapping[str, str] | None = None
     prefetch: bool = False
@@ -140,9 +140,14 @@ class Client:
 
     def change(self, call: Change[T], key: str, because: str | None = None) -> Result[T]:
         """Send a change. Repeating it with the same key returns the first result; `because` goes into the audit log."""
-        self.on_change()
         call = call.with_query(because=because)
-        return self._run(self._calls().change(call, key, sent_before=key == self.retried_key))
+        try:
+            result = self._run(self._calls().change(call, key, sent_before=key == self.retried_key))
+        except Failure:
+            self.on_settled()
+            raise
+        self.on_settled()
+        return result
 
     def _calls(self) -> OperatorCalls:
         retry = self.retry

@@ -2,15 +2,14 @@
 
 import asyncio
 import math
-from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
-import msgspec
 from aiohttp import web
 
 from fencepost.client.aio import AsyncClient
 from fencepost.client.messages import NotSent, Request, ResponseLost
+from fencepost.runner.authorization import LEADER_CHECK_PATH
 
 TIMEOUT_S: Final = 0.8
 """Below the one second that Kubernetes allows a probe by default."""
@@ -45,10 +44,10 @@ class Readiness:
         return any(await asyncio.gather(*map(self._knows_leader, self._voters.selector.urls)))
 
     async def _knows_leader(self, url: str) -> bool:
-        """Ignore a voter's other reasons not to be ready, such as low disks: operators need a console to fix them."""
-        request = Request(url, "GET", "/readyz", {}, b"", TIMEOUT_S, quiet_s=2 * TIMEOUT_S)
-        with suppress(NotSent, ResponseLost, TimeoutError, msgspec.MsgspecError):
+        request = Request(url, "GET", LEADER_CHECK_PATH, {}, b"", TIMEOUT_S, quiet_s=math.inf)
+        try:
             response = await asyncio.wait_for(self._voters.send(request), TIMEOUT_S)
-            if response is not None:
-                return msgspec.json.decode(response.body, type=dict).get("leader") is not None
-        return False
+        except (NotSent, ResponseLost, TimeoutError):
+            return False
+        # A voter before 0.6.0 lacks the check and asks for a token. It is taken for ready, because it responds.
+        return response is not None and response.status in {HTTPStatus.OK, HTTPStatus.UNAUTHORIZED}

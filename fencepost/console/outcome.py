@@ -135,7 +135,7 @@ async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key:
     except Unauthenticated:
         raise
     except Failure as error:
-        return Outcome("not_done", "Not done.", error.summary)
+        return _refused(error)
     except Uncertain as error:
         return Outcome("unknown", "Outcome unknown.", str(error), is_final=error.is_final)
     if result and (reason := action.not_run(result)):
@@ -144,3 +144,9 @@ async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key:
         return Outcome("done", "Stop requested.", action.describe(result), awaits_stop=True)
     skipped = (result.skipped or ()) if isinstance(result, Attested | HostAttested) else ()
     return Outcome("done", "Done.", action.describe(result) if result else "", skipped)
+
+
+def _refused(error: Failure) -> Outcome:
+    if error.code == "key_reused":  # the browser missed the first outcome, and the user then edited the form
+        return Outcome("unknown", "Outcome unknown.", "This form was already sent with other values.", is_final=True)
+    return Outcome("not_done", "Not done.", error.summary)

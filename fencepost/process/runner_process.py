@@ -56,6 +56,7 @@ from fencepost.runner.credentials import CredentialSync
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
 from fencepost.runner.management.api.condition_monitor import monitor_conditions
+from fencepost.runner.management.api.leader_check import leader_check_route
 from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.retired import unless_retired
 from fencepost.runner.management.api.routes import (
@@ -312,7 +313,7 @@ def _served_routes(
         ),
         "management": (
             credentials.callers,
-            [*management_routes(management), *guarded(*invitations.management_routes())],
+            [*management_routes(management), *guarded(*invitations.management_routes()), leader_check_route(node)],
             MAX_MANAGEMENT_BODY_BYTES,
         ),
         "probes": (credentials.callers, [*probe_routes(management)], 0),

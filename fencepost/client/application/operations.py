@@ -204,8 +204,10 @@ class Operations:
             )
             try:
                 job = yield from self.job_status(options.namespace, options.id)
-            except Refused:
-                raise conflict from None
+            except NotDone as error:
+                if isinstance(error, Refused) or isinstance(conflict, OutcomeUnknown):
+                    raise conflict from None
+                raise
             if job.call is not None and call["timeout_ms"] is None and policy_of(call["task"]).timeout:
                 call = {**call, "timeout_ms": job.call.timeout_ms}  # the task's default may have changed since
             if job.call is None or not equals_json(

@@ -104,7 +104,10 @@ _ADVICE: Final = {
         " if that is refused too, look for a wrong clock with {}",
         "fencepost status",
     ),
-    "key_reused": Advice("this Idempotency-Key was used for another request", "use a new key"),
+    "key_reused": Advice(
+        "this Idempotency-Key was used for another request",
+        "repeat that request unchanged to get its result, or use a new key for a further change",
+    ),
     "key_too_old": Advice(
         "this Idempotency-Key is too old to detect a duplicate, so the change may already have been made",
         "check the current state, and use a new key only if the change is still needed",

@@ -145,3 +145,13 @@ async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
         await confirm(window, f"{site.url}jobs?state=Scheduled", "Cancel all")
         await window.wait_for_selector("#question >> text=Cancelled 3 of 3.")
     assert states(shop, shop.failed + shop.others) == ["Pending"] * 5 + ["Failed"] * 2
+
+
+async def test_a_form_that_is_edited_after_it_was_sent_offers_no_new_key(shop):
+    async with serve(shop) as site:
+        await site.sign_in()
+        form = {"run_id": shop.failed[0], "key": site.site.keys.issue()}
+        assert "Done." in await (await site.post("act/rerun", **form)).text()
+        edited = await (await site.post("act/rerun", **form, because="fixed")).text()
+    assert "already sent with other values" in edited
+    assert "Try again" not in edited
