@@ -27,7 +27,7 @@ api = true
 SCHEDULE = """
 [[schedule]]
 namespace = "shop"
-name = "export"
+name = "{}"
 manual = true
 overlap = "allow"
 command.argv = ["true"]
@@ -98,7 +98,7 @@ def readiness(cluster, port):
 def test_clients_outlast_the_loss_of_each_host_behind_one_address(tmp_path, kind):
     base, triggers = free_base_port(3), 0
     with running_cluster(tmp_path, workers=0) as cluster:
-        cluster.apply(SCHEDULE)
+        cluster.apply("".join(map(SCHEDULE.format, cluster.voters)))
         start_consoles(cluster, base)
         config = cluster.dir / "app.toml"
         address = f'management_urls = ["https://127.0.0.1:{base}"]\ntls.ca = "jobs-ca.pem"'
@@ -110,9 +110,9 @@ def test_clients_outlast_the_loss_of_each_host_behind_one_address(tmp_path, kind
             for fault in (hung_host, stopped_voter):
                 for voter in cluster.voters:
                     with fault(cluster, voter):
-                        blocking.trigger("shop/export")
-                        loop.run(asynchronous.trigger("shop/export"))
-                        for command in (["trigger", "shop/export"], ["runs"], ["schedules"]):
+                        blocking.trigger(f"shop/{voter}")
+                        loop.run(asynchronous.trigger(f"shop/{voter}"))
+                        for command in (["trigger", f"shop/{voter}"], ["runs"], ["schedules"]):
                             done = cluster.cli(*command, config=config.name)
                             assert done.returncode == 0, done.stderr
                         triggers += 3
