@@ -126,6 +126,11 @@ REFUSED: Final = {
     "open": {"description": "Number of attempts still awaiting a report.", "type": "integer"},
     "holds": {"description": "The namespace's storage usage.", "type": "string"},
     "quota": {"description": "`holds` as fields: namespace, unit, used, limit and added.", "type": "object"},
+    "cautions": {
+        "description": "Why a strict apply was refused.",
+        "type": "array",
+        "items": {"$ref": "#/components/schemas/Caution"},
+    },
     "reports": {
         "description": "The stored reports behind `heard`.",
         "type": "array",

@@ -1522,8 +1522,8 @@ paths:
       - name: source
         in: query
         required: false
-        description: Where the definitions were written. Without it, stored ones keep their owner and new ones have
-          none.
+        description: Where the definitions were written. Without it, stored ones keep their source and new ones
+          have none.
         schema:
           enum:
           - client
@@ -1567,6 +1567,13 @@ paths:
           type: integer
           minimum: 0
           maximum: 999999999999999
+      - name: strict
+        in: query
+        required: false
+        description: Refuse the request with the code `strict` if it has any `cautions`.
+        schema:
+          type: boolean
+          default: false
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key_of_change'
       requestBody:
@@ -4253,7 +4260,7 @@ components:
           items:
             $ref: '#/components/schemas/AppliedSchedule'
         warnings:
-          description: targets that some or all workers cannot currently run.
+          description: the `cautions` as sentences, and other problems, such as targets that no worker can run.
           type: array
           items:
             type: string
@@ -4262,6 +4269,10 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/PrunedSchedule'
+        cautions:
+          type: array
+          items:
+            $ref: '#/components/schemas/Caution'
     AppliedSchedule:
       description: The effect of an apply on one schedule or notification rule.
       type: object
@@ -4331,6 +4342,14 @@ components:
             type: string
             pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
           maxItems: 1000
+        withdrawn:
+          description: without `prune`, the NAMESPACE/NAME of schedules that the caller no longer declares and will
+            disable, as `dev` does. They are renamed and checked as if they were pruned, but are not deleted.
+          type: array
+          items:
+            type: string
+            pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?/[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+          maxItems: 1100
     AttemptForm:
       description: Summary of an attempt.
       type: object
@@ -5014,6 +5033,64 @@ components:
           description: maximum number of late occurrences to run under `all`.
           type: integer
           default: 100
+    Caution:
+      description: A guess that an apply makes, or work that it may repeat or drop. Each is also a warning, and
+        `strict` refuses it.
+      type: object
+      required:
+      - kind
+      - schedule
+      properties:
+        kind:
+          description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
+            `possible_copy`, `other_namespace` or `overwritten`. Later releases may add kinds.'
+          type: string
+        schedule:
+          type: string
+        other:
+          description: the schedule that this one replaces or may copy; for `repeated_period`, the one that it runs
+            after.
+          type:
+          - string
+          - 'null'
+        restraint:
+          description: 'what limits `other`: `paused`, `held`, `max_runs` or `unfinished_run`.'
+          type:
+          - string
+          - 'null'
+        set:
+          description: the set whose schedule is overwritten.
+          type:
+          - string
+          - 'null'
+        old_time:
+          description: the occurrence of the old trigger that is repeated or dropped.
+          type:
+          - string
+          - 'null'
+        new_time:
+          description: the next occurrence of the new trigger.
+          type:
+          - string
+          - 'null'
+        start:
+          description: the first occurrence that repeats nothing.
+          type:
+          - string
+          - 'null'
+        first_missed:
+          description: the first occurrence to backfill, if there is one.
+          type:
+          - string
+          - 'null'
+        last_missed:
+          description: the last one.
+          type:
+          - string
+          - 'null'
+        needs_force:
+          description: an earlier run may have done the work of those.
+          type: boolean
     CommandTarget:
       description: A command to run on the worker's host; argv is never passed through a shell.
       type: object
@@ -7193,7 +7270,7 @@ components:
           items:
             type: string
         warnings:
-          description: targets that some or all workers cannot currently run.
+          description: the `cautions` as sentences, and other problems, such as targets that no worker can run.
           type: array
           items:
             type: string
@@ -7208,6 +7285,10 @@ components:
           type: array
           items:
             type: string
+        cautions:
+          type: array
+          items:
+            $ref: '#/components/schemas/Caution'
     PrunedSchedule:
       description: A schedule or notification rule that an apply deleted. Its unfinished runs continue unless they
         are held.
@@ -9779,9 +9860,9 @@ components:
           type: string
         what:
           description: 'the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
-            `earlier_definition`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will have
-            one; `blocked` if something is in its way; `waits` while a run of the schedule that it runs after has
-            not ended.'
+            `earlier_definition`, `retimed`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if
+            it will have one; `blocked` if something is in its way; `waits` while a run of the schedule that it
+            runs after has not ended.'
           type: string
         run_id:
           description: its run, or the blocking run; null if there is neither.
@@ -10051,6 +10132,11 @@ components:
         quota:
           description: '`holds` as fields: namespace, unit, used, limit and added.'
           type: object
+        cautions:
+          description: Why a strict apply was refused.
+          type: array
+          items:
+            $ref: '#/components/schemas/Caution'
         reports:
           description: The stored reports behind `heard`.
           type: array

@@ -44,7 +44,7 @@ _OMITTED: Final = {
     "has_succeeded": "a worker reported that its work succeeded",
     "still_alive": "a worker is still running it",
 }
-_UNLISTED: Final = ("again", "before_creation", "created", "may_have_run")
+_UNLISTED: Final = ("again", "before_creation", "cautions", "created", "may_have_run")
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})
 """The states other than Cancelled that a cancellation returns. A rerun or a rescheduling returns none of them."""
 _LABELS: Final = {"left": "omitted"}

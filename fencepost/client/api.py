@@ -80,10 +80,10 @@ def source_query(declared: int | None, *, has_files: bool) -> dict[str, str | in
     return {"source": "file", "from_code": declared} if has_files else {"source": "code"}
 
 
-def may_lack_ownership(error: Failure | Uncertain) -> bool:
-    """Return whether a refused apply may succeed without its source, set and pruning, which need cluster version 5."""
+def may_be_too_new(error: Failure | Uncertain) -> bool:
+    """Return whether a refused apply may succeed without the options that older voters lack."""
     if isinstance(error, Uncertain):
-        return error.refusal is not None and may_lack_ownership(error.refusal)
+        return error.refusal is not None and may_be_too_new(error.refusal)
     return error.code == "upgrade_pending" or (isinstance(error, BadRequest) and error.code in {None, "bad_request"})
 
 

@@ -1,7 +1,7 @@
 """`fencepost apply`, with its dry run and pruning."""
 
 from argparse import ArgumentTypeError, Namespace
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from difflib import ndiff
@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.cli import apply_before_sets, change_text
+from fencepost.cli import apply_to_older_voters, change_text
 from fencepost.cli.output import Bad, Good, Part
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change
@@ -52,6 +52,8 @@ def register(commands: Commands) -> None:
     apply.add_argument("--prune", action="store_true", help=description)
     description = "also prune this namespace, to delete its last schedule; repeatable"
     apply.add_argument("--namespace", type=_name, action="append", default=[], metavar="NS", help=description)
+    description = "change nothing if the apply would infer a rename, or might repeat or drop work"
+    apply.add_argument("--strict", action="store_true", help=description)
     apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
     description = "run a past `at` even if another schedule already ran the same target at that time"
     apply.add_argument("--force", action="store_true", help=description)
@@ -75,21 +77,53 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
     loaded = shell.body or msgspec.json.encode(load_sources(arguments.file, arguments.tasks, allow_empty=allow_empty))
     body, key = msgspec.Raw(loaded), shell.key(arguments)
     try:
-        try:
-            return _send(arguments, shell, body, key)
-        except (Failure, Uncertain) as error:
-            if not api.may_lack_ownership(error):
-                raise
+        # Voters reject the options that they lack, so each refusal reveals an older release.
+        for send in (_send_with_strict, _send_before_strict):
+            try:
+                return send(arguments, shell, body, key)
+            except (Failure, Uncertain) as error:
+                if not api.may_be_too_new(error):
+                    raise
+                if arguments.strict:
+                    shell.warn("if the voters are not all upgraded to 0.6, omit --strict")
+                    raise
         return _send_before_sets(arguments, shell, body, key)
     except Unprocessable as error:
         raise Unprocessable(f"{', '.join(map(str, [*arguments.file, *arguments.tasks]))}: {error}") from error
 
 
-def _send(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
-    """Send the definitions with their owner. The cluster prunes in the same change."""
+def _source_options(arguments: Namespace) -> dict[str, str | int | None]:
     declared = len(declared_entries()) if arguments.tasks else None
     options = api.source_query(declared, has_files=bool(arguments.file))
-    options |= {"set": arguments.set, "prune": arguments.prune, "namespaces": ",".join(arguments.namespace) or None}
+    namespaces = ",".join(arguments.namespace) or None
+    return options | {"set": arguments.set, "prune": arguments.prune, "namespaces": namespaces}
+
+
+def _send_with_strict(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
+    """Send `strict` even if it is false, so that no voter of release 0.5 applies the definitions unchecked."""
+    options = _source_options(arguments) | {"strict": "true" if arguments.strict else "false"}
+    return _send(arguments, shell, body, key, options)
+
+
+def _send_before_strict(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
+    """Send the definitions to voters of release 0.5, unless their dry run shows what later ones refuse."""
+    options = _source_options(arguments)
+    client = replace(shell.client, allow_stale=False)
+    try:
+        preview = client.read(api.preview_apply(body, force=arguments.force).with_query(**options), key).value
+        apply_to_older_voters.check_preview(arguments, _decode_definitions(body), preview, client)
+    except Failure as error:
+        if key != client.retried_key or arguments.dry_run:
+            raise
+        # A dry run does not show what an earlier try with this key did.
+        raise Uncertain(key, f"this try was refused: {error}", refusal=error) from error
+    return _send(arguments, shell, body, key, options)
+
+
+def _send(
+    arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str, options: Mapping[str, str | int | None]
+) -> Exit:
+    """Send the definitions with their source. The cluster prunes in the same change."""
     preview = api.preview_apply(body, force=arguments.force).with_query(**options)
     if arguments.dry_run:
         client = replace(shell.client, allow_stale=False) if arguments.prune else shell.client
@@ -114,7 +148,7 @@ def _submit(change: Change[Applied], key: str, because: str | None, shell: Shell
 def _send_before_sets(arguments: Namespace, shell: Shell, body: msgspec.Raw, key: str) -> Exit:
     """Send the definitions alone, to a cluster before version 5."""
     wanted = _decode_definitions(body) if arguments.prune else None
-    to_prune = [] if wanted is None else apply_before_sets.find_prunable(arguments, wanted, shell)
+    to_prune = [] if wanted is None else apply_to_older_voters.find_prunable(arguments, wanted, shell)
     if wanted is not None and wanted == ApplyBody(calendars=wanted.calendars):
         raise Failure("a cluster before version 5 cannot prune with an empty set; use `fencepost delete`")
     if arguments.dry_run:
@@ -124,7 +158,7 @@ def _send_before_sets(arguments: Namespace, shell: Shell, body: msgspec.Raw, key
     if not arguments.yes:
         _confirm_prune(to_prune, shell)
     _submit(api.apply(body, force=arguments.force), key, arguments.because, shell)
-    return apply_before_sets.delete_each(to_prune, key, arguments.because, shell)
+    return apply_to_older_voters.delete_each(to_prune, key, arguments.because, shell)
 
 
 def _print_preview(result: Result[PreviewForm], body: msgspec.Raw, shell: Shell, deletes: Sequence[str] = ()) -> Exit:

@@ -42,6 +42,7 @@ from fencepost.worker.protocol.targets import (
 from fencepost.worker.protocol.targets import Name as SecretId
 
 CatchUpPolicy: TypeAlias = Literal["latest", "all", "none"]
+QualifiedName: TypeAlias = Annotated[str, Meta(pattern=rf"^{NAME_PATTERN}/{NAME_PATTERN}\Z")]
 
 
 class RetryBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -242,6 +243,8 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
         calendars: date lists, copied into the schedules that exclude them; reapply a schedule to update its copy.
         checked_tasks: tasks whose arguments the caller has checked against the code that it is deploying. If the
             connected workers reject them, that is a warning instead of a refusal.
+        withdrawn: without `prune`, the NAMESPACE/NAME of schedules that the caller no longer declares and will disable,
+            as `dev` does. They are renamed and checked as if they were pruned, but are not deleted.
     """
 
     pools: Annotated[tuple[PoolBody, ...], Meta(max_length=MAX_POOLS)] = ()
@@ -250,6 +253,37 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
     notify: Annotated[tuple[NotifyBody, ...], Meta(max_length=MAX_RULES)] = ()
     calendars: Annotated[tuple[CalendarBody, ...], Meta(max_length=MAX_CALENDARS)] = ()
     checked_tasks: Annotated[tuple[Name, ...], Meta(max_length=MAX_SCHEDULES)] | UnsetType = UNSET
+    withdrawn: Annotated[tuple[QualifiedName, ...], Meta(max_length=MAX_SCHEDULES + MAX_RULES)] | UnsetType = UNSET
+
+
+class Caution(Struct, frozen=True, omit_defaults=True):
+    """A guess that an apply makes, or work that it may repeat or drop. Each is also a warning, and `strict` refuses it.
+
+    Attributes:
+        kind: `inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`, `possible_copy`,
+            `other_namespace` or `overwritten`. Later releases may add kinds.
+        other: the schedule that this one replaces or may copy; for `repeated_period`, the one that it runs after.
+        restraint: what limits `other`: `paused`, `held`, `max_runs` or `unfinished_run`.
+        set: the set whose schedule is overwritten.
+        old_time: the occurrence of the old trigger that is repeated or dropped.
+        new_time: the next occurrence of the new trigger.
+        start: the first occurrence that repeats nothing.
+        first_missed: the first occurrence to backfill, if there is one.
+        last_missed: the last one.
+        needs_force: an earlier run may have done the work of those.
+    """
+
+    kind: str
+    schedule: str
+    other: str | None = None
+    restraint: str | None = None
+    set: str | None = None
+    old_time: str | None = None
+    new_time: str | None = None
+    start: str | None = None
+    first_missed: str | None = None
+    last_missed: str | None = None
+    needs_force: bool = False
 
 
 class PreviewForm(Struct, frozen=True, kw_only=True):
@@ -264,7 +298,7 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
         new_endpoints: endpoints that would be created.
         renames: the old name of each schedule that would be renamed, by its new one; it is also changed or revived.
         deletes: schedules and rules that would be pruned.
-        warnings: targets that some or all workers cannot currently run.
+        warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
     """
 
     dry_run: Literal[True] = True
@@ -280,6 +314,7 @@ class PreviewForm(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
     renames: dict[str, str] | UnsetType = UNSET
     deletes: list[str] | UnsetType = UNSET
+    cautions: list[Caution] | UnsetType = UNSET
 
 
 class AppliedSchedule(Struct):
@@ -321,7 +356,7 @@ class Applied(Decided):
     """The result of an apply. Pools and endpoints are listed only if they changed.
 
     Attributes:
-        warnings: targets that some or all workers cannot currently run.
+        warnings: the `cautions` as sentences, and other problems, such as targets that no worker can run.
         deleted: what was pruned.
     """
 
@@ -330,6 +365,7 @@ class Applied(Decided):
     schedules: list[AppliedSchedule]
     warnings: list[str] | UnsetType = UNSET
     deleted: list[PrunedSchedule] | UnsetType = UNSET
+    cautions: list[Caution] | UnsetType = UNSET
 
 
 APPLY: Final = Mutation("/v1/apply", ApplyBody, Applied)

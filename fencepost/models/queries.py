@@ -335,13 +335,14 @@ class ApplyQuery(Struct, kw_only=True):
         force: Run a past `at` even if another schedule ran the same target at that time.
         base64_args: The task arguments that hold bytes as Base64, separated by commas. The request is refused with
             `base64_not_decoded` if a connected worker would take that text for the bytes.
-        source: Where the definitions were written. Without it, stored ones keep their owner and new ones have none.
+        source: Where the definitions were written. Without it, stored ones keep their source and new ones have none.
         from_code: With `source=file`, this many leading schedules have the source `code` instead.
         set: The name of the set to which the definitions belong.
         prune: Also delete the definitions of the same source and set that the body omits, in the namespaces that it
             uses. With only `source=file` and no `set`, delete all that belong to no named set.
         namespaces: Further namespaces to prune, separated by commas.
         max_deletions: Refuse the request with `unconfirmed_deletions` if it would prune more definitions.
+        strict: Refuse the request with the code `strict` if it has any `cautions`.
     """
 
     dry_run: bool = False
@@ -353,6 +354,7 @@ class ApplyQuery(Struct, kw_only=True):
     prune: bool = False
     namespaces: Text | None = None
     max_deletions: Offset | None = None
+    strict: bool = False
 
 
 LIST_WORKERS: Final = ReadRoute("/v1/workers", NoQuery, WorkersForm)

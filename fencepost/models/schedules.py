@@ -90,8 +90,9 @@ class WhyForm(Struct, frozen=True):
 
     Attributes:
         what: the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
-            `earlier_definition`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will have one; `blocked` if something
-            is in its way; `waits` while a run of the schedule that it runs after has not ended.
+            `earlier_definition`, `retimed`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will
+            have one; `blocked` if something is in its way; `waits` while a run of the schedule that it runs after has
+            not ended.
         run_id: its run, or the blocking run; null if there is neither.
         says: explanation, with a suggested command.
         launch: `never_launched`, `may_have_run` (which includes recorded launches) or `deliberately_skipped`; null

@@ -8,6 +8,9 @@ from pathlib import Path
 from secrets import SystemRandom
 from typing import Final, TypeVar
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from fencepost.client import api
 from fencepost.client.formatting import cell, format_duration
 from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, last_attempt
@@ -20,7 +23,6 @@ from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
 from fencepost.models.wording import abbreviate
 from fencepost.process.definitions import load_in_new_process
-from fencepost.process.implied_renames import with_implied_renames
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
@@ -165,7 +167,8 @@ class ScheduleFollower:
         before, pending = self._load_names()
         self._save_names(before, pending | names)  # first, so that removals are detected even after a crash
         try:
-            done = None if body == ApplyBody(calendars=body.calendars) else self._send_definitions(body, before, source)
+            is_empty = body == ApplyBody(calendars=body.calendars)
+            done = None if is_empty else self._send_definitions(body, before - names, source)
         except Failure:  # others may have applied the same names
             self._save_names(before, pending)
             raise
@@ -196,16 +199,11 @@ class ScheduleFollower:
             self._write(cell(warning))
 
     def _send_definitions(
-        self, body: ApplyBody, before: Collection[str], source: Mapping[str, str | int | None]
+        self, body: ApplyBody, withdrawn: Collection[str], source: Mapping[str, str | int | None]
     ) -> Applied:
-        """Apply the definitions with their source and renames, or without these to a cluster before version 5."""
-        try:
-            renamed = with_implied_renames(body, before, self._client)
-            return self._send_change(api.apply(renamed).with_query(**source)).value
-        except Failure as error:
-            if not api.may_lack_ownership(error):
-                raise
-        return self._send_change(api.apply(body)).value
+        """Apply the definitions. The cluster treats the names that left the file as `apply --prune` would."""
+        body = replace(body, withdrawn=tuple(sorted(withdrawn)) or UNSET)
+        return self._send_change(api.apply(body).with_query(**source)).value
 
     def _load_names(self) -> tuple[set[str], set[str]]:
         """Read the state file: the definition names of the last completed apply, and of interrupted applies since."""

@@ -33,6 +33,7 @@ from tests.contracts.management_rig import (
     serving,
 )
 from tests.support import occurrences
+from tests.support.deployments import hourly
 from tests.support.incident import NOW_MS, IncidentDriver, build_incident
 from tests.support.inserted_rows import insert_run
 from tests.support.live_management import change, live_cluster
@@ -394,6 +395,21 @@ async def replays(attestation):
     return at
 
 
+async def cautions():
+    """Apply definitions that provoke every field of a caution; return the rig."""
+    site = occurrences.ScheduleDriver()
+    before = [hourly("later"), hourly("earlier", cron="59 * * * *"), hourly("old", "pay")]
+    after = [hourly("later", cron="45 * * * *"), hourly("earlier"), hourly("new", "pay"), hourly("theirs", "ours")]
+    await site.apply(*before, source="file")
+    await site.apply(hourly("theirs"), source="file", set="other")
+    site.advance(1.5)
+    deploy = "POST /v1/apply?source=file&prune=true"
+    async with serving(site.owner) as at:
+        for status, query in ((409, "&strict=true"), (200, "&dry_run=true"), (200, "")):
+            await at.ask(status, deploy + query, {"schedules": after}, key=site.key())
+    return at
+
+
 @pytest.mark.slow
 async def test_every_status_of_every_path_matches_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     incident = build_incident()
@@ -407,6 +423,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         await oddities(at, incident)
         await refused_alike(at, monkeypatch)
     seen = at.seen | await without_room(owner)
+    at.members |= (await cautions()).members
     for attestation in ("attest", "attest/incarnation", "attest/host"):
         replayed = await replays(attestation)
         at.members, seen = at.members | replayed.members, seen | replayed.seen

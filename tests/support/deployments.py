@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import shlex
 from dataclasses import replace
 from functools import cache
@@ -60,6 +61,13 @@ def python_module(entries):
     return "\n".join(lines)
 
 
+def advised_keys(message):
+    """Return the keys that a refusal or warning advises adding to a definition."""
+    keys = dict(re.findall(r'(renamed_from|start) = "([^"]+)"', message))
+    assert keys, message
+    return keys
+
+
 class Site(ScheduleDriver):
     def __init__(self, folder):
         super().__init__()
@@ -100,6 +108,23 @@ class Site(ScheduleDriver):
             patch.setattr("fencepost.worker.task._tasks", {})
             patch.syspath_prepend(self.folder)
             return self.cli(" ".join(words), status)
+
+    def refused(self, options="--prune --yes", **sources):
+        """Assert that an apply and its dry run get the same refusal and change nothing, and return the message."""
+        before = list(queries.schedules(self.db))
+        message = self.deploy(**sources, options=options, status=1)
+        assert self.deploy(**sources, options=f"{options} --dry-run", status=1) == message
+        assert list(queries.schedules(self.db)) == before
+        return message
+
+    def follow(self, message, command):
+        """Run the command or pipeline of this name that a message advises, and return its output."""
+        (pipeline,) = set(re.findall(rf"`fencepost ({command} [^`]+)`", message))
+        output, piped = "", self.folder / "piped.toml"
+        for line in pipeline.split(" | fencepost "):
+            piped.write_text(output)
+            output = self.cli(line.replace("-f - ", f"-f {piped} "))
+        return output
 
     def send(self, *entries, **query):
         """POST an apply, as a program would, and return the response."""

@@ -15,11 +15,17 @@ from fencepost.runner.checkpoint.apply import (
     endpoints,
     notification_runs,
     quota,
-    renames,
     value_changes,
     write_schedules,
 )
-from fencepost.runner.checkpoint.apply.deployment import HAS_DEPENDANTS, Deployment, find_orphan, match_rows
+from fencepost.runner.checkpoint.apply.deployment import upstreams
+from fencepost.runner.checkpoint.apply.deployment.former_names import (
+    former_names_after,
+    former_targets_after,
+    source_of,
+)
+from fencepost.runner.checkpoint.apply.deployment.match import match_rows
+from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, Deployment
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
@@ -31,12 +37,13 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
 from fencepost.runner.checkpoint.records import Endpoint, Head, RunState, Schedule
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.payloads import store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
-from fencepost.runner.schedule_spec import EndpointSpec, FullName, Owner, PoolSpec, ScheduleSpec, changed_keys
+from fencepost.runner.schedule_spec import AppliedBy, EndpointSpec, FullName, PoolSpec, ScheduleSpec, changed_keys
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
@@ -145,7 +152,7 @@ def check_apply(commit: Commit, op: Apply) -> ApplyPlan | OpResult:
 def _check_dependencies(commit: Commit, edits: Sequence[Edit], found: Deployment) -> OpResult | None:
     """Return the refusal of the first invalid dependency that an apply would leave, or None."""
     db, gone = commit.tables, {*found.new_names, *found.pruned_names}
-    if found.removed and (orphan := find_orphan(db, found, [edit.spec for edit in edits], gone)):
+    if found.removed and (orphan := upstreams.find_orphan(db, found, [edit.spec for edit in edits], gone)):
         return orphan
     error = dependencies.find_invalid_dependency(db, [(edit.spec, edit.stored) for edit in edits], gone)
     return None if error is None else _refused(error[0], schedule=error[1])
@@ -172,6 +179,8 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     detail: dict[str, Any] = {"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes}
     if found.removed:
         detail["deleted"] = _prune(commit, found.removed, principal)
+    if found.cautions:  # stored with the result, so that the retry of a lost response still warns
+        detail["cautions"] = msgspec.to_builtins(found.cautions)
     return OpResult("done", detail=detail)
 
 
@@ -284,10 +293,10 @@ def _validate_edits(commit: Commit, op: Apply, found: Deployment, pools: Contain
     ids = schedule_lists.ids_in_use(commit.tables, [each.schedule_id for each in op.schedules])
     endpoint_names, new_names = {(each.namespace, each.name) for each in op.endpoints}, found.new_names
     has_renames = commit.has(Feature.DEPLOYMENTS)
-    specs = renames.with_current_upstreams(commit.tables, op.schedules, new_names) if has_renames else op.schedules
+    specs = upstreams.with_current_upstreams(commit.tables, op.schedules, new_names) if has_renames else op.schedules
     for index, spec in enumerate(specs):
         name = (spec.namespace, spec.name)
-        edit = _build_edit(commit, op, spec, found.rows.get(name), renames.owner_of(op, index), new_names)
+        edit = _build_edit(commit, op, spec, found.rows.get(name), source_of(op, index), new_names, found)
         reason = _check_names(spec, name in names, pools) or _check_edit(commit, edit, ids)
         if reason is not None:
             identity = {"pool": spec.pool} if reason == UNKNOWN_POOL else {}
@@ -303,8 +312,8 @@ def _validate_edits(commit: Commit, op: Apply, found: Deployment, pools: Contain
         edits.append(edit)
     handled = {row.schedule_id for row in (*found.rows.values(), *found.removed)} if new_names else ()
     return edits + [
-        _build_edit(commit, op, renames.follow_upstream(row.spec, new_names), row, None, new_names)
-        for row in renames.other_dependants(commit.tables, new_names, handled)
+        _build_edit(commit, op, upstreams.follow_upstream(row.spec, new_names), row, None, new_names, found)
+        for row in upstreams.other_dependants(commit.tables, new_names, handled)
     ]
 
 
@@ -313,18 +322,30 @@ def _build_edit(
     op: Apply,
     spec: ScheduleSpec,
     stored: Schedule | None,
-    owner: Owner | None,
+    source: AppliedBy | None,
     new_names: Mapping[FullName, str],
+    found: Deployment,
 ) -> Edit:
-    """Compare a definition with its row. Without an `owner`, a live row keeps its own."""
+    """Compare a definition with its row. Without a `source`, a live row keeps its own."""
     keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
     if stored is not None and stored.deleted_ms is None:
-        owner = owner or stored.owner
+        source = source or stored.applied_by
         # Following a renamed upstream is not a new dependency, which would drop the occurrences that wait for it.
-        if new_names and "trigger" in keys and renames.follow_upstream(stored.spec, new_names).trigger == spec.trigger:
-            stored = msgspec.structs.replace(stored, spec=renames.follow_upstream(stored.spec, new_names))
-    former_names = renames.former_names_after(op, spec, stored, owner)
-    return Edit(spec, stored, target_bytes(default_target(spec)), keys, owner, former_names)
+        if (
+            new_names
+            and "trigger" in keys
+            and upstreams.follow_upstream(stored.spec, new_names).trigger == spec.trigger
+        ):
+            stored = msgspec.structs.replace(stored, spec=upstreams.follow_upstream(stored.spec, new_names))
+    former_names = former_names_after(op, spec, stored, source)
+    edit = Edit(spec, stored, target_bytes(default_target(spec)), keys, source, former_names)
+    if not commit.has(Feature.CHECKED_DEPLOYMENTS):
+        return edit
+    former_targets = former_targets_after(op, spec, stored, is_inferred=spec.full_name in found.inferred)
+    left_out_ms = found.left_out_ms.get(spec.qualified_name)
+    if stored is not None and has_same_times(spec, stored):
+        left_out_ms = stored.left_out_ms
+    return msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms)
 
 
 def check_repeated_one_shot(

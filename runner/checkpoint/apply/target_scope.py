@@ -12,7 +12,7 @@ from msgspec.structs import astuple
 
 from fencepost.models.scope import matches
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.deployment import match_rows
+from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import payloads
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.schedule_spec import FullName, Owner, ScheduleSpec
+from fencepost.runner.schedule_spec import AppliedBy, FullName, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget
 from fencepost.worker.protocol.frozen_target import digest_of
 
@@ -34,11 +34,12 @@ NO_TARGET: Final = CommandTarget(argv=("",))
 """Replaces the target of a deleted schedule, which may be long or hold secrets. No schedule file can contain it."""
 NO_DIGEST: Final = ""
 
-_LABELS: Final = ("source", "set_name", "former_names")
+_LABELS: Final = ("source", "set_name", "former_names", "former_targets")
 _DEFINED: Final = (
     *("name", "spec", "digest", "beside_limit", "listens", "well_ms", "overdue_ms", "definition_revision", "revision"),
     *first_watermark.PlanningStart._fields,
     *_LABELS,
+    "left_out_ms",
 )
 _COVERAGE: Final = occurrence.Coverage._fields
 """Columns that are null before `Feature.COVERAGE`. Until then, an apply also keeps `paused_ms` and `deleted_digest`."""
@@ -57,7 +58,7 @@ _UPSERT: Final = f"""
         deleted_ms = NULL, pruned_enabled = NULL, pruned_resume_ms = NULL"""
 _FROM_ROWS: Final = " FROM (VALUES {rows}) WHERE schedule_id = column1"
 _RELABEL: Final = (
-    f"UPDATE schedules SET ({', '.join(_LABELS)}, revision) = (column2, column3, column4, column5){_FROM_ROWS}"
+    f"UPDATE schedules SET ({', '.join(_LABELS)}, revision) = (column2, column3, column4, column5, column6){_FROM_ROWS}"
 )
 _RENAME: Final = f"UPDATE schedules SET (name, spec, revision) = (column2, column3, column4){_FROM_ROWS}"
 # A hold stays in force, so that removing a schedule does not release its runs.
@@ -75,15 +76,17 @@ class Edit(Struct, frozen=True, gc=False):
     """A definition with its stored row, its encoded target and the keys in which it differs from that row.
 
     Attributes:
-        owner: the owner to store; likewise `former_names`.
+        source: the source to store; likewise the fields after it.
     """
 
     spec: ScheduleSpec
     stored: Schedule | None
     target: bytes
     keys: list[str]
-    owner: Owner | None = None
+    source: AppliedBy | None = None
     former_names: str | None = None
+    former_targets: str | None = None
+    left_out_ms: int | None = None
 
     @property
     def renamed_from(self) -> str | None:
@@ -92,7 +95,7 @@ class Edit(Struct, frozen=True, gc=False):
     @property
     def labels(self) -> tuple[str | None, ...]:
         """The values of `_LABELS`."""
-        return *(self.owner or (None, None)), self.former_names
+        return *(self.source or (None, None)), self.former_names, self.former_targets
 
     @property
     def outcome(self) -> str:
@@ -115,7 +118,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
         entry = {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id, "outcome": outcome}
         outcomes.append(entry if old_name is None else entry | {"renamed_from": old_name})
         if stored is not None and outcome == "unchanged":
-            if edit.labels != (stored.source, stored.set_name, stored.former_names):
+            if edit.labels != (stored.source, stored.set_name, stored.former_names, stored.former_targets):
                 relabelled.append((spec.schedule_id, *edit.labels, commit.revision))
                 commit.mark_changed(f"schedule:{spec.schedule_id}")
             continue
@@ -160,6 +163,7 @@ def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str) -> tuple[o
         *(overlap.concurrency_limit(spec), listens_of(spec), *expected.values(), commit.revision, commit.revision),
         *first_watermark.planning_start(spec, stored, commit.head, commit.version),
         *edit.labels,
+        edit.left_out_ms,
         *(
             occurrence.coverage_after(spec, stored, commit.now_ms)
             if commit.has(Feature.COVERAGE)

@@ -185,3 +185,5 @@ class Feature(Enum):
     """After a restore, backfilling a webhook needs `force` if its idempotency key may have changed."""
     QUEUED_EVENTS = 6
     """Events wait until a notification lists them, repeats fold into a count, and an alert's ending repeats its names."""
+    CHECKED_DEPLOYMENTS = 6
+    """Only an explicit rename is rolled back, an apply can be strict, and a run that a retiming left out is recorded."""

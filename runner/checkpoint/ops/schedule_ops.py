@@ -5,6 +5,7 @@ from typing import Final, Literal
 from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.common import ClusterEventType, Source
+from fencepost.models.definitions import Caution
 from fencepost.models.deliveries import DELETE_ENDPOINT, ENABLE_ENDPOINT
 from fencepost.models.params import ParamValue
 from fencepost.models.schedules import DELETE_SCHEDULE, ENABLE_SCHEDULE
@@ -13,7 +14,7 @@ from fencepost.runner.schedule_spec import EndpointSpec, Missed, PoolSpec, Sched
 
 
 class Origin(Struct, frozen=True):
-    """The owner that an apply records for its schedules and rules.
+    """The source that an apply records for its schedules and rules.
 
     Attributes:
         from_code: this many leading schedules have the source `code` instead.
@@ -40,16 +41,34 @@ class Pruning(Struct, frozen=True):
     limit: int | None = None
 
 
+class Review(Struct, frozen=True):
+    """What the owner found in an apply by evaluating calendars and the caller's scope.
+
+    Attributes:
+        revision: of the state that it read.
+        until_ms: an occurrence at this time outdates its findings.
+        is_strict: refuse the apply if it has any caution, or if the findings are outdated.
+        left_out_ms: see `Schedule.left_out_ms`; by NAMESPACE/NAME.
+    """
+
+    revision: int
+    until_ms: int | None = None
+    is_strict: bool = False
+    cautions: tuple[Caution, ...] = ()
+    left_out_ms: dict[str, int] = {}
+
+
 class Apply(Struct, frozen=True, tag="apply"):
     """Create, change, rename and prune definitions, all or none. It neither enables nor disables a schedule.
 
     Attributes:
         bounded: the caller is namespace-scoped, so quotas apply.
         force: run a past `at` even if another schedule ran the same target at that time.
-        origin: without it, a stored definition keeps its owner, and a new one has none.
+        origin: without it, a stored definition keeps its source, and a new one has none.
         renamed_from: the former names of schedules, by NAMESPACE/NAME.
         affected: the other schedules that it is expected to rename or prune, whose due occurrences the owner plans
             first. The state machine ignores it.
+        withdrawn: without `pruning`, schedules that count as pruned for renames and cautions, but are not deleted.
     """
 
     operation: Operation
@@ -62,6 +81,8 @@ class Apply(Struct, frozen=True, tag="apply"):
     pruning: Pruning | UnsetType = UNSET
     renamed_from: dict[str, tuple[str, ...]] | UnsetType = UNSET
     affected: tuple[tuple[str, str], ...] | UnsetType = UNSET
+    withdrawn: tuple[tuple[str, str], ...] | UnsetType = UNSET
+    review: Review | UnsetType = UNSET
 
 
 class SetEnabled(Struct, frozen=True, tag="set_enabled"):

@@ -74,6 +74,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Operation, "targets"): Feature.SCOPED_CREDENTIALS,
     (Apply, "force"): Feature.ONE_SHOT_RUNS_ONCE,
     **{(Apply, name): Feature.DEPLOYMENTS for name in ("origin", "pruning", "renamed_from", "affected")},
+    **{(Apply, name): Feature.CHECKED_DEPLOYMENTS for name in ("withdrawn", "review")},
     WorkStranded: Feature.STRANDED_WORK,
     ConditionChanged: Feature.CONDITIONS,
     (ConditionChanged, "update"): Feature.ALERT_MEMBERS,

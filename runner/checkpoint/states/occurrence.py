@@ -26,6 +26,7 @@ RESTORED: Final = "restored"
 EARLIER_DEFINITION: Final = "earlier_definition"
 BEFORE_CREATION: Final = "before_definition"
 UNPLANNED: Final = "unplanned"
+RETIMED: Final = "retimed"
 NOT_SUCCEEDED: Final = "not_succeeded"
 REDEFINED: Final = "redefined"
 
@@ -105,7 +106,7 @@ def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> 
         return _awaiting_upstream(verdict, evidence)
     if record is not None:
         return Verdict(Launch.NEVER, record.reason, record)
-    return Verdict(Launch.NEVER, BEFORE_CREATION if at_ms <= coverage_of(schedule).created_ms else UNPLANNED)
+    return Verdict(Launch.NEVER, _unplanned_reason(schedule, at_ms))
 
 
 def _awaiting_upstream(verdict: Verdict, evidence: Evidence) -> Verdict:
@@ -182,6 +183,11 @@ def is_pruned(schedule: Schedule, at_ms: int) -> bool:
     return schedule.pruned_before_ms is not None and at_ms <= schedule.pruned_before_ms
 
 
+def was_left_out(schedule: Schedule, at_ms: int) -> bool:
+    """Return whether the last change of trigger or zone passed over an occurrence whose period nothing had served."""
+    return schedule.left_out_ms is not None and schedule.left_out_ms <= at_ms <= coverage_of(schedule).retimed_ms
+
+
 def counted_runs(spec: ScheduleSpec, planned_runs: int, possible_runs: int) -> int:
     """Return the count for `max_runs` after adding runs that a restore may have lost.
 
@@ -240,9 +246,15 @@ def _may_have_run_reason(head: Head, schedule: Schedule, at_ms: int, evidence: E
         is_original = evidence.reproduced or at_ms in {skip.first_ms, skip.last_ms}
     else:
         is_original = not evidence.shifted and not coverage.created_ms < at_ms <= coverage.served_until_ms
-    if not is_original:
+    if not is_original and not was_left_out(schedule, at_ms):
         return EARLIER_DEFINITION
     return RESTORED if _is_before_restore(head, at_ms) else None
+
+
+def _unplanned_reason(schedule: Schedule, at_ms: int) -> str:
+    if was_left_out(schedule, at_ms):
+        return RETIMED
+    return BEFORE_CREATION if at_ms <= coverage_of(schedule).created_ms else UNPLANNED
 
 
 def _is_before_restore(head: Head, at_ms: int) -> bool:

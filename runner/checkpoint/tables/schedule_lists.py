@@ -169,7 +169,11 @@ def by_id(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[Schedule]
 
 
 class Summary(Struct, frozen=True, gc=False):
-    """The columns that decide whether an apply prunes a schedule or rule."""
+    """The columns that decide whether an apply prunes a schedule or rule, and whether it must decode the row.
+
+    Attributes:
+        task: the task that it calls, if it has no source.
+    """
 
     namespace: str
     name: str
@@ -179,6 +183,9 @@ class Summary(Struct, frozen=True, gc=False):
     set_name: str | None
     is_rule: bool
     watches_cluster: bool
+    may_be_restrained: bool
+    has_former_names: bool
+    task: str | None
 
     @property
     def full_name(self) -> FullName:
@@ -188,11 +195,26 @@ class Summary(Struct, frozen=True, gc=False):
 def summaries(db: sqlite3.Connection, namespaces: Sequence[str]) -> Iterator[Summary]:
     """Yield the schedules and then the rules of these namespaces, by name, without decoding their definitions."""
     select = (
-        f"SELECT namespace, name, schedule_id, digest, source, set_name, {IS_RULE}, {WATCHES_CLUSTER} FROM schedules"
+        f"SELECT namespace, name, schedule_id, digest, source, set_name, {IS_RULE}, {WATCHES_CLUSTER},"
+        " NOT enabled OR slot_run_id IS NOT NULL OR (planned_runs > 0 AND json_extract(spec, '$.max_runs') IS NOT NULL),"
+        " former_names IS NOT NULL, IIF(source IS NULL, json_extract(spec, '$.target.task'), NULL) FROM schedules"
     )
     among = "deleted_ms IS NULL AND namespace IN (SELECT value FROM json_each(?)) ORDER BY namespace, name"
     for kind in (f"schedules_listed WHERE {IS_SCHEDULE}", f"schedules_listening WHERE {IS_RULE}"):
         yield from starmap(Summary, db.execute(f"{select} INDEXED BY {kind} AND {among}", (json.dumps(namespaces),)))
+
+
+def namesakes(
+    db: sqlite3.Connection, names: Collection[str], set_name: str | None, namespaces: Collection[str] | None
+) -> dict[FullName, str]:
+    """Return the IDs of a set's schedules that have one of these names, in `namespaces` (None for all)."""
+    namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
+    query = (
+        f"SELECT namespace, name, schedule_id FROM schedules INDEXED BY schedules_listed WHERE {_ALL}"
+        f" AND name IN (SELECT value FROM json_each(?)) AND set_name IS ?{namespace_filter} ORDER BY namespace, name"
+    )
+    rows = db.execute(query, (json.dumps(sorted(names)), set_name, *sorted(namespaces or ())))
+    return {(namespace, name): schedule_id for namespace, name, schedule_id in rows}
 
 
 def with_open_runs(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> set[str]:

@@ -55,6 +55,7 @@ CREATE TABLE schedules (
     held_ms INTEGER,
     early_spans TEXT, job_delayed_ms INTEGER,
     source TEXT, set_name TEXT, former_names TEXT, pruned_enabled INTEGER, pruned_resume_ms INTEGER,
+    former_targets TEXT, left_out_ms INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 

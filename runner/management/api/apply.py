@@ -5,31 +5,33 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Final
+from typing import Any, Final, NamedTuple
 
-from msgspec import UNSET
+from msgspec import UNSET, convert, to_builtins
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.definitions import ApplyBody
+from fencepost.models.definitions import ApplyBody, Caution
 from fencepost.models.jobs import BASE64_NOT_DECODED, describe_unchecked_bytes
 from fencepost.models.queries import ApplyQuery
 from fencepost.runner.calendar import BadExpression, check_timing, timing_of
-from fencepost.runner.checkpoint.apply.deployment import match_rows
+from fencepost.runner.checkpoint.apply.deployment.match import check_before_proposing
+from fencepost.runner.checkpoint.apply.deployment.plan import STRICT, Deployment, strict_refusal
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.schedules import check_repeated_one_shot
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, ScopeCheck
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
 from fencepost.runner.checkpoint.records import Head, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
-from fencepost.runner.management.api.apply_ownership import ownership_warnings, reused_name_warnings, with_ownership
 from fencepost.runner.management.api.apply_preview import preview
+from fencepost.runner.management.api.apply_review import find_other_namespaces, read_retiming, with_retiming
+from fencepost.runner.management.api.apply_sources import reused_name_warnings, source_warnings, with_source
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.ended_schedules import stays_ended
 from fencepost.runner.management.api.permissions import require_access
@@ -41,13 +43,13 @@ from fencepost.runner.management.definitions.policies import MAX_INTEGER, Invali
 from fencepost.runner.management.definitions.schedule import calendar_warnings, former_names, spec_of, target_warning
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_problem
+from fencepost.runner.management.forms.deployment_text import describe_caution
 from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
     At,
     EndpointSpec,
-    FullName,
     Manual,
     OnNews,
     PoolSpec,
@@ -65,7 +67,16 @@ _MAX_REPEATED: Final = 5
 """More schedules with the same problem share one warning."""
 _EMPTY: Final = Apply(UNSENT, (), ())
 
-Rows = Mapping[FullName, Schedule]
+
+class _Checks(NamedTuple):
+    """An apply that is being checked in slices, with the `warnings` and the `review` so far."""
+
+    op: Apply
+    plan: Deployment
+    checked_tasks: Container[str]
+    finish: Callable[[Apply, list[str], list[Caution]], Change | Read]
+    warnings: list[str]
+    review: Review
 
 
 def check_request(body: ApplyBody, principal: Principal, *, may_be_empty: bool = False) -> None:
@@ -122,37 +133,38 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
     """
     op = yield from _validate(body)
     op = replace(op, bounded=principal.namespaces is not None, force=options.force or UNSET)
-    op = with_ownership(op, options, body, principal)
-    finish = partial(preview, principal) if options.dry_run else _change
+    op = with_source(op, options, body, principal)
     base64_args = () if options.base64_args is None else options.base64_args.split(",")
 
-    def start(_: sqlite3.Connection, fleet: Fleet, commit: Commit) -> Steps[Read]:
-        matched, rows, warnings, pruned_later = _match(commit, op)
-        warnings = [*_check_calls(body, fleet, base64_args), *warnings]
-        rest = _slice_read(matched, rows, frozenset(body.checked_tasks or ()), 0, warnings, finish)
-        return _check_later_steps(principal, pruned_later, rest)
+    def start(db: sqlite3.Connection, fleet: Fleet, commit: Commit) -> Steps[Read]:
+        matched, plan = _match(commit, op)
+        warnings = [
+            *_check_calls(body, fleet, base64_args),
+            *source_warnings(matched, plan, commit.now_ms),
+            *reused_name_warnings(db, matched, plan),
+        ]
+        cautions = tuple(find_other_namespaces(db, matched, plan, principal))
+        review = Review(commit.revision, is_strict=options.strict, cautions=cautions)
+        finish = partial(preview, principal) if options.dry_run else _change
+        checks = _Checks(matched, plan, frozenset(body.checked_tasks or ()), finish, warnings, review)
+        return _check_later_steps(principal, [row.schedule_id for row in plan.remaining], _slice_read(checks, 0))
 
     return Read(start, needs_fleet=True, needs_commit=True)
 
 
-def _match(commit: Commit, op: Apply) -> tuple[Apply, Rows, list[str], list[str]]:
-    """Return the operation to propose, each definition's row under its new name, warnings, and the IDs left to later steps.
+def _match(commit: Commit, op: Apply) -> tuple[Apply, Deployment]:
+    """Return the operation to propose and its plan.
 
     Raises:
         Problem: the refusal of a rename or deletion.
     """
     if not (commit.has(Feature.DEPLOYMENTS) or op.pruning):
         op = replace(op, origin=UNSET)
-    found = match_rows(commit, op)
-    if isinstance(found, OpResult):
-        raise refusal_problem(found.reason or found.kind, found.detail)
-    rows = {
-        name: row if row.spec.name == name[1] else replace(row, spec=replace(row.spec, name=name[1]))
-        for name, row in found.rows.items()
-    }
-    affected = (*found.new_names, *(row.spec.full_name for row in found.removed))
-    warnings = [*ownership_warnings(op, found, commit.now_ms), *reused_name_warnings(commit.tables, op, found)]
-    return replace(op, affected=affected or UNSET), rows, warnings, [row.schedule_id for row in found.remaining]
+    plan = check_before_proposing(commit, op)
+    if isinstance(plan, OpResult):
+        raise refusal_problem(plan.reason or plan.kind, plan.detail)
+    affected = (*plan.new_names, *(row.spec.full_name for row in plan.removed))
+    return replace(op, affected=affected or UNSET), plan
 
 
 def _check_later_steps(principal: Principal, pruned_ids: Sequence[str], rest: Read) -> Steps[Read]:
@@ -279,50 +291,59 @@ def _naming(item: str) -> Iterator[None]:
 
 
 def _check_slice(
-    db: sqlite3.Connection,
-    op: Apply,
-    rows: Rows,
-    checked: Container[str],
-    start: int,
-    warnings: Sequence[str],
-    finish: Callable[[Apply, list[str]], Change | Read],
-    diagnose: DiagnoseTarget,
-    commit: Commit,
+    db: sqlite3.Connection, checks: _Checks, start: int, diagnose: DiagnoseTarget, commit: Commit
 ) -> Steps[Change | Read]:
     """Check `SLICE` schedules against workers and the calendar, which the state machine lacks.
 
-    The steps lead to the next slice, and after the last to `finish`, which gets all warnings.
+    The steps lead to the next slice, and after the last to `checks.finish`.
     """
-    specs, head = op.schedules[start : start + SLICE], queries.head(db)
-    pairs = [(each, rows.get(each.full_name)) for each in specs]
-    found = [*warnings, *_check_targets(pairs, diagnose, partial(_must_fit_workers, checked, head))]
-    found += [each for each in calendar_warnings(specs, head.now_ms) if each not in warnings]
+    op, head = checks.op, queries.head(db)
+    specs = op.schedules[start : start + SLICE]
+    pairs = [(each, _row_under_new_name(each, checks.plan)) for each in specs]
+    found = [*checks.warnings, *_check_targets(pairs, diagnose, partial(_must_fit_workers, checks.checked_tasks, head))]
+    found += [each for each in calendar_warnings(specs, head.now_ms) if each not in checks.warnings]
     if not (op.force or commit.has(Feature.ONE_SHOT_RUNS_ONCE)) and any(
         check_repeated_one_shot(db, commit.head, *each, bounded=op.bounded) for each in pairs
     ):
         op = replace(op, force=False)  # a set field keeps it from cluster version 1, which would run it again
+    declared = {each.full_name: each for each in op.schedules}
+    retimings = [read_retiming(commit, each, checks.plan, declared) for each in specs]
 
     def steps() -> Steps[Change | Read]:
-        for spec, row in pairs:
+        review = checks.review
+        for (spec, row), retiming in zip(pairs, retimings, strict=True):
             found.extend(_require_future_run(spec, row, head))
             found.extend(_past_warnings(spec, row, first_watermark.new_past_times(spec, row, commit.head)))
+            if retiming is not None:
+                review = with_retiming(review, retiming, commit.head)
             yield
-        rest = _slice_read(op, rows, checked, start + SLICE, found, finish)
-        return rest if op.schedules[start + SLICE :] else finish(op, found)
+        done = checks._replace(op=op, warnings=found, review=review)
+        return _slice_read(done, start + SLICE) if op.schedules[start + SLICE :] else _conclude(done, commit.version)
 
     return steps()
 
 
-def _slice_read(
-    op: Apply,
-    rows: Rows,
-    checked: Container[str],
-    start: int,
-    warnings: Sequence[str],
-    finish: Callable[[Apply, list[str]], Change | Read],
-) -> Read:
-    query = partial(_check_slice, op=op, rows=rows, checked=checked, start=start, warnings=warnings, finish=finish)
-    return Read(query, needs_diagnosis=True, needs_commit=True)
+def _slice_read(checks: _Checks, start: int) -> Read:
+    return Read(partial(_check_slice, checks=checks, start=start), needs_diagnosis=True, needs_commit=True)
+
+
+def _row_under_new_name(spec: ScheduleSpec, plan: Deployment) -> Schedule | None:
+    """Return the row that a definition continues, such that a rename alone is no change."""
+    row = plan.rows.get(spec.full_name)
+    return None if row is None else replace(row, spec=replace(row.spec, name=spec.name))
+
+
+def _conclude(checks: _Checks, version: int) -> Change | Read:
+    """Return the change or preview of a checked apply; raise the refusal of a strict one that has cautions."""
+    op = checks.op
+    cautions = [*checks.plan.cautions, *checks.review.cautions]
+    if checks.review.is_strict and cautions:
+        raise refusal_problem(STRICT, strict_refusal(cautions).detail)
+    if not Feature.CHECKED_DEPLOYMENTS.is_in(version):  # which cannot record that an occurrence was left out
+        cautions = [replace(each, needs_force=each.first_missed is not None) for each in cautions]
+    elif checks.review.is_strict or checks.review.cautions:
+        op = replace(op, review=checks.review)
+    return checks.finish(op, checks.warnings, cautions)
 
 
 def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
@@ -332,8 +353,15 @@ def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
     )
 
 
-def _change(op: Apply, warnings: list[str]) -> Change:
-    return Change(partial(_with_ids, op), {"warnings": warnings} if warnings else {})
+def _change(op: Apply, warnings: list[str], cautions: Sequence[Caution] = ()) -> Change:
+    def result_fields(result: Mapping[str, Any]) -> dict[str, object]:
+        # The result lacks the cautions of a large apply's earlier steps, and all of them before cluster version 6.
+        merged = list(dict.fromkeys([*cautions, *convert(result.get("cautions", ()), list[Caution])]))
+        sentences = [*warnings, *map(describe_caution, merged)]
+        fields = {"warnings": sentences, "cautions": to_builtins(merged)}
+        return {name: value for name, value in fields.items() if value}
+
+    return Change(partial(_with_ids, op), result_fields=result_fields)
 
 
 def _past_warnings(spec: ScheduleSpec, row: Schedule | None, past: Sequence[int]) -> list[str]:
@@ -344,7 +372,7 @@ def _past_warnings(spec: ScheduleSpec, row: Schedule | None, past: Sequence[int]
     effect = "so it is due immediately"
     if row is not None and row.deleted_ms is None and not row.enabled:
         effect = "and the schedule is disabled; to run it, use `enable --catch-up`"
-    return [f"{_full_name(spec)}: at {times} is in the past, {effect}"]
+    return [f"{spec.qualified_name}: at {times} is in the past, {effect}"]
 
 
 def _check_targets(
@@ -364,8 +392,8 @@ def _check_targets(
             continue
         if problem.refused and must_fit(spec, row):
             message = f"call: {problem.message}; first deploy a worker that accepts these arguments, or name its code with --tasks"
-            raise _invalid(f"schedule {_full_name(spec)}", message)
-        affected[describe_problem(problem)].append(_full_name(spec))
+            raise _invalid(f"schedule {spec.qualified_name}", message)
+        affected[describe_problem(problem)].append(spec.qualified_name)
     return [*_grouped_warnings(affected), *filter(None, (target_warning(spec) for spec, _ in pairs))]
 
 
@@ -389,17 +417,13 @@ def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) ->
         check_timing(timing_of(spec, anchor_ms, head.now_ms), after_ms)
     except BadExpression as error:
         if not stays_ended(spec, row, head.now_ms):
-            raise _invalid(f"schedule {_full_name(spec)}", str(error)) from error
-        return [f"{_full_name(spec)}: it has ended, so this change runs nothing; remove it, or move its end"]
+            raise _invalid(f"schedule {spec.qualified_name}", str(error)) from error
+        return [f"{spec.qualified_name}: it has ended, so this change runs nothing; remove it, or move its end"]
     return []
 
 
 def _is_unchanged(spec: ScheduleSpec, row: Schedule | None) -> bool:
     return row is not None and row.deleted_ms is None and not changed_keys(row.spec, spec)
-
-
-def _full_name(spec: ScheduleSpec | EndpointSpec) -> str:
-    return f"{spec.namespace}/{spec.name}"
 
 
 def _invalid(item: str, why: str) -> Problem:

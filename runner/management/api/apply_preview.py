@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.definitions import PreviewForm
+from fencepost.models.definitions import Caution, PreviewForm
 from fencepost.runner.checkpoint.apply.endpoints import UNKNOWN_ENDPOINT
 from fencepost.runner.checkpoint.apply.idempotency import lost_result_reason
 from fencepost.runner.checkpoint.apply.schedules import UNKNOWN_POOL, ApplyPlan, check_apply
@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.dry_run import dry_run
 from fencepost.runner.management.api.permissions import protect_global_rules
 from fencepost.runner.management.api.request_kinds import Read
+from fencepost.runner.management.forms.deployment_text import describe_caution
 from fencepost.runner.management.forms.fact_text import describe_keys
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
 
@@ -30,7 +31,7 @@ _KEYS_LOOK_OLD: Final = (
 )
 
 
-def preview(principal: Principal, op: Apply, warnings: list[str]) -> Read:
+def preview(principal: Principal, op: Apply, warnings: list[str], cautions: list[Caution]) -> Read:
     """Return the read that lists what the state machine would change, or raises its refusal."""
 
     def query(db: sqlite3.Connection, commit: Commit, now_ms: int) -> PreviewForm:
@@ -57,7 +58,8 @@ def preview(principal: Principal, op: Apply, warnings: list[str]) -> Read:
             new_pools=[pool.name for pool in plan.pools if pool.name not in limits],
             endpoints=[_full_name(spec) for spec, _ in plan.endpoints],
             new_endpoints=[_full_name(spec) for spec, stored in plan.endpoints if stored is None],
-            warnings=warnings,
+            warnings=[*warnings, *map(describe_caution, cautions)],
+            cautions=cautions or UNSET,
             renames={name: _full_name(row.spec) for name, row in renames.items() if row} or UNSET,
             deletes=sorted(map("/".join, plan.deployment.pruned_names)) or UNSET,
         )

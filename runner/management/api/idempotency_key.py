@@ -24,8 +24,8 @@ HOW_TO_GENERATE: Final = (
     "Its timestamp guards against repeats after a restore. Generate one with"
     " `python -c 'import fencepost; print(fencepost.new_key())'` or any UUIDv7 library; fencepost.Client does so itself."
 )
-_MAY_DIFFER_IN_RETRY: Final = frozenset({"source", "from_code", "max_deletions"})
-"""Parameters of an apply: clients omit the first two for older voters, and derive the last from the current state."""
+_MAY_DIFFER_IN_RETRY: Final = frozenset({"source", "from_code", "strict", "max_deletions"})
+"""Parameters of an apply: clients omit the first three for older voters, and derive the last from the current state."""
 
 
 def operation_of(request: Request) -> Operation:

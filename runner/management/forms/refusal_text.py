@@ -9,10 +9,11 @@ from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
-from fencepost.runner.checkpoint.apply.deployment import MAX_ROWS
+from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.forms.advice import Advice
+from fencepost.runner.management.forms.deployment_text import explain_deployment_refusal
 from fencepost.runner.management.forms.fact_text import report_sentence
 from fencepost.runner.management.forms.param_text import describe_param_error
 from fencepost.runner.params import ParamError
@@ -167,33 +168,6 @@ _ADVICE: Final = {
     "permit_unused": Advice(
         "the worker may still use its permit to launch the job", "attest once the permit has expired"
     ),
-    "possible_duplicate": Advice(
-        "a new schedule has the target of an omitted one, which is not pruned because it has another owner or none",
-        "add renamed_from to the new schedule, or apply once without --prune if both should run",
-    ),
-    "probable_rename": Advice(
-        "a new schedule has the target of one that would be pruned, and would escape what restrains it",
-        "add renamed_from to the new schedule, or if they are unrelated first run {}",
-        "fencepost delete",
-    ),
-    "moved_target": Advice(
-        "a schedule would take over the target of another, and escape what restrains it",
-        "rename the old schedule with renamed_from in an apply of its own; if the name is taken, first free it with {}",
-        "fencepost delete",
-    ),
-    "former_name": Advice(
-        "this is the former name of a schedule, and a new one would escape what restrains that",
-        "to roll back, apply with Fencepost 0.5 or later; if they are unrelated, choose another name",
-    ),
-    "other_set": Advice(
-        "renamed_from names a schedule that belongs to another set and has another target",
-        "remove renamed_from if they are unrelated; otherwise first apply it to this set under its old name",
-    ),
-    "rename_conflict": Advice(
-        "the rename would merge two schedules, or reuse the old name at once",
-        "keep one name for each schedule, and remove the other with {}",
-        "fencepost delete",
-    ),
     "not_a_worker": Advice("only a worker's credential has pools", "see {}", "fencepost credentials"),
     "role_not_yours": Advice(
         "your role cannot manage this credential",
@@ -264,11 +238,6 @@ _VIOLATIONS: Final = {
     "target": "this target is not one of them",
     "unfinished_run": "an unfinished run of the schedule has a target that is not allowed",
 }
-_RESTRAINTS: Final = {
-    "max_runs": "it has used some of its max_runs",
-    "paused": "it is disabled",
-    "unfinished_run": "it has an unfinished or Unknown run",
-}
 _SUBJECTS: Final = ("schedule", "endpoint", "pool", "run_id", "state", "scheduled_for", "ran_as")
 _NOTES: Final = {
     "heard": "last report: {}",
@@ -276,9 +245,7 @@ _NOTES: Final = {
     "holds": "{}",
     "defined": "defined: {}",
     "already_pruned": "earlier steps of this apply pruned {} definitions, which applying them again restores",
-    "conflicts_with": "the other schedule is {}",
     "runs_after": "it runs after {}, which would be pruned",
-    "same_target_as": "the old schedule is {}",
 }
 
 
@@ -286,13 +253,14 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
     """Turn a state machine reason code into a readable summary and fix, naming the values in `detail`."""
     if "param" in detail:
         return Advice(f"parameter {describe_param_error(msgspec.convert(detail['param'], ParamError))}")
-    advice, detail = _ADVICE.get(reason, Advice(reason.replace("_", " "))), with_text_fields(detail)
-    subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
+    detail = with_text_fields(detail)
+    subjects = ""
+    if (advice := explain_deployment_refusal(reason, detail)) is None:
+        advice = _ADVICE.get(reason, Advice(reason.replace("_", " ")))
+        subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
     notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]
     if detail.get("violation") in _VIOLATIONS:
         notes.append(_VIOLATIONS[detail["violation"]])
-    if detail.get("restraint") in _RESTRAINTS:
-        notes.append(_RESTRAINTS[detail["restraint"]])
     return advice._replace(summary="; ".join([advice.summary + (f" ({subjects})" if subjects else ""), *notes]))
 
 

@@ -19,8 +19,10 @@ from fencepost.runner.checkpoint.states.occurrence import (
     PRUNED,
     REDEFINED,
     RESTORED,
+    RETIMED,
     Verdict,
     coverage_of,
+    was_left_out,
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import format_timestamp
@@ -107,6 +109,10 @@ def explain_unplanned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm
     created_ms = coverage_of(row).created_ms
     if form.skipped is not None:
         return _explain_without_run(form.at, form.skipped, form.because)
+    if was_left_out(row, at_ms):
+        changed = format_timestamp(coverage_of(row).retimed_ms)
+        message = f"the trigger or time zone was changed at {changed}, after this time and before the old one was due"
+        return WhyForm(form.at, RETIMED, None, message)
     if at_ms <= created_ms:
         message = f"the schedule was created at {format_timestamp(created_ms)}; another scheduler may have run earlier occurrences"
         return WhyForm(form.at, BEFORE_CREATION, None, message)

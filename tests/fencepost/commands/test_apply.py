@@ -7,7 +7,7 @@ import pytest
 from fencepost.cluster.errors import NotApplied, NotAppliedReason
 from fencepost.cluster.http.auth import Principal
 from fencepost.errors import InputError, Uncertain
-from fencepost.runner.checkpoint.apply import deployment
+from fencepost.runner.checkpoint.apply.deployment import pruning
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.tables import queries
 from tests.support import management
@@ -26,13 +26,13 @@ def site(tmp_path):
 
 @pytest.fixture
 def shared(site):
-    """A namespace with a definition of every owner, and a second namespace."""
+    """A namespace with a definition of every source, and a second namespace."""
     site.deploy(code=[KEEP, hourly("code"), hourly("staging/code")], options="")
     site.deploy(code=[hourly("code-b")], options="--set b")
     site.deploy(file=[hourly("file"), rule("on-call"), PAGER], options="")
     site.deploy(file=[hourly("file-b"), rule("rule-b")], options="--set b")
     site.send(hourly("runtime"), source="client")
-    site.send(hourly("unowned"))
+    site.send(hourly("unsourced"))
     return site
 
 
@@ -47,7 +47,7 @@ def shared(site):
         ({"code": []}, "--set b --namespace demo", {"code-b"}),
         ({"file": []}, "--set b --namespace demo", {"file-b", "rule-b"}),
         ({"file": [KEEP]}, "--set b", {"file-b", "rule-b"}),
-        ({"file": [KEEP]}, "", {"code", "file", "on-call", "pager", "runtime", "unowned"}),
+        ({"file": [KEEP]}, "", {"code", "file", "on-call", "pager", "runtime", "unsourced"}),
         ({"code": [KEEP], "file": [rule("on-call")]}, "", {"code", "file", "pager"}),
         ({"code": [KEEP], "file": [hourly("other/new")]}, "", {"code"}),
         ({"file": [rule("all", namespace="*", run_in="demo")]}, "", set()),
@@ -80,14 +80,14 @@ def test_a_restricted_credential_prunes_no_rule_that_it_could_not_apply(shared, 
     assert shared.names() == {"task", "on-call", "pager", "code-b", "file-b", "rule-b", "staging/code"}
 
 
-def test_a_definition_of_an_earlier_release_gets_the_owner_that_applies_it(site):
+def test_a_definition_of_an_earlier_release_gets_the_source_that_applies_it(site):
     site.live.version = 4
     site.deploy(code=[KEEP, hourly("declared"), hourly("forgotten")])
     site.live.version = 5
     site.deploy(code=[KEEP, hourly("declared")], options="--prune --dry-run")
     assert "demo/forgotten: not pruned" in site.deploy(code=[KEEP, hourly("declared")])
     site.send(hourly("declared", "edited by an older client"))
-    assert "another owner or none" in site.deploy(code=[KEEP, hourly("copy", "forgotten")], status=1)
+    assert "another source or none" in site.deploy(code=[KEEP, hourly("copy", "forgotten")], status=1)
     site.deploy(code=[KEEP])
     assert site.names() == {"keep", "forgotten"}
     assert [row.get("source") for row in json.loads(site.cli("schedules --json"))] == [None, "code"]
@@ -98,7 +98,7 @@ def test_before_cluster_version_5_only_files_without_a_set_prune(site):
     site.deploy(file=[hourly("old"), rule("on-call"), PAGER])
     for sources, options in (({"code": [KEEP]}, ""), ({"file": [KEEP]}, "--set a"), ({"code": [], "file": [KEEP]}, "")):
         assert "demo/old: not pruned" in site.deploy(**sources, options=f"{options} --prune --yes")
-    assert "demo/new has the same target as demo/old" in site.deploy(code=[hourly("new", "old")], status=1)
+    assert "demo/new would run beside demo/old" in site.deploy(code=[hourly("new", "old")], status=1)
     assert "upgrade the others" in site.deploy(code=[hourly("new", "old", renamed_from="old")], options="", status=1)
     assert site.names() == {"keep", "old", "on-call", "pager"}
     site.deploy(file=[KEEP, PAGER])
@@ -147,8 +147,8 @@ def test_nothing_is_deleted_without_confirmation(site):
 @pytest.fixture
 def steps(site, monkeypatch):
     """Make an apply of over three rows a large one, and return the live names after each of the next commands."""
-    monkeypatch.setattr(deployment, "MAX_ROWS", 3)
-    monkeypatch.setattr(deployment, "DELETIONS_PER_STEP", 2)
+    monkeypatch.setattr(pruning, "MAX_ROWS", 3)
+    monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 2)
     site.deploy(code=[*map(hourly, "abcd"), hourly("e", after="a"), hourly("z", "pay")])
     names, commit = [], site.live.commit
     monkeypatch.setattr(site.live, "commit", lambda op: (commit(op), names.append("".join(sorted(site.names()))))[0])
@@ -187,6 +187,12 @@ def test_an_apply_is_refused_if_one_command_cannot_compare_its_possible_renames(
     site.deploy(code=[hourly(name, "pay") for name in "wxyz"])
     assert "add the new schedules afterwards" in site.deploy(code=[hourly("n", "pay")], status=1)
     assert site.names() == set("wxyz")
+
+
+@pytest.mark.usefixtures("steps")
+def test_a_large_strict_apply_prunes_nothing_if_a_later_step_would_warn(site):
+    site.cli("disable demo/z")
+    assert "demo/z" in site.refused(code=[hourly("n")], options="--prune --yes --strict")
 
 
 def test_a_large_apply_that_is_invalid_prunes_nothing(site, steps):

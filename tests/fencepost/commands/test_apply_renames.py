@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.edits import edited_schedules
 from tests.support import incident
-from tests.support.deployments import Site, hourly, rule, toml_file
+from tests.support.deployments import Site, advised_keys, hourly, rule, toml_file
 from tests.support.occurrences import at
 
 OLD = hourly("old", "pay")
@@ -72,7 +72,7 @@ def test_a_rollback_may_skip_names_and_come_from_an_older_client(site):
     schedule_id = site.row("old").schedule_id
     site.deploy(code=[hourly("newest", "pay", renamed_from=["new", "old"])])
     site.cli("disable demo/newest")
-    site.deploy(code=[NEW])
+    site.deploy(code=[hourly("new", "pay", renamed_from="old")])
     site.deploy(code=[hourly("newest", "pay", renamed_from="new")])
     assert site.send(OLD)["schedules"][0]["renamed_from"] == "newest"
     assert (site.names(), site.row("old").schedule_id, site.row("old").enabled) == ({"old"}, schedule_id, False)
@@ -82,31 +82,37 @@ def test_a_rollback_may_skip_names_and_come_from_an_older_client(site):
 @pytest.mark.parametrize(
     "history",
     [
-        [(OLD, "code"), (NEW, "code"), (hourly("new", "fix"), "hand")],
         [(OLD, "code"), (hourly("old", "fix"), "hand"), (NEW, "code"), (hourly("new", "fix"), "hand")],
         [(OLD, "code"), (hourly("old", "fix"), "hand"), (NEW, "hand")],
         [(OLD, None), (hourly("old", "fix"), "hand"), (NEW, "code"), (NEW, "hand")],
     ],
-    ids=["edited after", "edited before and after", "edited and renamed", "from an earlier release"],
+    ids=["edited before and after", "edited and renamed", "from an earlier release"],
 )
-def test_a_rollback_finds_a_schedule_that_was_changed_by_hand(site, history, source):
+def test_a_rollback_past_an_edit_by_hand_must_name_the_schedule(site, history, source):
     for definition, applied_by in history:
         site.send(definition, **({"source": applied_by.replace("hand", source)} if applied_by else {}))
-    site.deploy(code=[OLD])
+    site.deploy(code=[OLD | advised_keys(site.refused(code=[OLD]))])
     site.advance(1)
     assert (site.names(), launched(site), site.commands) == ({"old"}, [1], ["pay"])
 
 
-def test_a_file_can_roll_back_its_implied_rename_of_a_schedule_that_it_never_owned(site):
+def test_a_rollback_finds_a_schedule_that_was_edited_by_hand_after_the_rename(site):
+    for definition, source in ((OLD, "code"), (NEW, "code"), (hourly("new", "fix"), "client"), (OLD, "code")):
+        site.send(definition, source=source)
+    site.advance(1)
+    assert (site.names(), launched(site), site.commands) == ({"old"}, [1], ["pay"])
+
+
+def test_a_file_does_not_copy_a_clients_schedule_that_it_renamed_by_inference(site):
     site.send(OLD, source="client")
     site.deploy(file=[hourly("new", "pay")])
     site.send(hourly("new", "fix"), source="client")
-    site.deploy(file=[OLD], options="")
+    site.deploy(file=[OLD | advised_keys(site.refused(file=[OLD], options=""))], options="")
     site.advance(1)
     assert (site.names(), launched(site), site.commands) == ({"old"}, [1], ["pay"])
 
 
-def test_a_row_remembers_a_bounded_number_of_names_and_owners(site):
+def test_a_row_remembers_a_bounded_number_of_names_and_sources(site):
     site.deploy(code=[hourly("n0")])
     for number in range(1, 20):
         site.send(hourly(f"n{number}", renamed_from=f"n{number - 1}"), source="code")
@@ -115,21 +121,22 @@ def test_a_row_remembers_a_bounded_number_of_names_and_owners(site):
     row = site.row("n19")
     assert row.earlier_names == [f"n{number}" for number in range(18, 2, -1)]
     assert len(row.former_names.split()) == 16 + 4
+    assert list(json.loads(row.former_targets)) == row.earlier_names
 
 
 def test_a_schedule_that_was_created_under_its_new_name_can_be_rolled_back(site):
     site.deploy(code=[NEW])
     site.cli("disable demo/new")
     site.deploy(code=[hourly("other")])
-    site.deploy(code=[OLD])
+    site.deploy(code=[OLD | advised_keys(site.refused(code=[OLD]))])
     assert (site.names(), site.row("old").enabled) == ({"old"}, False)
 
 
-@pytest.mark.parametrize("owner", [{"source": "client"}, {"source": "code", "set": "other"}, {}])
-def test_another_owner_can_reuse_the_old_name(site, owner):
+@pytest.mark.parametrize("source", [{"source": "client"}, {"source": "code", "set": "other"}, {}])
+def test_another_source_can_reuse_the_old_name(site, source):
     site.deploy(code=[OLD])
     site.deploy(code=[NEW])
-    response = site.send(hourly("old", "unrelated"), **owner)
+    response = site.send(hourly("old", "unrelated"), **source)
     assert response["schedules"][0]["outcome"] == "created"
     assert "demo/old: a new schedule under a former name of demo/new, which remains" in response["warnings"][0]
     site.deploy(code=[NEW], options="--prune --dry-run")
@@ -172,8 +179,7 @@ def test_a_deleted_schedule_gives_up_its_name_unless_something_restrains_it(site
     schedule_id = site.row("old").schedule_id
     site.cli("disable demo/new")
     site.deploy(code=[OLD])
-    assert "would merge two schedules" in site.deploy(code=[NEW], status=1)
-    site.cli("delete demo/new")
+    site.follow(site.refused(code=[NEW]), "delete")
     for definition in (NEW, OLD, NEW):
         site.deploy(code=[definition])
         assert (site.names(), site.row(definition["name"]).schedule_id) == ({definition["name"]}, schedule_id)
@@ -190,9 +196,9 @@ def test_a_pruned_schedule_keeps_its_pause_under_the_name_of_one_that_was_delete
     assert (site.names(), launched(site)) == ({returning["name"]}, [])
 
 
-@pytest.mark.parametrize("owner", [{"source": "code"}, {"source": "file"}, {"source": "client"}])
-def test_a_rename_is_refused_if_the_old_schedule_would_stay_under_another_owner(site, owner):
-    site.send(OLD, **owner)
+@pytest.mark.parametrize("source", [{"source": "code"}, {"source": "file"}, {"source": "client"}])
+def test_a_rename_is_refused_if_the_old_schedule_would_stay_under_another_source(site, source):
+    site.send(OLD, **source)
     copy, options = hourly("new", "pay"), "--set shop --prune"
     for mode in ("--dry-run", "--yes"):
         assert "add renamed_from" in site.deploy(code=[copy], options=f"{options} {mode}", status=1)
@@ -216,7 +222,12 @@ def test_a_schedule_whose_only_change_is_its_name_is_renamed_without_being_told(
 
 @pytest.mark.parametrize(
     ("restraint", "message"),
-    [("run", "unfinished or Unknown run"), ("pause", "it is disabled"), ("count", "some of its max_runs"), ("", None)],
+    [
+        ("run", "unfinished or Unknown run"),
+        ("pause", "that is disabled"),
+        ("count", "some of its max_runs"),
+        ("", None),
+    ],
 )
 def test_a_probable_rename_is_refused_while_anything_restrains_the_old_schedule(site, restraint, message):
     site.deploy(code=[OLD | ({"max_runs": 5} if restraint == "count" else {})])
@@ -232,7 +243,7 @@ def test_a_probable_rename_is_refused_while_anything_restrains_the_old_schedule(
     assert site.names() == {"new"}
 
 
-def test_dependants_of_any_owner_follow_a_rename_with_the_occurrence_that_they_wait_for(site):
+def test_dependants_of_any_source_follow_a_rename_with_the_occurrence_that_they_wait_for(site):
     theirs = [hourly("theirs", after="old")]
     site.deploy(code=[OLD, hourly("ours", after="old")])
     site.deploy(code=theirs, options="--set b")
@@ -263,7 +274,7 @@ def test_the_owner_plans_the_due_occurrences_of_renamed_and_pruned_schedules_fir
     assert edited_schedules(*submitted) == {("demo", "new"), ("demo", "old"), ("demo", "pruned")}
 
 
-@pytest.mark.parametrize("renamed", [NEW, hourly("new", "pay", cron="30 * * * *")])
+@pytest.mark.parametrize("renamed", [NEW, hourly("new", "pay")])
 def test_a_rename_in_a_watched_file_keeps_the_pause(site, renamed):
     path, lines = site.folder / "watched.toml", []
     for definition in (OLD, renamed, OLD):
@@ -275,6 +286,22 @@ def test_a_rename_in_a_watched_file_keeps_the_pause(site, renamed):
         (row,) = queries.schedules(site.db)
         assert (row.spec.name, row.enabled, row.source) == (definition["name"], False, "file")
     assert lines[1].endswith("demo/new changed, renamed from demo/old")
+
+
+def test_a_watched_file_is_refused_like_a_pruning_apply_but_deletes_nothing(site):
+    path, lines = site.folder / "watched.toml", []
+    client = incident.client(site.owner)
+    follower = ScheduleFollower(path, site.folder / "followed", client, lines.append, site.clock.wall_ms)
+    site.send(hourly("unrelated"), source="file")
+    for hour, entries in enumerate(([OLD | {"max_runs": 1}, hourly("gone")], [hourly("new", "pay", max_runs=1)]), 1):
+        path.write_text(toml_file(entries))
+        follower.apply_if_changed()
+        site.advance(hour, work=True)
+    site.follow(lines[-1], "delete")
+    follower.apply_if_changed()
+    site.advance(3, work=True)
+    assert site.launched == {"old": [1], "gone": [1, 2], "new": [3], "unrelated": [1, 2, 3]}
+    assert site.names() == {"gone", "new", "unrelated"}
 
 
 @pytest.mark.parametrize(
@@ -305,20 +332,12 @@ def test_paused_work_cannot_move_to_another_schedule(site, after, message):
     assert site.names() == {each["name"] for each in after}
 
 
-def test_replacing_a_paused_schedule_with_other_work_gives_a_warning(site):
-    site.deploy(code=[OLD])
-    site.cli("disable demo/old")
-    for mode, status in (("--dry-run", 10), ("--yes", 0)):
-        output = site.deploy(code=[hourly("new", "pay-v2")], options=f"--prune {mode}", status=status)
-        assert "demo/old: pruned while disabled" in output
-
-
 def test_a_rollback_by_an_older_client_cannot_escape_a_pause(site):
     site.send(OLD)
     site.deploy(code=[NEW])
     site.cli("disable demo/new")
-    assert "former name" in site.send(OLD)["detail"]
-    site.deploy(code=[OLD])
+    assert "former name" in site.send(hourly("old", "pay-v0"))["detail"]
+    site.send(OLD)
     assert (site.names(), site.row("old").enabled) == ({"old"}, False)
 
 
@@ -333,5 +352,5 @@ def test_a_probable_rename_into_another_namespace_does_not_escape_a_pause(site):
     kept = hourly("kept")
     site.deploy(file=[OLD, kept])
     site.cli("disable demo/old")
-    assert "it is disabled" in site.deploy(file=[hourly("other/new", "pay", cron="30 * * * *"), kept], status=1)
+    assert "that is disabled" in site.deploy(file=[hourly("other/new", "pay", cron="30 * * * *"), kept], status=1)
     assert site.names() == {"old", "kept"}

@@ -9,6 +9,7 @@ from fencepost.django.cli_command import CliCommand
 _FLAGS: Final = {
     "dry-run": "show the changes without applying them; exit with 10 if there are any",
     "prune": "also delete the schedules that this set declared before and now omits, in the namespaces that it uses",
+    "strict": "change nothing if the apply would infer a rename, or might repeat or drop work",
     "yes": "prune without asking for confirmation",
     "force": "run a past `at` even if another schedule already ran the same target at that time",
     "json": "print JSON",

@@ -37,7 +37,7 @@ from fencepost.runner.checkpoint.tables import events, queries, schedule_lists, 
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_request, prepare, prepare_retry
-from fencepost.runner.management.api.apply_ownership import check_options
+from fencepost.runner.management.api.apply_sources import check_options
 from fencepost.runner.management.api.dependency_chains import DependencyChains
 from fencepost.runner.management.api.parameters import (
     decode_query,

@@ -14,14 +14,15 @@ from fencepost.models.common import NAME_FORM, Source
 from fencepost.models.definitions import ApplyBody
 from fencepost.models.queries import ApplyQuery
 from fencepost.models.wording import abbreviate
-from fencepost.runner.checkpoint.apply.deployment import Deployment
-from fencepost.runner.checkpoint.apply.renames import owner_of
+from fencepost.runner.checkpoint.apply.deployment.former_names import source_of
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.write_schedules import pause_after
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Origin, Pruning
 from fencepost.runner.checkpoint.tables import schedule_lists
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.api.permissions import require_access
-from fencepost.runner.schedule_spec import Owner
+from fencepost.runner.management.forms.deployment_text import keep_command
+from fencepost.runner.schedule_spec import AppliedBy, FullName
 
 MAX_NAMED_NAMESPACES: Final = 100
 
@@ -44,8 +45,15 @@ def check_options(options: ApplyQuery, body: ApplyBody, principal: Principal) ->
     for name in (*namespaces, *(() if options.set is None else (options.set,))):
         if NAME.fullmatch(name) is None:
             raise _invalid_option(f"{name[:100]!r} is not the name of a set or namespace; write {NAME_FORM}.")
-    for namespace in namespaces:
+    if options.prune and body.withdrawn:
+        raise _invalid_option("withdrawn cannot be combined with prune=true; remove one of them.")
+    for namespace in (*namespaces, *(namespace for namespace, _ in _withdrawn(body))):
         require_access(principal, namespace)
+
+
+def _withdrawn(body: ApplyBody) -> tuple[FullName, ...]:
+    parts = (each.partition("/") for each in body.withdrawn or ())
+    return tuple((namespace, name) for namespace, _, name in parts)
 
 
 def _invalid_option(detail: str) -> Problem:
@@ -53,8 +61,9 @@ def _invalid_option(detail: str) -> Problem:
     return Problem(400, "Bad Request", detail, "not_done", code="invalid_option")
 
 
-def with_ownership(op: Apply, options: ApplyQuery, body: ApplyBody, principal: Principal) -> Apply:
-    """Add the owner of the definitions and, with `prune`, what may be deleted."""
+def with_source(op: Apply, options: ApplyQuery, body: ApplyBody, principal: Principal) -> Apply:
+    """Add the source of the definitions and, with `prune`, what may be deleted."""
+    op = replace(op, withdrawn=_withdrawn(body) or UNSET)
     if options.source is None:
         return op
     origin = Origin(options.source, options.set, options.from_code or 0)
@@ -78,8 +87,8 @@ def _pruning(origin: Origin, options: ApplyQuery, body: ApplyBody, principal: Pr
     )
 
 
-def ownership_warnings(op: Apply, found: Deployment, now_ms: int) -> Iterator[str]:
-    """Yield warnings about definitions that change or lack an owner, return paused, or are another's and pruned."""
+def source_warnings(op: Apply, found: Deployment, now_ms: int) -> Iterator[str]:
+    """Yield warnings about definitions that change or lack a source, return paused, or are another's and pruned."""
     affected = defaultdict[str, list[str]](list)
     for index, spec in enumerate(op.schedules):
         if (row := found.rows.get(spec.full_name)) is None:
@@ -88,21 +97,22 @@ def ownership_warnings(op: Apply, found: Deployment, now_ms: int) -> Iterator[st
             affected["disabled before it was pruned, and still disabled; see `fencepost enable`"].append(
                 "/".join(spec.full_name)
             )
-        owner = owner_of(op, index)
-        if row.deleted_ms is None and row.owner and owner and row.owner != owner:
-            affected[f"taken over from {_describe(row.owner)} by {_describe(owner)}"].append("/".join(spec.full_name))
+        source = source_of(op, index)
+        if row.deleted_ms is None and row.applied_by and source and row.applied_by != source:
+            affected[f"taken over from {_describe(row.applied_by)} by {_describe(source)}"].append(
+                "/".join(spec.full_name)
+            )
     for row in found.removed if op.pruning and op.pruning.any_source else ():
-        if row.owner and row.source != "file":
-            message = f"pruned although it came from {_describe(row.owner)}; with --set, files prune only their own"
+        if row.applied_by and row.source != "file":
+            message = (
+                f"pruned although it came from {_describe(row.applied_by)}; with --set, files prune only their own"
+            )
             affected[message].append("/".join(row.spec.full_name))
-    growing = {spec.namespace for spec in op.schedules if spec.full_name not in found.rows and not spec.is_rule}
-    for row in found.removed:
-        if row.spec.namespace in growing and not row.spec.is_rule and (not row.enabled or row.slot_run_id):
-            state = "a run is unfinished or Unknown" if row.enabled else "disabled"
-            message = f"pruned while {state}; a new schedule that replaces it without renamed_from runs regardless"
-            affected[message].append("/".join(row.spec.full_name))
-    for each in found.unowned:
-        message = "not pruned, because an earlier release recorded no source; apply it again, or use `fencepost delete`"
+    for each in found.unsourced:
+        message = (
+            "not pruned, because an earlier release recorded no source;"
+            f" remove it with `fencepost delete NS/NAME`, or keep it with `{keep_command('NS/NAME')}`"
+        )
         affected[message].append("/".join(each.full_name))
     return (f"{abbreviate(names)}: {message}" for message, names in affected.items())
 
@@ -124,6 +134,6 @@ def reused_name_warnings(db: sqlite3.Connection, op: Apply, found: Deployment) -
                 )
 
 
-def _describe(owner: Owner) -> str:
-    source = "code" if owner.source == "code" else f"a {owner.source}"
-    return source if owner.set_name is None else f"{source} of set {owner.set_name}"
+def _describe(source: AppliedBy) -> str:
+    kind = "code" if source.kind == "code" else f"a {source.kind}"
+    return kind if source.set_name is None else f"{kind} of set {source.set_name}"

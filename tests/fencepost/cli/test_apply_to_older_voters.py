@@ -22,14 +22,14 @@ from tests.support.scripted_voter import (
 )
 
 ONE = '[[schedule]]\nnamespace = "{}"\nname = "{}"\nevery = "1m"\ncommand.argv = ["true"]\n'
-REJECTED = problem(400, "not_done", "The query parameter 'source' is unknown")
+REJECTED = [problem(400, "not_done", "The query parameter 'source' is unknown")] * 2  # with and without `strict`
 APPLIED = responds_json(200, {"schedules": []})
 
 
 def there(*names: str) -> tuple[Responder, ...]:
     pairs = (name.split("/") for name in names)
     return (
-        REJECTED,
+        *REJECTED,
         responds(list[ScheduleForm], [{"namespace": namespace, "name": name} for namespace, name in pairs]),
         responds_json(200, []),
     )
@@ -115,7 +115,7 @@ def test_a_lost_response_is_reported_as_unconfirmed_with_the_key_to_repeat(
         assert main([*words, "--yes", "--config", write_operator_config(tmp_path, voter.url)]) == 3
     stderr = capsys.readouterr().err
     assert "applied, but the deletion of ops/old is unconfirmed" in stderr
-    assert f"repeat with --key {voter.requests[3].headers['idempotency-key']}" in stderr, "the key of the apply"
+    assert f"repeat with --key {voter.requests[4].headers['idempotency-key']}" in stderr, "the key of the apply"
 
 
 def test_definitions_can_be_read_from_standard_input(
@@ -123,7 +123,7 @@ def test_definitions_can_be_read_from_standard_input(
 ) -> None:
     (tmp_path / "b.toml").write_text(ONE.format("media", "b"))
     words = ["apply", "-f", "-", "-f", str(tmp_path / "b.toml")]
-    with ScriptedVoter(REJECTED, APPLIED) as voter:
+    with ScriptedVoter(*REJECTED, APPLIED) as voter:
         config = write_operator_config(tmp_path, voter.url)
         monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(ONE.format("ops", "a").encode())))
         assert main([*words, "--config", config]) == 0

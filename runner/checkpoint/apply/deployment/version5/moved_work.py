@@ -6,8 +6,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from fencepost.runner.checkpoint.apply.restraints import restraint_of
+from fencepost.runner.checkpoint.apply.restraints import has_progress, is_paused
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import FullName, ScheduleSpec
 
@@ -21,6 +22,15 @@ class Move(NamedTuple):
     new: ScheduleSpec
     restraint: str
     is_edit: bool
+
+
+def restraint_of(db: sqlite3.Connection, row: Schedule) -> str | None:
+    """Return what limits a schedule's runs and would not limit those of a copy, or None."""
+    if is_paused(row):
+        return "paused"
+    if has_progress(row):
+        return "max_runs"
+    return "unfinished_run" if queries.has_open_run(db, row.schedule_id) else None
 
 
 def find_move(

@@ -1,0 +1,229 @@
+"""Finds the run that a change of trigger or time zone repeats or leaves out.
+
+A *period* is a calendar minute, hour, day, week, month, quarter or year in which both calendars have an occurrence. The
+current one gets the old calendar's past occurrences and the new one's future occurrences. If those are more than either
+calendar would give it, a run is repeated; if they are fewer, one is left out.
+"""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta, tzinfo
+from itertools import islice, takewhile
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from fencepost.runner.calendar.timing import Timing, next_run, occurrences
+from fencepost.runner.schedule_spec import Every
+
+MAX_PER_PERIOD: Final = 100
+"""Periods with more occurrences are not compared."""
+CLOSE: Final = 4
+"""Two runs are as good as one repeated if both calendars keep their own this many times further apart."""
+LONG_GAP: Final = 1.75
+"""A new interval leaves a run out if it begins with a gap of this many periods."""
+
+_MINUTE_MS: Final = 60_000
+_HOUR_MS: Final = 60 * _MINUTE_MS
+
+
+class History(NamedTuple):
+    """What a schedule has done so far.
+
+    Attributes:
+        last_ms: its latest occurrence that has, or may have had, a run or a skip.
+        has_run: that occurrence was not skipped.
+        old_since_ms: the old calendar's occurrences after this time have run only if they are recorded.
+    """
+
+    last_ms: int | None
+    has_run: bool
+    old_since_ms: int
+
+
+class Repeat(NamedTuple):
+    """An occurrence `at_ms` that repeats the run of `ran_ms`. Beginning at `start_ms` instead repeats nothing."""
+
+    ran_ms: int
+    at_ms: int
+    start_ms: int
+
+
+class Gap(NamedTuple):
+    """An occurrence `dropped_ms` of the old calendar that nothing replaces.
+
+    Attributes:
+        missed_ms: the past occurrences of the new calendar that would have replaced it; none for an interval.
+        is_certain: no earlier run can be meant for one of those.
+    """
+
+    dropped_ms: int
+    next_ms: int
+    missed_ms: tuple[int, ...] = ()
+    is_certain: bool = False
+
+
+class _Period(NamedTuple):
+    """The start of a period, and the occurrences of the two calendars in it."""
+
+    start_ms: int
+    old: list[int]
+    new: list[int]
+
+
+def compare_calendars(old: Timing, new: Timing, history: History, now_ms: int) -> Repeat | Gap | None:
+    """Return what replacing `old` by `new` at `now_ms` would repeat or leave out, if anything.
+
+    Raises:
+        BadExpression: see `occurrences`.
+    """
+    following = next_run(new, now_ms)
+    if following is None:
+        return None
+    if isinstance(new.trigger, Every):
+        return _find_interval_gap(old, new, history, now_ms, following.at_ms)
+    # When the zone changes, either zone's days may be the ones that matter to the job.
+    zones = {timing.timezone: timing.zone for timing in (new, old)}
+    found = [_compare_in_zone(old, new, history, now_ms, zone, following.at_ms) for zone in zones.values()]
+    if repeats := [each for each in found if isinstance(each, Repeat)]:
+        return repeats[0]
+    # A move from 23:30 to 00:30 gives each day one run, but only an hour lies between two of them.
+    if history.has_run and history.last_ms is not None and _are_close(old, new, history.last_ms, following.at_ms):
+        return Repeat(history.last_ms, following.at_ms, _start_after(new, following.at_ms))
+    gaps = [each for each in found if isinstance(each, Gap)]
+    if not gaps:
+        return None
+    return gaps[0] if len(gaps) == len(zones) else gaps[0]._replace(is_certain=False)
+
+
+def last_occurrence_ms(timing: Timing, first_ms: int, now_ms: int) -> int:
+    """Return the latest occurrence that runs, from the occurrence `first_ms` up to `now_ms`."""
+    # Calendars only iterate forward, so bisect.
+    found_ms = first_ms
+    until_ms = now_ms
+    while found_ms < until_ms:
+        middle_ms = (found_ms + until_ms) // 2
+        later = next_run(timing, middle_ms)
+        if later is not None and later.at_ms <= until_ms:
+            found_ms = later.at_ms
+        else:
+            until_ms = middle_ms
+    return found_ms
+
+
+def _compare_in_zone(
+    old: Timing, new: Timing, history: History, now_ms: int, zone: tzinfo, next_ms: int
+) -> Repeat | Gap | None:
+    for period in _shared_periods(_unbounded(old), _unbounded(new), now_ms, zone):
+        passed = _count_passed(period, history, now_ms)
+        coming = [at_ms for at_ms in period.new if at_ms >= next_ms and new.is_within_end(at_ms)]
+        surplus = passed + len(coming) - max(len(period.old), len(period.new))
+        if surplus > 0 and history.has_run and history.last_ms is not None and history.last_ms >= period.start_ms:
+            return Repeat(history.last_ms, coming[0], _start_after(new, coming[surplus - 1]))
+        if gap := _find_gap(old, new, period, history, now_ms, next_ms):
+            return gap
+    return None
+
+
+def _count_passed(period: _Period, history: History, now_ms: int) -> int:
+    """Return how many of a period's runs are behind the schedule."""
+    known_until_ms = max(history.last_ms or 0, history.old_since_ms)
+    count = sum(at_ms <= min(now_ms, known_until_ms) for at_ms in period.old)
+    # The last run may belong to a calendar before the old one.
+    has_record = history.last_ms is not None and history.last_ms >= period.start_ms
+    return max(count, int(has_record))
+
+
+def _find_gap(old: Timing, new: Timing, period: _Period, history: History, now_ms: int, next_ms: int) -> Gap | None:
+    """Return the gap if the period ends with fewer runs than either calendar gives it."""
+    dropped = next_run(old, now_ms)
+    if dropped is None or dropped.at_ms not in period.old:
+        return None
+    # Occurrences that a pause dropped are not this change's doing.
+    passed = max(_count_passed(period, history, now_ms), sum(at_ms <= now_ms for at_ms in period.old))
+    coming = sum(at_ms > now_ms for at_ms in period.new)
+    lacking = min(len(period.old), len(period.new)) - passed - coming
+    if lacking <= 0:
+        return None
+    missed = [at_ms for at_ms in period.new if at_ms <= now_ms and at_ms not in period.old][-lacking:]
+    # `start` says that the earlier ones are not wanted.
+    missed = [at_ms for at_ms in missed if at_ms >= (new.start_ms or 0) and at_ms != history.last_ms]
+    if not missed:
+        return None
+    last_ms = history.last_ms
+    is_certain = last_ms is None or (last_ms < missed[0] and not _are_close(old, new, last_ms, missed[0]))
+    return Gap(dropped.at_ms, next_ms, tuple(missed), is_certain)
+
+
+def _find_interval_gap(old: Timing, new: Timing, history: History, now_ms: int, next_ms: int) -> Gap | None:
+    """Return the gap that a new interval leaves, because it counts from now instead of from the last run."""
+    assert isinstance(new.trigger, Every)
+    dropped = next_run(old, now_ms)
+    if dropped is None or history.last_ms is None or (new.start_ms or 0) > now_ms:
+        return None
+    period_ms = max(dropped.at_ms - history.last_ms, new.trigger.interval_s * 1000)
+    return Gap(dropped.at_ms, next_ms) if next_ms - history.last_ms > LONG_GAP * period_ms else None
+
+
+def _are_close(old: Timing, new: Timing, old_ms: int, new_ms: int) -> bool:
+    """Return whether a time of the new calendar follows one of the old far sooner than runs do under either."""
+    span_ms = CLOSE * (new_ms - old_ms)
+    after_old = next_run(_unbounded(old), old_ms)
+    before_new = next_run(_unbounded(new), new_ms - span_ms - 1)
+    if span_ms <= 0 or after_old is None or before_new is None:
+        return False
+    return after_old.at_ms > old_ms + span_ms and before_new.at_ms == new_ms
+
+
+def _start_after(timing: Timing, at_ms: int) -> int:
+    following = next_run(timing, at_ms)
+    return at_ms + 1000 if following is None else following.at_ms
+
+
+def _unbounded(timing: Timing) -> Timing:
+    """Return a calendar as if it had always been in force, and always would be."""
+    anchor_ms = timing.anchor_ms
+    if isinstance(timing.trigger, Every):
+        anchor_ms %= timing.trigger.interval_s * 1000
+    return replace(timing, anchor_ms=anchor_ms, start_ms=None, end_ms=None, defined_ms=None)
+
+
+def _shared_periods(old: Timing, new: Timing, now_ms: int, zone: tzinfo) -> Iterator[_Period]:
+    """Yield the current periods, shortest first, up to the first of at least a day.
+
+    Longer ones would mislead: a month has four or five Mondays.
+    """
+    for start_ms, end_ms in _calendar_units(now_ms, zone):
+        old_times = _times_within(old, start_ms, end_ms)
+        new_times = _times_within(new, start_ms, end_ms)
+        if old_times is None or new_times is None:
+            return
+        if old_times and new_times:
+            yield _Period(start_ms, old_times, new_times)
+            if end_ms - start_ms > _HOUR_MS:
+                return
+
+
+def _times_within(timing: Timing, start_ms: int, end_ms: int) -> list[int] | None:
+    """Return the times that run from `start_ms` until before `end_ms`; None if there are too many to compare."""
+    within = takewhile(lambda each: each.at_ms < end_ms, occurrences(timing, start_ms - 1))
+    found = list(islice(within, MAX_PER_PERIOD + 1))
+    if len(found) > MAX_PER_PERIOD:
+        return None
+    return [each.at_ms for each in found if each.skipped is None]
+
+
+def _calendar_units(now_ms: int, zone: tzinfo) -> Iterator[tuple[int, int]]:
+    """Yield the start and end of the current minute, hour, day, week, month, quarter and year."""
+    local = datetime.fromtimestamp(now_ms // 1000, zone)
+    minute_ms = now_ms - now_ms % _MINUTE_MS
+    yield minute_ms, minute_ms + _MINUTE_MS
+    hour_ms = minute_ms - local.minute * _MINUTE_MS
+    yield hour_ms, hour_ms + _HOUR_MS
+    midnight = local.replace(hour=0, minute=0, second=0, fold=0)
+    monday = midnight - timedelta(days=local.weekday())
+    spans = [(midnight, midnight + timedelta(days=1)), (monday, monday + timedelta(weeks=1))]
+    for months in (1, 3, 12):
+        first = midnight.replace(month=(local.month - 1) // months * months + 1, day=1)
+        spans.append((first, (first + timedelta(days=31 * months)).replace(day=1)))
+    for start, end in spans:
+        yield int(start.timestamp()) * 1000, int(end.timestamp()) * 1000

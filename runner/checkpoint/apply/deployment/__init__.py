@@ -1,0 +1,4 @@
+"""Decides which stored schedules an apply continues, renames and prunes. Nothing here writes.
+
+`rules.plan_deployment` is the decision, a pure function of the operation and an `inventory.Inventory`.
+"""

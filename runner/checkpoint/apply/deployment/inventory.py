@@ -1,0 +1,104 @@
+"""Reads the stored state that `rules.plan_deployment` decides by."""
+
+import sqlite3
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import chain
+
+from fencepost.runner.checkpoint.apply.deployment import pruning
+from fencepost.runner.checkpoint.apply.deployment.former_names import names_to_look_up
+from fencepost.runner.checkpoint.apply.restraints import has_progress, is_paused
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.checkpoint.tables.schedule_lists import Summary
+from fencepost.runner.params import default_target
+from fencepost.runner.schedule_spec import FullName, ScheduleSpec
+from fencepost.worker.protocol.unset_fields import equivalent_digests
+
+
+@dataclass(slots=True)
+class Inventory:
+    """The stored definitions that an apply may concern. However many it omits, a bounded number are decoded.
+
+    Attributes:
+        named: the rows, tombstones too, whose names it declares or gives in `renamed_from`.
+        formerly_named: the rows that once had such a name.
+        omitted: the definitions of its source that it leaves out, and therefore prunes or withdraws.
+        others: the schedules of other sources in the namespaces that it prunes.
+        decoded: by ID, the rows of the first two, and those of the last two that one command can handle.
+        upstreams: in a large apply, the schedules that others run after.
+        busy: the IDs of the decoded rows that have an unfinished or Unknown run.
+    """
+
+    named: dict[FullName, Schedule]
+    formerly_named: dict[FullName, list[Schedule]]
+    omitted: list[Summary] = field(default_factory=list)
+    others: list[Summary] = field(default_factory=list)
+    decoded: dict[str, Schedule] = field(default_factory=dict)
+    upstreams: set[FullName] = field(default_factory=set)
+    busy: set[str] = field(default_factory=set)
+
+    def restraint_of(self, row: Schedule) -> str | None:
+        """Return what limits a schedule's runs and would not limit those of a copy, or None."""
+        if is_paused(row):
+            return "held" if row.is_held else "paused"
+        if has_progress(row):
+            return "max_runs"
+        return "unfinished_run" if row.schedule_id in self.busy else None
+
+    def rows_of(self, summaries: Iterable[Summary]) -> list[Schedule]:
+        """Return those of the rows that are decoded, by name."""
+        rows = [self.decoded[each.schedule_id] for each in summaries if each.schedule_id in self.decoded]
+        return sorted(rows, key=lambda row: row.spec.full_name)
+
+
+def digests_of(*specs: ScheduleSpec) -> list[str]:
+    """Return the digests under which the targets of these definitions may be stored."""
+    return [digest for spec in specs for digest in equivalent_digests(default_target(spec))]
+
+
+def read_inventory(db: sqlite3.Connection, op: Apply) -> Inventory:
+    """Read the rows that an apply names, may rename or omits."""
+    declared = {spec.full_name for spec in op.schedules}
+    named = schedule_lists.by_name(db, declared)
+    wanted = {
+        (spec.namespace, name)
+        for spec in op.schedules
+        for name in names_to_look_up(op, spec, named.get(spec.full_name))
+    }
+    stored = Inventory(named | schedule_lists.by_name(db, wanted - declared), schedule_lists.by_former_name(db, wanted))
+    stored.decoded = {row.schedule_id: row for row in chain(stored.named.values(), *stored.formerly_named.values())}
+    if op.pruning:
+        declared_ids = {row.schedule_id for row in named.values()}
+        stored.omitted, stored.others = pruning.find_omitted(db, op, op.pruning, declared_ids)
+    elif op.withdrawn:
+        withdrawn = set(op.withdrawn) - declared
+        namespaces = sorted({namespace for namespace, _ in withdrawn})
+        stored.omitted = [row for row in schedule_lists.summaries(db, namespaces) if row.full_name in withdrawn]
+    if len(op.schedules) + len(stored.omitted) > pruning.MAX_ROWS:
+        stored.upstreams = pruning.upstreams_among(db, stored.omitted)
+    if stored.omitted or stored.others:
+        stored.decoded |= {row.schedule_id: row for row in schedule_lists.by_id(db, _ids_to_decode(op, stored))}
+    stored.busy = schedule_lists.with_open_runs(db, list(stored.decoded))
+    return stored
+
+
+def _ids_to_decode(op: Apply, stored: Inventory) -> list[str]:
+    """Select the rows to prune next, and those that a new schedule may replace or copy."""
+    live = {name for name, row in stored.named.items() if row.deleted_ms is None}
+    new_digests = set(digests_of(*(spec for spec in op.schedules if spec.full_name not in live)))
+    omitted = [row for row in stored.omitted if row.schedule_id not in stored.decoded]
+    # An upstream has to wait for its dependants, which this apply may be about to edit.
+    omitted.sort(key=lambda row: (row.full_name in stored.upstreams, row.digest in new_digests))
+    groups = [omitted]
+    if new_digests:
+        groups.append([row for row in omitted if row.digest in new_digests])
+        groups.append([row for row in omitted if row.may_be_restrained])
+        groups.append([row for row in stored.others if row.digest in new_digests])
+        groups.append([row for row in stored.others if row.has_former_names])
+        # A task may have thousands of schedules, such as one for each customer, and one of them shows that it is in use.
+        others = [row for row in stored.others if row.schedule_id not in stored.decoded]
+        unsourced = {row.task or row.digest: row for row in reversed(others) if row.source is None}
+        groups.append(sorted(unsourced.values(), key=lambda row: row.task is None))
+    return [row.schedule_id for group in groups for row in group[: pruning.MAX_ROWS]]

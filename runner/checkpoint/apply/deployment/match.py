@@ -1,0 +1,39 @@
+"""Chooses the deployment rules of a command's cluster version."""
+
+from dataclasses import replace
+
+from fencepost.runner.checkpoint.apply.deployment.inventory import read_inventory
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.apply.deployment.rules import plan_deployment
+from fencepost.runner.checkpoint.apply.deployment.version5 import matching as version5
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
+from fencepost.runner.checkpoint.tables import schedule_lists
+from fencepost.runner.checkpoint.tables.transaction import Commit
+
+
+def match_rows(commit: Commit, op: Apply) -> Deployment | OpResult:
+    """Return the rows that an apply concerns, or the refusal of a rename or deletion."""
+    return commit.compute_once(op, _match_rows)
+
+
+def check_before_proposing(commit: Commit, op: Apply) -> Deployment | OpResult:
+    """Like `match_rows`, but with today's refusals and cautions also while the cluster version is 5."""
+    matched = match_rows(commit, op)
+    if commit.has(Feature.CHECKED_DEPLOYMENTS) or not commit.has(Feature.DEPLOYMENTS):
+        return matched
+    plan = plan_deployment(op, read_inventory(commit.tables, op), commit.now_ms)
+    if isinstance(plan, OpResult):
+        return plan
+    if isinstance(matched, OpResult):
+        return matched
+    return replace(matched, unsourced=plan.unsourced, replaced=plan.replaced, cautions=plan.cautions)
+
+
+def _match_rows(commit: Commit, op: Apply) -> Deployment | OpResult:
+    if commit.has(Feature.CHECKED_DEPLOYMENTS):
+        return plan_deployment(op, read_inventory(commit.tables, op), commit.now_ms)
+    if commit.has(Feature.DEPLOYMENTS):
+        return version5.match_rows(commit.tables, op)
+    return Deployment(schedule_lists.by_name(commit.tables, (spec.full_name for spec in op.schedules)))

@@ -1,0 +1,102 @@
+"""The rules of a deployment (docs/reference/schedule-file.md, Pruning and renaming)."""
+
+from fencepost.models.definitions import Caution
+from fencepost.runner.checkpoint.apply.deployment import moved_work, pruning, renames
+from fencepost.runner.checkpoint.apply.deployment.inventory import Inventory, digests_of
+from fencepost.runner.checkpoint.apply.deployment.plan import (
+    OTHER_SET,
+    TOO_MANY_DELETIONS,
+    UNCONFIRMED_DELETIONS,
+    Deployment,
+    name_refusal,
+    strict_refusal,
+)
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
+
+
+def plan_deployment(op: Apply, stored: Inventory, now_ms: int) -> Deployment | OpResult:
+    """Return what an apply continues, renames and prunes, with its cautions, or the first refusal."""
+    declared = [spec.full_name for spec in op.schedules]
+    plan = Deployment({name: stored.named[name] for name in declared if name in stored.named})
+    refusal = (
+        renames.add_explicit_renames(op, stored, plan)
+        or _check_sets(op, plan)
+        or _refuse_uncompared(op, stored, plan)
+        or renames.add_inferred_renames(op, stored, plan, now_ms)
+        or renames.refuse_unclear_rollback(op, stored, plan)
+        or _add_removals(op, stored, plan)
+        or moved_work.check_moves(op, stored, plan)
+        or moved_work.check_copies(op, stored, plan)
+        or _add_review(op, plan, now_ms)
+    )
+    return refusal or plan
+
+
+def _check_sets(op: Apply, plan: Deployment) -> OpResult | None:
+    """Refuse to give another set's schedule a different target, as when two services have chosen one name."""
+    if not op.origin:
+        return None
+    for spec in op.schedules:
+        row = plan.live_row(spec)
+        if row is None or row.set_name is None or row.set_name == op.origin.set_name or row.digest in digests_of(spec):
+            continue
+        if op.origin.set_name is not None:
+            return name_refusal(spec, row.spec.name, OTHER_SET, set=row.set_name)
+        # `put_schedule`, `dev` and an operator's urgent fix have no set, and must be able to edit any schedule.
+        plan.cautions.append(Caution("overwritten", spec.qualified_name, set=row.set_name))
+    return None
+
+
+def _refuse_uncompared(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | None:
+    """Refuse an apply if more omitted schedules have the target of a new one than one command can compare."""
+    if len(stored.omitted) <= pruning.MAX_ROWS:
+        return None
+    new_digests = set(digests_of(*plan.created(op.schedules)))
+    if any(row.digest in new_digests and row.schedule_id not in stored.decoded for row in stored.omitted):
+        return OpResult("refused", TOO_MANY_DELETIONS)
+    return None
+
+
+def _add_removals(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | None:
+    """Add what the apply prunes to `plan`, with a first step if that is too much for one command."""
+    if not op.pruning:
+        return None
+    continued_ids = plan.continued_ids
+    omitted = [row for row in stored.omitted if row.schedule_id not in continued_ids]
+    plan.removed = stored.rows_of(omitted)
+    plan.remaining = [row for row in omitted if row.schedule_id not in stored.decoded]
+    if len(op.schedules) + len(omitted) > pruning.MAX_ROWS:
+        removable = [row for row in plan.removed if row.spec.full_name not in stored.upstreams]
+        plan.first_step = pruning.first_step(removable, set(digests_of(*plan.created(op.schedules))))
+    if plan.remaining and not plan.first_step:
+        return OpResult("refused", TOO_MANY_DELETIONS)
+    if op.pruning.limit is not None and len(omitted) > op.pruning.limit:
+        return OpResult("refused", UNCONFIRMED_DELETIONS)
+    return None
+
+
+def _add_review(op: Apply, plan: Deployment, now_ms: int) -> OpResult | None:
+    """Add the owner's findings to `plan`. Refuse a strict apply that has a caution, or may have gained one since."""
+    if not op.review:
+        return None
+    plan.cautions += op.review.cautions
+    if op.review.is_strict and plan.cautions:
+        return strict_refusal(plan.cautions)
+    if _is_current(op.review, op, plan, now_ms):
+        plan.left_out_ms = op.review.left_out_ms
+    elif op.review.is_strict:
+        return OpResult("refused", "stale_plan")
+    return None
+
+
+def _is_current(review: Review, op: Apply, plan: Deployment, now_ms: int) -> bool:
+    """Return whether the owner's comparison of the old and new calendars still holds."""
+    if review.until_ms is not None and now_ms >= review.until_ms:
+        return False
+    for spec in op.schedules:
+        row = plan.rows.get(spec.full_name)
+        if row is not None and row.definition_revision > review.revision and not has_same_times(spec, row):
+            return False
+    return True

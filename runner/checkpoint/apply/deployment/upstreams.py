@@ -1,0 +1,84 @@
+"""Keeps `after` valid when an apply renames or prunes an upstream schedule."""
+
+import sqlite3
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, Deployment
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
+
+
+def with_current_upstreams(
+    db: sqlite3.Connection, specs: Sequence[ScheduleSpec], new_names: Mapping[FullName, str]
+) -> list[ScheduleSpec]:
+    """Return the definitions, with each `after` that names a renamed schedule changed to its name after this apply.
+
+    Args:
+        new_names: the renames of this apply, by old name.
+    """
+    upstreams = {(spec.namespace, spec.trigger.schedule) for spec in specs if type(spec.trigger) is After}
+    if not (upstreams := upstreams.difference(spec.full_name for spec in specs)):
+        return list(specs)
+    missing = upstreams.difference(name for name, _ in _live(schedule_lists.by_name(db, upstreams).items()))
+    moved = {
+        name: new_names.get(row.spec.full_name, row.spec.name)
+        for name, rows in schedule_lists.by_former_name(db, missing).items()
+        for _, row in _live((name, each) for each in reversed(rows))
+    }
+    moved |= new_names
+    return [follow_upstream(spec, moved) for spec in specs]
+
+
+def _live(rows: Iterable[tuple[FullName, Schedule]]) -> Iterable[tuple[FullName, Schedule]]:
+    return ((name, row) for name, row in rows if row.deleted_ms is None)
+
+
+def follow_upstream(spec: ScheduleSpec, new_names: Mapping[FullName, str]) -> ScheduleSpec:
+    """Return a definition with the new name of the schedule that it runs after."""
+    if type(spec.trigger) is After and (name := new_names.get((spec.namespace, spec.trigger.schedule))):
+        return replace(spec, trigger=After(name))
+    return spec
+
+
+def other_dependants(
+    db: sqlite3.Connection, new_names: Mapping[FullName, str], handled: Container[str]
+) -> list[Schedule]:
+    """Return the schedules that run after a renamed one, except those whose IDs are `handled`."""
+    ids = [
+        schedule_id
+        for namespace in sorted({namespace for namespace, _ in new_names})
+        for upstream, dependants in queries.dependants(db, namespace).items()
+        if (namespace, upstream) in new_names
+        for schedule_id in dependants.values()
+        if schedule_id not in handled
+    ]
+    return schedule_lists.by_id(db, ids)
+
+
+def find_orphan(
+    db: sqlite3.Connection, found: Deployment, specs: Collection[ScheduleSpec], gone: Container[FullName]
+) -> OpResult | None:
+    """Return the refusal of pruning a schedule that another still runs after, or None.
+
+    Args:
+        specs: the definitions that the apply stores.
+        gone: the names that it prunes or renames.
+    """
+    pruned = found.pruned_names
+    links = {
+        (namespace, name): upstream
+        for namespace in sorted({namespace for namespace, _ in pruned})
+        for upstream, dependants in queries.dependants(db, namespace).items()
+        for name in dependants
+        if (namespace, name) not in gone
+    }
+    links |= {spec.full_name: spec.trigger.schedule if type(spec.trigger) is After else "" for spec in specs}
+    for (namespace, name), upstream in links.items():
+        if (namespace, upstream) in pruned:
+            detail = {"schedule": f"{namespace}/{name}", "runs_after": f"{namespace}/{upstream}"}
+            return OpResult("refused", HAS_DEPENDANTS, detail=detail)
+    return None

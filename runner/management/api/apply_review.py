@@ -1,0 +1,200 @@
+"""Finds the cautions of an apply that the state machine cannot: it evaluates no calendar, and knows no caller's scope."""
+
+import sqlite3
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.models.definitions import Caution
+from fencepost.runner.calendar import BadExpression, Timing, next_run, timing_of
+from fencepost.runner.calendar.retiming import Gap, History, Repeat, compare_calendars, last_occurrence_ms
+from fencepost.runner.checkpoint.apply.deployment.former_names import declared_former_names, source_of
+from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
+from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
+from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
+from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
+from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.params import default_target
+from fencepost.runner.schedule_spec import After, AnyOf, Cron, Every, FullName, ScheduleSpec, effect_of
+
+_RECURRING: Final = (Cron, Every, AnyOf)
+"""Whoever replaces these by `at` or `manual` has stated every run."""
+
+
+def find_other_namespaces(
+    db: sqlite3.Connection, op: Apply, plan: Deployment, principal: Principal
+) -> Iterator[Caution]:
+    """Yield a caution for each new schedule that its set keeps in another namespace, if the caller can see that."""
+    if not op.origin or op.origin.source == "client":
+        return
+    created = {
+        (name, source_of(op, index)): spec
+        for index, spec in enumerate(op.schedules)
+        if not spec.is_rule and plan.live_row(spec) is None
+        for name in (spec.name, *declared_former_names(op, spec))
+    }
+    if not created:
+        return
+    handled = {*plan.rows, *plan.new_names, *plan.pruned_names, *(op.withdrawn or ())}
+    found = schedule_lists.namesakes(db, {name for name, _ in created}, op.origin.set_name, principal.namespaces)
+    ids = [schedule_id for full_name, schedule_id in found.items() if full_name not in handled]
+    for row in schedule_lists.by_id(db, ids[:MAX_ROWS]):
+        key = (row.spec.name, row.applied_by)
+        spec = created.get(key)
+        if spec is None or spec.namespace == row.spec.namespace:
+            continue
+        # Without a set name, only the target shows that two schedules are related.
+        if row.set_name is not None or effect_of(default_target(row.spec)) == effect_of(default_target(spec)):
+            del created[key]
+            yield Caution("other_namespace", spec.qualified_name, row.spec.qualified_name)
+
+
+@dataclass(frozen=True, slots=True)
+class Retiming:
+    """A definition whose times differ from those of `row`, which it continues or replaces.
+
+    Attributes:
+        last: the newest run or skip of `row`.
+    """
+
+    spec: ScheduleSpec
+    row: Schedule
+    old: Timing
+    new: Timing
+    last: Run | SkipRange | None
+
+
+def read_retiming(
+    commit: Commit, spec: ScheduleSpec, plan: Deployment, declared: Mapping[FullName, ScheduleSpec]
+) -> Retiming | None:
+    """Return a definition's old and new calendar; None if its times stay, or it launches nothing."""
+    row = plan.replaced.get(spec.full_name) or plan.rows.get(spec.full_name)
+    if row is None or spec.shadow or has_same_times(spec, row):
+        return None
+    if plan.live_row(spec) and spec.max_runs is not None and row.planned_runs >= spec.max_runs:
+        return None
+    old = _calendar_of(commit, row.spec.full_name, {}, {row.spec.full_name: row})
+    new = _calendar_of(commit, spec.full_name, declared, plan.rows)
+    if old is None or new is None or not isinstance(new.trigger, _RECURRING):
+        return None
+    times = coverage.recorded_times(commit.tables, row.schedule_id, (0, commit.now_ms), 1, newest=True)
+    last = queries.run_or_skip_at(commit.tables, row.schedule_id, max(times)) if times else None
+    return Retiming(spec, row, old, new, last)
+
+
+def _calendar_of(
+    commit: Commit, name: FullName, declared: Mapping[FullName, ScheduleSpec], rows: Mapping[FullName, Schedule]
+) -> Timing | None:
+    """Return a schedule's calendar once `declared` is applied, following `after`; None if that chain is broken."""
+    for _ in range(queries.MAX_CHAIN + 1):
+        row = rows.get(name) or queries.schedule_named(commit.tables, *name)
+        if name in declared:
+            spec = declared[name]
+            timing = timing_of(spec, planning_start(spec, row, commit.head, commit.version).anchor_ms)
+        elif row is not None:
+            timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
+        else:
+            return None
+        if not isinstance(timing.trigger, After):
+            return timing
+        name = (name[0], timing.trigger.schedule)
+    return None
+
+
+def with_retiming(review: Review, retiming: Retiming, head: Head) -> Review:
+    """Add to a review what a retiming repeats or leaves out, and until when that finding holds."""
+    try:
+        found = _compare(retiming, head, head.now_ms)
+        until_ms = found.dropped_ms if isinstance(found, Gap) else None
+        if found is None and review.is_strict:
+            until_ms = _harmless_until_ms(retiming, head)
+    except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
+        return review
+    if until_ms is not None:
+        review = replace(review, until_ms=min(until_ms, review.until_ms or until_ms))
+    if found is None:
+        return review
+    if isinstance(found, Gap) and found.is_certain:
+        review = replace(review, left_out_ms=review.left_out_ms | {retiming.spec.qualified_name: found.missed_ms[0]})
+    return replace(review, cautions=(*review.cautions, _caution_of(retiming.spec, found)))
+
+
+def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None:
+    row = retiming.row
+    history = _history_of(retiming, head, now_ms)
+    found = compare_calendars(retiming.old, retiming.new, history, now_ms)
+    if not isinstance(found, Gap):
+        return found
+    if row.deleted_ms is not None or row.reached_max_runs:
+        return None  # the old calendar would not have run either
+    if isinstance(retiming.spec.trigger, After):
+        return Gap(found.dropped_ms, found.next_ms)  # it has no occurrences of its own to backfill
+    # Missing history may hide a run at the missed time itself, or one of a calendar before the old one.
+    created_ms, retimed_ms, _ = coverage_of(row)
+    lost_until_ms = _lost_until_ms(row, head)
+    may_hide_run = created_ms < retimed_ms and (history.last_ms or 0) < min(lost_until_ms, retimed_ms)
+    if row.spec.shadow or may_hide_run or any(at_ms <= lost_until_ms for at_ms in found.missed_ms):
+        return found._replace(is_certain=False)
+    return found
+
+
+def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
+    """Return the last occurrence on record, or a later one that is about to be planned or whose record may be lost."""
+    row = retiming.row
+    retimed_ms = coverage_of(row).retimed_ms
+    since_ms = retimed_ms if row.left_out_ms is None else row.left_out_ms - 1
+    match retiming.last:
+        case Run() as run:
+            history = History(run.scheduled_for_ms, run.state is not RunState.SKIPPED, since_ms)
+        case SkipRange() as skip:
+            history = History(skip.last_ms, skip.reason in {"shadow", "restored"}, since_ms)
+        case None:
+            history = History(None, has_run=False, old_since_ms=since_ms)
+    unrecorded = next_run(retiming.old, max(history.last_ms or 0, retimed_ms))
+    if unrecorded is None or unrecorded.at_ms > now_ms:
+        return history
+    last_ms = last_occurrence_ms(retiming.old, unrecorded.at_ms, now_ms)
+    is_due = row.enabled and last_ms > row.watermark_ms and not row.reached_max_runs
+    if is_due or last_ms <= _lost_until_ms(row, head):
+        return History(last_ms, has_run=True, old_since_ms=since_ms)
+    return history
+
+
+def _lost_until_ms(row: Schedule, head: Head) -> int:
+    """Return the time up to which retention or a restore may have removed the schedule's records."""
+    return max(row.pruned_before_ms or 0, head.restored_ms or 0)
+
+
+def _harmless_until_ms(retiming: Retiming, head: Head) -> int | None:
+    """Return the next occurrence of either calendar, if the change would do harm once that has passed."""
+    following = [next_run(timing, head.now_ms) for timing in (retiming.old, retiming.new)]
+    at_ms = min((each.at_ms for each in following if each is not None), default=None)
+    return at_ms if at_ms is not None and _compare(retiming, head, at_ms) else None
+
+
+def _caution_of(spec: ScheduleSpec, found: Repeat | Gap) -> Caution:
+    if isinstance(found, Repeat):
+        return Caution(
+            "repeated_period",
+            spec.qualified_name,
+            other=f"{spec.namespace}/{spec.trigger.schedule}" if isinstance(spec.trigger, After) else None,
+            old_time=format_timestamp(found.ran_ms),
+            new_time=format_timestamp(found.at_ms),
+            start=format_timestamp(found.start_ms),
+        )
+    return Caution(
+        "skipped_period",
+        spec.qualified_name,
+        old_time=format_timestamp(found.dropped_ms),
+        new_time=format_timestamp(found.next_ms),
+        first_missed=format_timestamp(found.missed_ms[0]) if found.missed_ms else None,
+        last_missed=format_timestamp(found.missed_ms[-1]) if found.missed_ms else None,
+        needs_force=bool(found.missed_ms) and not found.is_certain,
+    )

@@ -1,0 +1,174 @@
+"""The warnings and refusals of a deployment. Their advice names the schedules, so that it can be followed as printed."""
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from fencepost.models.definitions import Caution
+from fencepost.models.wording import MAX_NAMED
+from fencepost.runner.management.forms.advice import Advice
+
+_RESTRAINTS: Final[Mapping[str | None, str]] = {
+    "held": "is disabled and held",
+    "paused": "is disabled",
+    "max_runs": "has used some of its max_runs",
+    "unfinished_run": "has an unfinished or Unknown run",
+}
+
+
+class _Wording(NamedTuple):
+    """A caution's problem, with the fix before the apply is made and the fix afterwards."""
+
+    problem: str
+    before: str
+    after: str
+
+
+def describe_caution(caution: Caution, *, is_refused: bool = False) -> str:
+    """Return a caution as a sentence. A warning advises how to repair what a refusal can still prevent."""
+    wording = _word_caution(caution)
+    return f"{caution.schedule}: {wording.problem}; {wording.before if is_refused else wording.after}"
+
+
+def _word_caution(caution: Caution) -> _Wording:
+    new = caution.schedule
+    old = caution.other or ""
+    state = _RESTRAINTS.get(caution.restraint)
+    stop_new = f"if that must limit this one too, run `fencepost disable {new}`"
+    stop_old = f"unless both should run, run `fencepost delete {old}`"
+    match caution.kind:
+        case "inferred_rename":
+            wording = _Wording(
+                f"taken for a rename of {old}, which has the same target and times"
+                + (f", so it too {state}" if state else ""),
+                f"if it is one, {_add_renamed_from(old)}; otherwise first run `fencepost delete {old}`",
+                f"if it is other work, run `fencepost delete {new}` and apply again",
+            )
+        case "lost_restraint":
+            wording = _Wording(
+                f"is new, without renamed_from, and runs although {old}, which this apply removes, {state}",
+                _rename_or_delete(new, old).format(f"`fencepost delete {old}`"),
+                stop_new,
+            )
+        case "moved_work":
+            before = f"if that must limit this one too, leave the target with {old}"
+            wording = _Wording(f"takes over the target of {old}, which {state}", before, stop_new)
+        case "possible_copy":
+            problem = f"may run beside {old}, which is not pruned because it was last applied from elsewhere"
+            wording = _Wording(problem, _rename_or_delete(new, old).format(f"`fencepost delete {old}`"), stop_old)
+        case "other_namespace":
+            before = f"unless both should run, first run `fencepost delete {old}`"
+            wording = _Wording(f"is new, and the same set still has {old}", before, stop_old)
+        case "overwritten":
+            wording = _Wording(
+                f"belongs to set {caution.set}, whose target this apply replaces",
+                f"if it is other work, choose another name; otherwise apply with --set {caution.set}",
+                f"if it is other work, choose another name, and apply set {caution.set} again",
+            )
+        case "repeated_period":
+            wording = _word_repeat(caution)
+        case _:
+            wording = _word_gap(caution)
+    return wording
+
+
+def _word_repeat(caution: Caution) -> _Wording:
+    problem = f"ran at {caution.old_time}, and will run again in the same period at {caution.new_time}"
+    if caution.other is None:
+        fix = f'to leave that run out, apply it with start = "{caution.start}"'
+        return _Wording(problem, fix, fix)
+    # A schedule that runs after another has no `start`.
+    after = f"to leave that run out, run `fencepost disable {caution.schedule} --until {caution.start}`"
+    return _Wording(problem, f"to leave that run out, apply after {caution.new_time}", after)
+
+
+def _word_gap(caution: Caution) -> _Wording:
+    problem = f"a period is left out: it no longer runs at {caution.old_time}, and next runs at {caution.new_time}"
+    backfill = f"fencepost backfill {caution.schedule} --from {caution.first_missed} --to {caution.last_missed}"
+    if caution.first_missed is None:
+        after = f"to make up for it, run `fencepost trigger {caution.schedule}`"
+    elif caution.needs_force:
+        after = f"if no earlier run has done its work, run `{backfill} --force`"
+    else:
+        after = f"to make up for it, run `{backfill}`"
+    return _Wording(problem, f"to keep that run, apply after {caution.old_time}", after)
+
+
+def explain_deployment_refusal(reason: str, detail: Mapping[str, Any]) -> Advice | None:
+    """Return the advice for a refusal by the deployment rules; None for any other."""
+    if reason == "strict":
+        cautions = msgspec.convert(detail["cautions"], list[Caution])
+        texts = [describe_caution(each, is_refused=True) for each in cautions[:MAX_NAMED]]
+        if unlisted := len(cautions) - len(texts):
+            texts.append(f"A dry run without --strict lists {unlisted} more")
+        texts.append("If this is intended, apply once without --strict")
+        return Advice(". ".join(["--strict allows no guess, and no repeated or dropped work", *texts]))
+    if "conflicts_with" in detail:
+        return _explain_name_conflict(reason, detail["schedule"], detail["conflicts_with"], detail)
+    if "same_target_as" in detail:
+        return _explain_same_work(reason, detail["schedule"], detail["same_target_as"], detail)
+    return None
+
+
+def _explain_name_conflict(reason: str, new: str, old: str, detail: Mapping[str, Any]) -> Advice:
+    if reason == "former_name":
+        return Advice(
+            f"{new} has a former name of {old}, and may be either that schedule or other work",
+            f"if it is that schedule, {_add_renamed_from(old)} (with Fencepost 0.5 or later); otherwise choose another"
+            f" name, or apply it once together with the definition of {old}",
+        )
+    if reason == "other_set":
+        named = f" ({detail['set']})" if "set" in detail else ""
+        return Advice(
+            f"{old} belongs to another set{named} and has another target",
+            f"if they are unrelated, {'choose another name' if new == old else 'remove renamed_from'};"
+            " to move it to this set, first apply it with the target that {} prints",
+            f"fencepost show {old}",
+        )
+    if state := _RESTRAINTS.get(detail.get("restraint")):
+        summary = f"renaming {old} would merge two schedules: the removed {new} {state}"
+        return Advice(summary, "choose another name, or let its runs finish and run {}", f"fencepost delete {new}")
+    return Advice(
+        f"the rename would merge two schedules, {new} and {old}, or reuse the old name at once",
+        "keep one name for each schedule, and remove the other with {}",
+        "fencepost delete",
+    )
+
+
+def _explain_same_work(reason: str, new: str, old: str, detail: Mapping[str, Any]) -> Advice:
+    state = _RESTRAINTS.get(detail.get("restraint"))
+    fix = _rename_or_delete(new, old)
+    if reason == "never_runs":
+        summary = f"{new} looks like a rename of {old}, which has no run left, so it would never run"
+    elif reason == "probable_rename":
+        summary = f"{new} has the target of {old}, which this apply removes, and would run although that {state}"
+    elif reason == "moved_target":
+        summary = f"{new} would take over the target of {old}, and run although that {state}"
+        fix = f"to rename it, {_add_renamed_from(old)} in an apply of its own; if the name is taken, first run {{}}"
+        return Advice(summary, fix, f"fencepost delete {new}")
+    elif "source" in detail:
+        summary = (
+            f"{new} would run beside {old}, which has the same task or target and no recorded source to prune it by"
+        )
+        fix += f"; to keep both, first run `{keep_command(old)}`, or apply once without --prune"
+    else:
+        summary = f"{new} would run beside {old}, which has the same target and another source or none"
+        fix += "; to keep both, apply once without --prune"
+    return Advice(summary, fix, f"fencepost delete {old}")
+
+
+def keep_command(name: str) -> str:
+    """Return the command that moves a schedule to a set of its own, which no deployment prunes."""
+    return f"fencepost show {name} | fencepost apply -f - --set kept"
+
+
+def _rename_or_delete(new: str, old: str) -> str:
+    """Return the two ways to replace a schedule, with `{}` for the command that deletes it."""
+    if new.partition("/")[0] == old.partition("/")[0]:
+        return f"if it is a rename, {_add_renamed_from(old)}; to start afresh, first run {{}}"
+    return "a schedule cannot take its state to another namespace; once the new one may start afresh, run {}"
+
+
+def _add_renamed_from(old: str) -> str:
+    return f'add renamed_from = "{old.partition("/")[2]}"'

@@ -1,0 +1,124 @@
+"""Moving a daily job to another hour, with the advice that `apply` and `why` print. Hour 24 is the second midnight."""
+
+import pytest
+
+from tests.support.deployments import Site, advised_keys, hourly
+from tests.support.occurrences import at
+
+
+def daily(hour, name="tick", **settings):
+    return hourly(name, "pay", cron=f"0 {hour} * * *", **settings)
+
+
+@pytest.fixture
+def site(tmp_path):
+    """A job that is due at 06:00, and has run on the first day."""
+    site = Site(tmp_path)
+    site.send(daily(6, retention="1m"), source="file")
+    site.advance(6, work=True)
+    return site
+
+
+def run_until(site, first, last):
+    """Run each hour of a range, and return the scheduled hours of all launches so far."""
+    site.advance(*range(first, last + 1), work=True)
+    return sorted(hour for hours in site.launched.values() for hour in hours)
+
+
+@pytest.mark.parametrize("moved", [daily(7), daily(6, timezone="Atlantic/Cape_Verde"), daily(7, "renamed")])
+@pytest.mark.parametrize(("strict", "status"), [("", 0), ("--strict", 1)])
+def test_a_later_hour_names_the_start_that_prevents_a_second_run(site, moved, strict, status):
+    output = site.deploy(file=[moved], options=f"--prune --yes {strict}", status=status)
+    assert f"ran at {at(6)}, and will run again in the same period at {at(7)}" in output
+    site.deploy(file=[moved | advised_keys(output)], options="--prune --yes --strict")
+    assert run_until(site, 7, 31) == [6, 31]
+
+
+@pytest.mark.parametrize("history", ["pruned", "paused", "moved before", "not planned yet", "restored"])
+def test_a_second_run_is_noticed_whatever_became_of_the_first(site, history):
+    if history == "pruned":
+        site.prune(6.5)
+    elif history == "paused":
+        site.cli("disable demo/tick")
+    elif history == "moved before":
+        site.deploy(file=[daily(5)], options="--strict")
+    elif history == "restored":
+        site.restore(30.5)
+    else:
+        site.clock.now_ms += 24 * 3_600_000
+    assert "will run again" in site.refused(file=[daily(7)], options="--strict")
+
+
+def test_a_job_that_begins_to_follow_a_later_one_can_be_paused_for_the_day(site):
+    warning = site.deploy(file=[hourly("load", cron="0 7 * * *"), hourly("tick", "pay", after="load")])
+    site.follow(warning, "disable")
+    run_until(site, 7, 31)
+    assert site.launched["tick"] == [6, 31]
+
+
+@pytest.mark.parametrize("adviser", ["apply", "why"])
+def test_the_day_that_an_earlier_hour_leaves_out_is_backfilled_without_force(site, adviser):
+    site.advance(29.5)
+    advice = site.deploy(file=[daily(5)])
+    assert f"no longer runs at {at(30)}, and next runs at {at(53)}" in advice
+    site.deploy(file=[daily(5, expect="2d")])
+    if adviser == "why":
+        advice = site.cli(f"why demo/tick --from {at(0)}")
+        assert f"was changed at {at(29.5)}" in advice
+    assert "--force" not in advice
+    site.follow(advice, "backfill")
+    assert run_until(site, 30, 53) == [6, 29, 53]
+
+
+def test_strict_accepts_an_earlier_hour_once_the_old_one_has_passed(site):
+    site.advance(29.5)
+    assert f"apply after {at(30)}" in site.refused(file=[daily(5)], options="--strict")
+    site.advance(30, work=True)
+    site.deploy(file=[daily(5)], options="--strict")
+    assert run_until(site, 31, 53) == [6, 30, 53]
+
+
+async def test_a_backfill_runs_only_the_day_that_was_left_out(site):
+    site.advance(29.5)
+    await site.apply(daily(5))
+    await site.backfill(0, 29.5)
+    assert site.drain() == [6, 29]
+
+
+async def test_a_day_that_a_later_change_serves_is_no_longer_left_out(site):
+    for hour, due in ((29.5, 5), (29.6, 6), (30.5, 5)):
+        site.advance(hour, work=True)
+        reply = await site.apply(daily(due))
+        assert ("warnings" in reply) is (hour == 29.5)
+    await site.backfill(0, 30.5)
+    assert site.drain() == [6, 30]
+
+
+@pytest.mark.parametrize("doubt", ["restored", "version 5"])
+def test_a_day_that_is_not_proved_unserved_needs_force(site, monkeypatch, doubt):
+    monkeypatch.setattr("fencepost.runner.workers.fleet.Fleet.has_listed_all", lambda _: True)
+    if doubt == "restored":
+        site.restore(29.2)
+    else:
+        site.live.version = 5
+    site.advance(29.5)
+    warning = site.deploy(file=[daily(5)])
+    assert "--force" in warning
+    site.follow(warning, "backfill")
+    assert site.drain() == [6, 29]
+
+
+def test_a_new_interval_that_leaves_a_day_out_offers_a_manual_run(site):
+    site.advance(29.5)
+    warning = site.deploy(file=[hourly("tick", "pay", every="24h")])
+    assert "Pending" in site.follow(warning, "trigger")
+
+
+@pytest.mark.parametrize(("due", "strict", "code"), [(7, "true", "stale_plan"), (5, "false", None)])
+async def test_a_run_between_the_check_and_the_commit_is_not_repeated(site, monkeypatch, due, strict, code):
+    site.advance(29.999)
+    submit = site.live.submit
+    monkeypatch.setattr(site.live, "submit", lambda op: site.advance(30, work=True) or submit(op))
+    reply = await site.post("apply", {"schedules": [daily(due)]}, strict=strict)
+    await site.backfill(0, 30)
+    assert (reply.get("code"), run_until(site, 31, 32)) == (code, [6, 30])
