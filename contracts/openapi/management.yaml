@@ -5222,6 +5222,44 @@ components:
           type:
           - string
           - 'null'
+    ConsoleForm:
+      description: A console that should serve applications, as the responding voter last found it.
+      type: object
+      required:
+      - voter
+      - url
+      - uses_cluster_ca
+      - is_serving
+      - problem
+      - certificate_days
+      - is_expiring
+      properties:
+        voter:
+          description: the first voter on its host.
+          type: string
+        url:
+          type: string
+        uses_cluster_ca:
+          description: the voter issues its certificate, so a client needs only `url` and the status's `ca`.
+          type: boolean
+        is_serving:
+          description: null until it has been checked.
+          type:
+          - boolean
+          - 'null'
+        problem:
+          description: why it is not serving.
+          type:
+          - string
+          - 'null'
+        certificate_days:
+          description: days until its certificate expires; null if none was received.
+          type:
+          - integer
+          - 'null'
+        is_expiring:
+          description: its certificate should have been renewed by now.
+          type: boolean
     CountForm:
       description: Numbers of all, disabled and unhealthy schedules.
       type: object
@@ -8773,6 +8811,7 @@ components:
       - checked_at
       - conditions
       - ca
+      - consoles
       properties:
         caller:
           description: the request's credential.
@@ -9015,6 +9054,11 @@ components:
           type:
           - string
           - 'null'
+        consoles:
+          description: empty unless remote access is on.
+          type: array
+          items:
+            $ref: '#/components/schemas/ConsoleForm'
     StrandedForm:
       description: The work of a namespace that cannot start for one reason. In a large cluster, the counts lag.
       type: object

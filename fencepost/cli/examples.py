@@ -92,6 +92,7 @@ EXAMPLES: Final = (
     "voter invitations",
     "voter prepare --config /etc/fencepost/node3.toml",
     "voter replace node3",
+    "voter enable-remote-access --config /etc/fencepost/node1.toml --start",
     (
         "restore latest.backup /etc/fencepost --freeze --attester 'Your Name'"
         " --statement 'All old voters are permanently stopped' --evidence 'stopped on all three hosts'"

@@ -1,5 +1,6 @@
 """Chooses and checks what a secret or an invitation will hold, before its credential exists."""
 
+from argparse import Namespace
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -8,6 +9,7 @@ from fencepost.config.invitation import MAX_CA_BYTES
 from fencepost.config.secret import MAX_BYTES, ClientSecret, only_certificates
 from fencepost.config.tls import read_pem
 from fencepost.errors import Failure, InputError
+from fencepost.models.cluster import StatusForm
 
 
 def require_room_for_ca(ca: str | None) -> None:
@@ -19,7 +21,22 @@ def require_room_for_ca(ca: str | None) -> None:
         )
 
 
-def read_ca(path: Path) -> str:
+def default_console_urls(status: StatusForm) -> list[str]:
+    """Return the consoles that a client can verify with the cluster's CA. One that is down now may return."""
+    return [each.url for each in status.consoles if each.uses_cluster_ca]
+
+
+def choose_consoles(arguments: Namespace, defaults: list[str], cluster_ca: str | None) -> tuple[list[str], str | None]:
+    """Return a client's consoles, if any, and their CA. `--url` and `--ca` replace the cluster's."""
+    urls = arguments.url or defaults
+    if arguments.ca is not None:
+        return urls, _read_ca(arguments.ca)
+    if urls and set(urls) <= set(defaults):
+        return urls, cluster_ca
+    return urls, None
+
+
+def _read_ca(path: Path) -> str:
     """Return the text of a valid CA file. Raises `InputError` if handing it out would disclose a private key."""
     client_context(path)
     text = read_pem(path).decode("ascii", "ignore")

@@ -12,7 +12,12 @@ from urllib.parse import urlsplit
 
 from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
-from fencepost.cli.secret_contents import build_client_secret, read_ca, require_room_for_ca
+from fencepost.cli.secret_contents import (
+    build_client_secret,
+    choose_consoles,
+    default_console_urls,
+    require_room_for_ca,
+)
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.cli.stdio import warn, write_stdout
 from fencepost.client import api
@@ -205,6 +210,7 @@ def _invite(
     require_room_for_ca(status.ca)
     result = client.change(build_request(hashlib.sha256(secret.encode()).hexdigest()), key, arguments.because)
     invited = result.value
+    console_urls = [] if invited.role in {"worker", "recovery"} else default_console_urls(status)
     invitation = Invitation(
         name=arguments.name,
         role=invited.role,
@@ -215,6 +221,8 @@ def _invite(
         ca=only_certificates(invited.ca),
         cluster_id=status.cluster_id if invited.role == "worker" else None,
         revokes_older=revokes_older,
+        console_urls=console_urls,
+        console_ca=status.ca if console_urls and invited.ca is None else None,
     )
     if invited.role == "worker":
         shell.warn(_describe_worker_scope(invited))
@@ -348,7 +356,7 @@ def _expiry_note(credential: CredentialForm) -> str | None:
 def add_issue_arguments(parser: Parser) -> None:
     """Add the arguments that determine where the credential goes and how it reaches the cluster."""
     add_destination(parser, "new directory for app.toml and the token", f"print a value for {ClientSecret.VARIABLE}")
-    add_console_options(parser, "default: the local voters")
+    add_console_options(parser, "default: the consoles of a cluster with remote access, or else the local voters")
 
 
 def add_destination(parser: Parser, folder_help: str, secret_help: str) -> None:
@@ -372,7 +380,12 @@ def add_console_options(parser: Parser, url_note: str) -> None:
         type=_secure_url,
         help=f"HTTPS address of a console with api = true; repeat for failover ({url_note})",
     )
-    parser.add_argument("--ca", metavar="FILE", type=Path, help="the consoles' CA certificate (default: system CAs)")
+    parser.add_argument(
+        "--ca",
+        metavar="FILE",
+        type=Path,
+        help="the consoles' CA certificate (default: the cluster's for its own consoles, or else the system's)",
+    )
 
 
 def issue(arguments: Namespace, shell: Shell) -> Exit:
@@ -385,7 +398,8 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
         raise InputError("this command writes a token to a directory or prints it: run it in a shell")
     if not prints_secret(arguments):
         require_unused_path(arguments.folder.resolve(), "credential issue")
-    ca = None if arguments.ca is None else read_ca(arguments.ca)
+    status = client.read(api.status()).value
+    console_urls, ca = choose_consoles(arguments, default_console_urls(status), status.ca)
     key = shell.key(arguments)
     secret = client.derive_secret(f"invitation {key}")
     body = AddCredentialBody(
@@ -410,7 +424,7 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
             reason = f"{arguments.name} was added, but its token may not be active: {error}"
             raise (SecretLost(arguments.name, reason) if arguments.print_secret else Uncertain(key, reason)) from error
 
-    urls = arguments.url or list(client.voters)
+    urls = console_urls or list(client.voters)
     if arguments.print_secret:
         token, digest = join.new_token(secrets.token_hex)
         client_secret = build_client_secret(arguments.name, urls, ca, token)

@@ -18,7 +18,7 @@ from fencepost.config.packaged import service_of
 from fencepost.errors import Exit, InputError
 from fencepost.manual import cite
 from fencepost.process.host_setup import HostSetup
-from fencepost.provisioning import init
+from fencepost.provisioning import init, remote_access
 from fencepost.provisioning.local_worker import worker_config
 from fencepost.provisioning.requirements import kernel_warning
 
@@ -57,6 +57,11 @@ def register(commands: Commands) -> None:
             "node1 is this host. The management listener stays on loopback"
         ),
     )
+    command.add_argument(
+        "--remote-access",
+        action="store_true",
+        help="serve the console and the applications' API over HTTPS on each voter's host; needs --host",
+    )
     add_host_options(command)
     command.set_defaults(main=init_cluster)
 
@@ -80,6 +85,8 @@ def init_cluster(arguments: Namespace) -> Exit:
     host.require_startable()
     host.require_no_worker("init")
     init.create(arguments.folder, layout, secrets.token_hex)
+    if arguments.remote_access:
+        remote_access.enable_all([arguments.folder / f"{name}.toml" for name in layout.voter_names()])
     host.create_worker(arguments.worker, host.voters[0])
     if (warning := kernel_warning()) is not None:
         warn(warning)
@@ -101,9 +108,11 @@ def _parse_hosts(arguments: Namespace) -> dict[str, str]:
 
 
 def _check_host_options(arguments: Namespace, layout: Layout) -> None:
-    """Raise InputError if `--listen`, `--local-worker` or `--start` cannot work, before anything is written."""
+    """Raise InputError if an option for this host cannot work, before anything is written."""
     if arguments.listen is not None and not arguments.host:
         raise InputError("--listen needs --host, which enables TLS and gives the address that other hosts use")
+    if arguments.remote_access and not arguments.host:
+        raise InputError("--remote-access needs --host, which enables TLS and gives the address that applications use")
     if arguments.cluster_id and (arguments.start or arguments.worker):
         raise InputError("with --cluster-id, the next step is `fencepost restore`; omit --start and --local-worker")
     if arguments.worker in {*layout.voter_names(), *layout.credentials()}:

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from fencepost.cli.invitation_input import read_invitation
 from fencepost.cli.parser import Commands, Parser, add_command
-from fencepost.cli.secret_contents import build_client_secret, read_ca
+from fencepost.cli.secret_contents import build_client_secret, choose_consoles
 from fencepost.cli.stdio import report_done, warn
 from fencepost.client.blocking_http import FileSink
 from fencepost.client.sync import RetryPolicy, http_client
@@ -35,7 +35,7 @@ from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
 from fencepost.models.voter_invitations import DOWNLOAD_DISK_FILE, JOIN_VOTER, DiskFileBody, JoinVoterBody, VoterFiles
 from fencepost.process.host_setup import HostSetup
 from fencepost.process.local_address import is_local
-from fencepost.provisioning import join
+from fencepost.provisioning import join, remote_access
 from fencepost.provisioning.join_voter import VoterJoin
 from fencepost.provisioning.local_worker import worker_config
 from fencepost.runner.ids import uuid7
@@ -52,7 +52,7 @@ def register(commands: Commands) -> None:
         "directory to write; must be new, empty or from an earlier join",
         f"print a value for {WorkerSecret.VARIABLE} or {ClientSecret.VARIABLE}",
     )
-    add_console_options(command, "required for a client secret")
+    add_console_options(command, "default: the consoles of a cluster with remote access")
     add_host_options(command)
     command.set_defaults(main=join_cluster)
 
@@ -134,12 +134,12 @@ def _redeem_as_secret(
         )
     if is_worker and (arguments.url or arguments.ca):
         raise InputError(f"--url and --ca are for a client; the invitation of the worker {name} has its addresses")
-    if not is_worker and not arguments.url:
+    urls, ca = choose_consoles(arguments, invitation.console_urls, invitation.console_ca or invitation.ca)
+    if not is_worker and not urls:
         local = " ".join(f"--url {each}" for each in invitation.management_urls)
         raise InputError(f"a client secret needs --url for each console that serves the API, or on this host {local}")
-    ca = None if arguments.ca is None else read_ca(arguments.ca)
     token, digest = join.new_token(secrets.token_hex)
-    client_secret = None if is_worker else build_client_secret(name, arguments.url, ca, token)
+    client_secret = None if is_worker else build_client_secret(name, urls, ca, token)
     try:
         certificate = _registrar(invitation, retry, new_key)(digest)
     except Uncertain as error:
@@ -170,6 +170,7 @@ def _join_as_voter(arguments: Namespace, invitation: Invitation, issuer: "Inviti
     if not voter.may_have_worker():
         host.require_no_worker("join")
     voter.run(lambda staged: host.create_worker(arguments.worker, staged))
+    remote_access.follow_voter(voter.config, warn)
     if host.worker is not None and not host.worker.exists():
         raise Failure("this host has joined without a worker; omit --local-worker and use `fencepost worker add`")
     return f"joined as {invitation.name}; {host.start_or_hint()}"

@@ -6,10 +6,10 @@ from argparse import Namespace
 from pathlib import Path
 
 from fencepost.cli.parser import Commands, add_command, between
-from fencepost.cli.stdio import report_done
+from fencepost.cli.stdio import report_done, warn
 from fencepost.commands.attest import add_attestation_options
 from fencepost.commands.init import host_argument
-from fencepost.errors import Exit, InputError
+from fencepost.errors import Exit, Failure, InputError
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 
 
@@ -46,7 +46,7 @@ def restore_cluster(arguments: Namespace) -> Exit:
     """Rebuild every voter's data directory from a backup, move the old ones aside and print the next steps."""
     from fencepost.process import systemd
     from fencepost.process.one_machine import is_reachable
-    from fencepost.provisioning import restore
+    from fencepost.provisioning import remote_access, restore
 
     hosts = dict(arguments.host)
     if len(hosts) < len(arguments.host):
@@ -57,7 +57,13 @@ def restore_cluster(arguments: Namespace) -> Exit:
         arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation, arguments.freeze, hosts
     )
     restored = restore.restore_backup(request, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
+    remote_access.follow_voter(restored.placement.local_files[0], warn)
     started = [systemd.start("runner", file) for file in to_start]
+    if to_start and (console := remote_access.console_of(to_start[0])) is not None:
+        try:
+            started.append(systemd.start("console", console))
+        except (Failure, InputError) as error:  # the remaining steps must still be printed
+            warn(str(error))
     summary = f"restored {arguments.folder} as generation {restored.generation}"
     return report_done(restore.next_steps(restored, started), summary)
 

@@ -27,7 +27,8 @@ from fencepost.models.voter_invitations import (
     InviteVoterBody,
     VoterInvitationsForm,
 )
-from fencepost.provisioning import prepare
+from fencepost.process.host_setup import HostSetup
+from fencepost.provisioning import prepare, remote_access
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 
 
@@ -55,6 +56,21 @@ def register(commands: Commands) -> None:
     add_mutation(
         actions, "replace", REPLACE_VOTER, "Admit a voter's new disk. The lost disk is rejected permanently.", disk
     )
+    description = "Serve the console and the applications' API on this voter's host, like `init --remote-access`."
+    remote = add_command(actions, "enable-remote-access", description)
+    remote.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
+    remote.add_argument("--start", action="store_true", help="restart the Debian package's voter and console")
+    remote.set_defaults(main=enable_remote_access)
+
+
+def enable_remote_access(arguments: Namespace) -> Exit:
+    host = HostSetup([arguments.config], None, arguments.start)
+    host.require_startable()
+    remote_access.enable(arguments.config)
+    done = f"enabled remote access in {arguments.config}"
+    step = host.start_or_hint() if arguments.start else "next: restart this voter, and start or restart its console"
+    others = "once `fencepost status` shows every voter connected, repeat this on any other voter's host"
+    return report_done(f"{done}; {step}\n{others}", done)
 
 
 def invite_voter(arguments: Namespace, shell: Shell) -> Exit:

@@ -29,6 +29,11 @@ class Address:
         """Return `host:port`, with an IPv6 host in brackets."""
         return f"{bracketed(self.host)}:{self.port}"
 
+    @property
+    def local(self) -> "Address":
+        """The address at which this host reaches the listener."""
+        return Address({ANY_IPV4: "127.0.0.1", "::": "::1"}.get(self.host, self.host), self.port)
+
 
 def parse_listen_address(text: str) -> Address:
     """Return the address in `host:port` (an IPv6 host in brackets).

@@ -47,6 +47,16 @@ class ConsoleConfig:
     api: bool = False
     token_header: str | None = None
 
+    @property
+    def host_names(self) -> frozenset[str]:
+        """The names in the console's own certificate, which a renewal can change."""
+        return frozenset() if self.tls is None else self.tls.names
+
+    @property
+    def local_url(self) -> str:
+        """The base URL at which this host reaches the console."""
+        return f"{'http' if self.tls is None else 'https'}://{self.listen.local}"
+
 
 class _TlsForm(Struct, forbid_unknown_fields=True):
     certificate: str

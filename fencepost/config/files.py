@@ -24,6 +24,7 @@ from fencepost.config.host_id import resolve_host_id
 from fencepost.config.kubernetes import KubernetesForm, load_kubernetes, served_kinds
 from fencepost.config.nearest import quoted
 from fencepost.config.proxy import ProxyForm, load_proxy
+from fencepost.config.remote_access import RemoteAccess, RemoteAccessForm, load_remote_access
 from fencepost.config.secret import WorkerSecret
 from fencepost.config.secret_source import SecretSource
 from fencepost.config.timing import parse_timing
@@ -109,6 +110,15 @@ class NodeConfig:
     log_url: str | None = None
     console_url: str | None = None
     job_quotas: Mapping[str, JobQuotaForm] = field(default_factory=dict)
+    remote_access: RemoteAccess | None = None
+
+    @property
+    def link_url(self) -> str | None:
+        """The console to which notifications link. This voter's own is the default: it sends them, so its host is up."""
+        access = self.remote_access
+        if self.console_url is None and access is not None and access.certificate is not None:
+            return access.url_beside(self.voters[self.name])
+        return self.console_url
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -211,6 +221,7 @@ class _NodeForm(Struct, forbid_unknown_fields=True):
     log_url: str | None = None
     console_url: str | None = None
     job_quota: dict[str, JobQuotaForm] = {}
+    remote_access: RemoteAccessForm | None = None
 
 
 class _WorkerForm(Struct, forbid_unknown_fields=True):
@@ -286,6 +297,7 @@ def load_node(path: Path) -> NodeConfig:
         log_url=form.log_url,
         console_url=form.console_url,
         job_quotas=form.job_quota,
+        remote_access=load_remote_access(file, form.remote_access),
     )
 
 

@@ -34,6 +34,8 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
         cluster_id: set for a voter or worker, whose host may still have another cluster's files.
         host: for a voter, its advertised IP address or host name.
         revokes_older: the token from before the last rotation is still valid, and redeeming this revokes it.
+        console_urls: the default addresses of a client secret.
+        console_ca: their CA certificates, if `ca` is None because a proxy serves the workers.
     """
 
     name: Name
@@ -46,6 +48,8 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
     cluster_id: str | None = None
     host: str | None = None
     revokes_older: bool = False
+    console_urls: list[str] = []
+    console_ca: str | None = None
 
     def __repr__(self) -> str:
         """Show only the name and role, so that the secret stays out of logs."""

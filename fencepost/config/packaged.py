@@ -8,12 +8,16 @@ from typing import Final, Literal
 
 from fencepost.cluster.errors import Unfit
 
-Process = Literal["runner", "worker"]
+Process = Literal["runner", "worker", "console"]
 
 STATE_DIRECTORIES: Final[dict[Process, Path]] = {
     "runner": Path("/var/lib/fencepost"),
     "worker": Path("/var/lib/fencepost-worker"),
+    "console": Path("/var/lib/fencepost"),
 }
+CONSOLE_CERTIFICATE: Final = "/var/lib/fencepost-tls/issued.pem"
+"""In the only directory that the voter's service can write and the console's can read."""
+CONSOLE_UNIT: Final = "fencepost-console"
 UNIT_DIRECTORY: Final = Path("/lib/systemd/system")
 WORKER_UNIT: Final = "fencepost-worker"
 WORKER_ACCOUNT: Final = "fencepost-worker"
@@ -25,13 +29,15 @@ def service_of(process: Process, config: Path) -> str | None:
     """Return the installed unit that runs this configuration file, or None. The file need not exist yet."""
     if Path(os.path.realpath(config.parent)) != STATE_DIRECTORIES[process]:
         return None
+    if process == "console":
+        return CONSOLE_UNIT if config.name == "console.toml" and _is_installed(CONSOLE_UNIT) else None
     if process == "worker":
         return WORKER_UNIT if config.name == "worker.toml" and _is_installed(WORKER_UNIT) else None
     return _RUNNER_TEMPLATE + config.stem if _is_installed(_RUNNER_TEMPLATE) else None
 
 
 def start_command(process: Process, config: Path) -> str:
-    """Return the shell command that starts a voter or worker: `systemctl` for the package's files."""
+    """Return the shell command that starts a process: `systemctl` for the package's files."""
     if (unit := service_of(process, config)) is not None:
         return f"systemctl enable --now {shlex.quote(unit)}"
     return f"fencepost {process} --config {shlex.quote(str(config))}"

@@ -102,7 +102,7 @@ class Site:
 
         async def handle(request: web.Request) -> web.StreamResponse:
             """Reject a disallowed request with 403, or call `handler`; log an unexpected error and respond 500."""
-            reason = rejection_reason(request.method, request.headers, self.config.public)
+            reason = rejection_reason(request.method, request.headers, self.config.public, self.config.host_names)
             if reason is not None:
                 return web.Response(status=403, text=reason)
             try:
@@ -299,7 +299,10 @@ class Site:
         A cross-site request with this header needs a CORS preflight, which the console never grants.
         """
         scheme, _, token = request.headers.get("Authorization", "").partition(" ")
-        if scheme != "Bearer" or rejection_reason("GET", request.headers, self.config.public) is not None:
+        if (
+            scheme != "Bearer"
+            or rejection_reason("GET", request.headers, self.config.public, self.config.host_names) is not None
+        ):
             return web.Response(status=403)
         verified = await self.auth.verify(token)
         if isinstance(verified, SignInResult):

@@ -12,8 +12,10 @@ from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.conditions import TYPES, find_conditions, summarize
 from fencepost.conditions.health import Quorum, can_vote, describe_tolerance, with_workers
 from fencepost.config.layout import FOLDER
+from fencepost.doctor.console import check_console
 from fencepost.doctor.facts import (
     ClientFacts,
+    ConsoleFacts,
     CredentialScope,
     Facts,
     NodeFacts,
@@ -92,6 +94,8 @@ def evaluate(facts: Sequence[Facts], *, strict: bool = False) -> list[Finding]:
                 result = [problem]
             case WorkerFacts():
                 result = _check_worker(each, nodes)
+            case ConsoleFacts():
+                result = check_console(each, voter_runs=voter_runs)
             case ServiceFacts():
                 result = check_service(each)
             case ClientFacts():

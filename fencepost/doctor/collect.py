@@ -16,7 +16,6 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import check_identity, read_identity, require_disk
 from fencepost.config.client_file import ClientSource, load_client
-from fencepost.config.console_file import load_console
 from fencepost.config.files import NodeConfig, WorkerConfig, load_node, load_worker
 from fencepost.config.packaged import service_of
 from fencepost.config.secret import ClientSecret, WorkerSecret, refuse_secret_as
@@ -27,6 +26,7 @@ from fencepost.config.worker_variables import load_secret_worker
 from fencepost.doctor import host
 from fencepost.doctor.accounts import account_problems
 from fencepost.doctor.certificates import voter_tls, worker_tls
+from fencepost.doctor.console import collect_console_facts
 from fencepost.doctor.facts import (
     ClientFacts,
     CredentialScope,
@@ -42,7 +42,7 @@ from fencepost.doctor.listeners import address_on_other_host, names_bound_to_loo
 from fencepost.doctor.local_worker import find_local_worker
 from fencepost.doctor.probes import probe_all, probe_own_listener
 from fencepost.errors import InputError
-from fencepost.process.systemd import CONSOLE_UNIT, read_unit
+from fencepost.process.systemd import read_unit
 from fencepost.provisioning.requirements import kernel_warning, sqlite_problem
 from fencepost.worker.admission.addresses import may_learn
 
@@ -165,7 +165,8 @@ def _collect_file_facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts 
             case "worker":
                 return _collect_worker_facts(file, load_worker(file), clocks)
             case "console":
-                load_console(file)  # the operator's file covers the same URLs
+                if (console := collect_console_facts(file, clocks.wall_ms())) is not None:
+                    return console
             case "client":
                 return _collect_client_facts(file, file, clocks)
             case _:
@@ -182,8 +183,8 @@ def _collect_service_facts(file: Path) -> ServiceFacts | None:
         name = None
         if kind in {"node", "worker"}:
             name = service_of("runner" if kind == "node" else "worker", file)
-        elif kind == "console" and file.name == "console.toml" and service_of("runner", file):  # the same directory
-            name = CONSOLE_UNIT
+        elif kind == "console":
+            name = service_of("console", file)
         if name is not None and (unit := read_unit(name)) is not None:
             tls = TomlFile.read(file).table.get("tls") if kind == "console" else None
             return ServiceFacts(file, unit, tuple(map(str, tls.values())) if isinstance(tls, dict) else ())

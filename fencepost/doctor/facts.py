@@ -11,6 +11,7 @@ from fencepost.client.results import Result
 from fencepost.config.address import Address
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.files import NodeConfig, WorkerConfig
+from fencepost.models.consoles import ConsoleForm
 from fencepost.process.systemd import Unit
 from fencepost.provisioning.local_worker import PendingWorker
 
@@ -206,6 +207,15 @@ class ServiceFacts:
 
 
 @dataclass(frozen=True, slots=True)
+class ConsoleFacts:
+    """The probe of a console that is to serve the API."""
+
+    file: Path
+    found: ConsoleForm
+    start_command: str
+
+
+@dataclass(frozen=True, slots=True)
 class Unreadable:
     """An invalid configuration file and its error message."""
 
@@ -213,4 +223,4 @@ class Unreadable:
     error: str
 
 
-Facts = NodeFacts | WorkerFacts | ClientFacts | ServiceFacts | Unreadable
+Facts = NodeFacts | WorkerFacts | ClientFacts | ConsoleFacts | ServiceFacts | Unreadable

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from fencepost.client.blocking_http import new_connection, send_request
 from fencepost.client.messages import Request, ResponseLost
-from fencepost.config.address import ANY_IPV4, Address
+from fencepost.config.address import Address
 from fencepost.doctor.facts import Probe
 from fencepost.tls.faults import describe_tls_error
 
@@ -46,7 +46,7 @@ def probe_all(
 
 def probe_own_listener(listen: Address, name: str, token: bytes, tls: ssl.SSLContext) -> Probe:
     """GET a voter's status from the address that it binds on this host. The certificate must have the voter's name."""
-    address = Address({ANY_IPV4: "127.0.0.1", "::": "::1"}.get(listen.host, listen.host), listen.port)
+    address = listen.local
     url = f"https://{address}"
     try:
         with (

@@ -17,6 +17,7 @@ from fencepost.models.conditions import (
     UnresolvedHostForm,
     UnsuccessfulJobsForm,
 )
+from fencepost.models.consoles import ConsoleForm
 
 ALLOW_POOL_HINT = (
     "run `fencepost worker pools NAME POOL,...` or, for a file-based credential, extend `pools` of its [[principal]] on"
@@ -323,6 +324,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         trouble: why this voter is not ready; null if it is ready.
         certificates: days until this voter's certificate and the CA certificate (`authority`) expire.
         ca: the CA certificates that this voter trusts, in PEM; null without TLS.
+        consoles: empty unless remote access is on.
         unresolved_hosts: the attempts of `unresolved` by host, except those in `past_timeout`.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
         notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
@@ -383,6 +385,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     checked_at: str | None = None
     conditions: list[ConditionForm] = []
     ca: str | None = None
+    consoles: list[ConsoleForm] = []
 
 
 class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):

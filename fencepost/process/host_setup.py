@@ -10,11 +10,12 @@ from fencepost.config.files import load_node
 from fencepost.config.packaged import Process, service_of, start_command
 from fencepost.provisioning.atomic_files import require_unused_path
 from fencepost.provisioning.local_worker import create_worker
+from fencepost.provisioning.remote_access import console_of
 
 
 @dataclass(frozen=True, slots=True)
 class HostSetup:
-    """The voters and worker of one host, by their configuration files.
+    """The voters and worker of one host, by their configuration files. With remote access, its console starts too.
 
     Attributes:
         starts: start the services instead of printing how.
@@ -27,7 +28,11 @@ class HostSetup:
     @property
     def _services(self) -> list[tuple[Process, Path]]:
         services: list[tuple[Process, Path]] = [("runner", each) for each in self.voters]
-        return services if self.worker is None else [*services, ("worker", self.worker)]
+        if self.worker is not None:
+            services.append(("worker", self.worker))
+        if self.voters and (console := console_of(self.voters[0])) is not None:
+            services.append(("console", console))
+        return services
 
     def require_startable(self) -> None:
         """Raise InputError if the services are to be started but cannot be. Call this before writing anything."""

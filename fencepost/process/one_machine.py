@@ -104,8 +104,9 @@ def run(
                 write(_quorum_wait_message(folder))
                 deadline_s = math.inf
         supervise_during(follower.apply_if_changed)
-        console = f"http://{load_console(folder / 'console.toml').listen}/"
-        link = supervise_during(partial(_fetch_sign_in_link, console, operator, sleep)) if live else None
+        console = f"{load_console(folder / 'console.toml').local_url}/"
+        has_link = live and console.startswith("http:")  # the token is sent only over loopback
+        link = supervise_during(partial(_fetch_sign_in_link, console, operator, sleep)) if has_link else None
         write(f"console: {link or console}{'' if link is None else ' (single-use sign-in link)'}")
         while not stopping.is_set():
             if supervise_during(reloader.needs_reload):

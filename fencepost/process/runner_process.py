@@ -9,7 +9,7 @@ import socket
 import ssl
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from importlib.metadata import version
@@ -32,10 +32,10 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Clock, Randomness, Status
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.config.files import NodeConfig, load_node
-from fencepost.config.secret import only_certificates
 from fencepost.config.voter_addresses import open_address_book
 from fencepost.models.calls import Change
 from fencepost.process.certificates import load_voter_tls
+from fencepost.process.console_watch import ConsoleWatch
 from fencepost.process.file_credentials import FileCredentials
 from fencepost.process.host_limits import reserve_connection_pool
 from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_forever
@@ -97,6 +97,8 @@ class CommandInput(Protocol):
 OpenInput: TypeAlias = Callable[[Streams, str, StdinHandler, Callable[[], int]], CommandInput]
 """Takes the streams, the voter's name and request handler, and a wall clock in milliseconds."""
 _BoundInput: TypeAlias = Callable[[str, StdinHandler, Callable[[], int]], CommandInput]
+_Services: TypeAlias = Mapping[str, Callable[[], Coroutine[None, None, None]]]
+"""Tasks that run as long as the voter, by their names in the log."""
 _Served: TypeAlias = dict[str, tuple[Authenticator, list[Route | SocketRoute], int]]
 """Each listener's credentials, routes and body size limit."""
 
@@ -161,7 +163,10 @@ async def _serve(
             bearers=credentials.callers,
             leader_last_index=to_leader.leader_last_index,
         )
-        management = _build_management(config, node, machine, runner, to_leader, credentials, addresses, tls, clock)
+        consoles = ConsoleWatch(config, addresses.cluster_urls, clock.wall_ms)
+        management = _build_management(
+            config, node, machine, runner, to_leader, credentials, addresses, tls, consoles, clock
+        )
         workers = build_worker_api(config, node, runner, management, credentials, pool)
         refusals = RefusalAuditor(name=config.name, owner=runner, send_summary=relay.send_refusals)
         invitations = _open_invitations(config, config_file, node, addresses, credentials, management, refusals)
@@ -169,9 +174,14 @@ async def _serve(
         listeners = _build_listeners(config, sockets, served, refusals, workers.admission, pool, tls)
         handler = StdinHandler(management, credentials.callers, refusals.note)
         stdin = None if open_input is None else open_input(config.name, handler, clock.wall_ms)
-        await _run_components(
-            config, node, peers, runner, management, shared, refusals, invitations, workers.watch, listeners, stdin, tls
-        )
+        services: _Services = {
+            "the peer links": peers.run,
+            "the condition monitor": partial(monitor_conditions, management),
+            "the audit log of denied requests": refusals.run,
+            "the invitations": invitations.run,
+            "the console watch": consoles.run,
+        }
+        await _run_components(config, node, runner, shared, services, workers.watch, listeners, stdin, tls)
 
 
 def _build_management(
@@ -183,6 +193,7 @@ def _build_management(
     credentials: FileCredentials,
     addresses: AddressBook,
     tls: "VoterTls | None",
+    consoles: ConsoleWatch,
     clock: Clock,
 ) -> Management:
     return Management(
@@ -196,12 +207,13 @@ def _build_management(
         timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
         bearers=credentials.callers,
         log_url=config.log_url,
-        console_url=config.console_url,
+        console_url=config.link_url,
         job_quotas=JobQuotas(config.job_quotas, lambda: shutil.disk_usage(config.data_dir).total),
         dropped_log_lines=dropped_log_lines,
         join_config=_join_terms(config, addresses.admission_urls, tls),
         certificates=dict if tls is None else tls.expiry_times_ms,
-        ca=None if config.tls is None else only_certificates(config.tls.ca.decode("ascii")),
+        ca=consoles.ca,
+        consoles=consoles.consoles,
     )
 
 
@@ -215,7 +227,7 @@ def _build_runner(config: NodeConfig, node: Node, machine: Checkpoint, clock: Cl
         timing=config.timing,
         cpu_s=time.thread_time,
         trusts_any_outage=trust_clock,
-        console_url=config.console_url,
+        console_url=config.link_url,
     )
 
 
@@ -367,12 +379,9 @@ def _tls_contexts(config: NodeConfig, tls: "VoterTls | None") -> dict[str, ssl.S
 async def _run_components(
     config: NodeConfig,
     node: Node,
-    peers: PeerLinks,
     runner: Runner,
-    management: Management,
     shared: CredentialSync,
-    refusals: RefusalAuditor,
-    invitations: VoterInvitations,
+    services: _Services,
     watch: OwnerWatch,
     listeners: Sequence[Listener],
     stdin: CommandInput | None,
@@ -386,16 +395,8 @@ async def _run_components(
     on_signal(stopping.set)
     guarded = partial(exit_on, fatal=FailStop, data_dir=config.data_dir)
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
-        running = {
-            "the voter": node.run(),
-            "the peer links": peers.run(),
-            "the runner": runner.run(),
-            "the condition monitor": monitor_conditions(management),
-            "the audit log of denied requests": refusals.run(),
-            "the credential cache": shared.run(),
-            "the invitations": invitations.run(),
-        }
-        tasks = [group.create_task(guarded(run_forever(name, part))) for name, part in running.items()]
+        running = {"the voter": node.run, "the runner": runner.run, "the credential cache": shared.run, **services}
+        tasks = [group.create_task(guarded(run_forever(name, part()))) for name, part in running.items()]
         await shared.loaded.wait()  # before that, valid credentials would be rejected
         for each in listeners:
             await each.start()

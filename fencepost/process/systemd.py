@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.storage.disk_identity import LOCK_NAME, lock_holder
+from fencepost.config.console_file import load_console
 from fencepost.config.files import load_node, load_worker
 from fencepost.config.packaged import Process, service_of
 from fencepost.errors import Failure, InputError
 from fencepost.process.one_machine import is_reachable
 
-CONSOLE_UNIT: Final = "fencepost-console"
 BOOTED: Final = Path("/run/systemd/system")
 """Exists if systemd is the service manager; see sd_booted(3)."""
 START_TIMEOUT_S: Final = 60.0
@@ -63,7 +63,7 @@ def require_startable(process: Process, config: Path) -> str:
     """Return the unit that `--start` would start for a file, which need not exist yet; raise InputError if it cannot."""
     unit = service_of(process, config)
     if unit is None or read_unit(unit) is None:
-        folder = "/etc/fencepost" if process == "runner" else "/etc/fencepost-worker"
+        folder = "/etc/fencepost-worker" if process == "worker" else "/etc/fencepost"
         raise InputError(
             f"--start needs systemd and the Debian package, whose service reads {folder}; no service reads"
             f" {config.parent}, so omit --start"
@@ -94,9 +94,11 @@ def start(process: Process, config: Path) -> str:
 
 
 def _is_up(process: Process, config: Path) -> bool:
-    """Return whether a voter listens, or a worker has opened its data directory."""
+    """Return whether a voter or console listens, or a worker has opened its data directory."""
     if process == "runner":
         return is_reachable(f"http://{load_node(config).listen.management}")
+    if process == "console":
+        return is_reachable(load_console(config).local_url)
     worker = load_worker(config)
     locks = worker.data_dir.glob(f"*/{LOCK_NAME}" if worker.copies else LOCK_NAME)
     return any(lock_holder(each.parent) is not None for each in locks)

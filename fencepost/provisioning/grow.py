@@ -28,8 +28,9 @@ from fencepost.errors import Failure, InputError
 from fencepost.provisioning.atomic_files import rename_into_place, replace_file, require_unused_path, write_new
 from fencepost.provisioning.grown_config import GrownConfig, Placement
 from fencepost.provisioning.init import write_certificates
+from fencepost.provisioning.remote_access import follow_voter
 from fencepost.provisioning.requirements import require_sqlite
-from fencepost.provisioning.voter_folders import create_disks, load_voters, move_aside
+from fencepost.provisioning.voter_folders import create_disks, load_voter_files, load_voters, move_aside
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 
 VOTERS: Final = 3
@@ -80,7 +81,10 @@ def grow(folder: Path, hosts: Sequence[tuple[str, str]], host: Host) -> str:
             _install_staged(old / GROWN, folder, data_dir)
     finally:
         lock.release()
-    return _next_steps(folder, data_dir)
+    notes = [_next_steps(folder, data_dir)]
+    own = next(file for file, voter in load_voter_files(folder).items() if voter.data_dir == data_dir)
+    follow_voter(own, notes.append)
+    return "\n".join(notes)
 
 
 def _find_interrupted(folder: Path) -> tuple[Path, Path] | None:

@@ -13,6 +13,7 @@ from fencepost.config.voter_addresses import with_learned_addresses
 from fencepost.errors import Failure, InputError
 from fencepost.manual import cite
 from fencepost.provisioning.atomic_files import replace_file
+from fencepost.provisioning.remote_access import console_of
 from fencepost.provisioning.voter_config import voter_text, with_hosts
 from fencepost.provisioning.voter_folders import load_voter_files
 
@@ -69,6 +70,8 @@ class Placement:
             moves = [f"move {data_dirs[name]} to the host of {name}" for name in others]
             return [*moves, "start all voters: the first election needs each of them"]
         steps = [] if is_started else [start_command("runner", each) for each in here]
+        if not is_started and (console := console_of(file)) is not None:
+            steps.append(start_command("console", console))
         join = f"fencepost join {file.parent} --start"
         return steps + [f"fencepost voter invite {name} | ssh {self.host(name)} {join}" for name in others]
 

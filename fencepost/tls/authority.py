@@ -1,4 +1,4 @@
-"""The cluster's certificate authority (CA), which issues one certificate per voter or worker.
+"""The cluster's certificate authority (CA), which issues one certificate per voter, worker or console.
 
 Functions are pure, except that keys and serial numbers are random. Certificates, keys and requests are PEM bytes.
 """
@@ -27,7 +27,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from fencepost.manual import cite
 
-Role = Literal["voter", "worker"]
+Role = Literal["voter", "worker", "console"]
 
 LIFETIME: Final = timedelta(days=365)
 """Certificate lifetime. Renewal starts after a third of it, so a host can be off for eight months."""
@@ -51,7 +51,7 @@ class Certificate:
 
     Attributes:
         name: the voter or worker; for a CA, the cluster ID.
-        role: "voter", "worker" or "authority"; empty in a foreign certificate.
+        role: "voter", "worker", "console" or "authority"; empty in a foreign certificate.
         begins_ms: start of validity, Unix time.
         ends_ms: expiry, Unix time.
     """
@@ -74,6 +74,15 @@ def parse_certificates(pem: bytes) -> tuple[Certificate, ...]:
         CertificateError: there is no certificate, or one is invalid.
     """
     return tuple(_summarize(each) for each in _load_certificates(pem))
+
+
+def dns_names(pem: bytes) -> frozenset[str]:
+    """Return the first certificate's host names in lower case; none if they cannot be read."""
+    try:
+        names = _alternative_names(_load_certificates(pem)[0])
+    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):  # OpenSSL is more lenient
+        return frozenset()
+    return frozenset(each.value.lower() for each in names if isinstance(each, x509.DNSName))
 
 
 def new_key_and_csr() -> tuple[bytes, bytes]:
@@ -140,6 +149,16 @@ class Authority:
                     return True
         return False
 
+    def has_issued(self, pem: bytes, hosts: Iterable[str]) -> bool:
+        """Return whether PEM data has a certificate from this CA for exactly these hosts, and its key."""
+        try:
+            certificate = _load_certificates(pem)[0]
+            certificate.verify_directly_issued_by(self._certificate)
+            has_key = _load_key(pem, "certificate's").public_key() == certificate.public_key()
+        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+            return False
+        return has_key and set(_alternative_names(certificate)) == set(map(_general_name, hosts))
+
     def issue(
         self,
         request: bytes,
@@ -154,8 +173,8 @@ class Authority:
 
         Args:
             request: must have an EC P-256 key.
-            role: voters get server and client use, workers only client use.
-            hosts: a voter's IP addresses and host names, in addition to `name`.
+            role: voters get server and client use, workers only client use, and consoles only server use.
+            hosts: a server's IP addresses and host names. A voter's `name` is added.
             lifetime: the lifetime, capped at the CA's expiry.
 
         Raises:
@@ -176,8 +195,9 @@ class Authority:
             .add_extension(x509.ExtendedKeyUsage(_PURPOSES[role]), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
         )
-        if role == "voter":
-            alt_names = [_general_name(host) for host in dict.fromkeys([name, *hosts])]
+        if role != "worker":
+            names = [name, *hosts] if role == "voter" else hosts
+            alt_names = [_general_name(host) for host in dict.fromkeys(names)]
             builder = builder.add_extension(x509.SubjectAlternativeName(alt_names), critical=False)
         return builder.sign(self._key, hashes.SHA256()).public_bytes(Encoding.PEM)
 
@@ -185,6 +205,7 @@ class Authority:
 _PURPOSES: Final[dict[Role, Sequence[x509.ObjectIdentifier]]] = {
     "voter": (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH),
     "worker": (ExtendedKeyUsageOID.CLIENT_AUTH,),
+    "console": (ExtendedKeyUsageOID.SERVER_AUTH,),
 }
 
 
@@ -207,8 +228,15 @@ def _load_certificates(pem: bytes) -> list[x509.Certificate]:
     """Parse all certificates in `pem`; raise CertificateError if it is invalid or has none."""
     try:
         return x509.load_pem_x509_certificates(pem)
-    except ValueError:
+    except (ValueError, x509.InvalidVersion):
         raise CertificateError("there is no readable PEM certificate") from None
+
+
+def _alternative_names(certificate: x509.Certificate) -> list[x509.GeneralName]:
+    try:
+        return list(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+    except x509.ExtensionNotFound:
+        return []
 
 
 def _summarize(certificate: x509.Certificate) -> Certificate:

@@ -1,4 +1,4 @@
-"""A server certificate that another program renews, such as certbot or cert-manager."""
+"""A server certificate that another program renews, such as a voter, certbot or cert-manager."""
 
 import ssl
 from pathlib import Path
@@ -25,6 +25,13 @@ class CertificateFiles:
         self._loaded, self._last_failure = self._read(), ""
         self.context = self._latest = self._load()
         self.context.sni_callback = self._use_latest  # also called for a client that sends no name
+
+    @property
+    def names(self) -> frozenset[str]:
+        """The host names in the certificate that is being served."""
+        from fencepost.tls.authority import dns_names  # noqa: PLC0415 - slow to load, and only for TLS
+
+        return dns_names(self._loaded[0])
 
     def reload(self) -> None:
         """Use the files for new connections if they have changed. If they are invalid, keep the old ones and log once."""

@@ -3,20 +3,23 @@
 import os
 import platform
 import ssl
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any, Final
 
 from fencepost import linux
 from fencepost.tls.authority import CertificateError
+
+_APPLICATION_VERIFICATION: Final = 50  # OpenSSL's X509_V_ERR_APPLICATION_VERIFICATION
 
 
 class TlsContexts:
     """TLS 1.3 contexts for each kind of connection.
 
     Attributes:
-        client: for clients; verifies the server's certificate and name.
+        client: for clients; verifies the server's certificate and name, and that it is not a console.
         anonymous_client: the same, but it presents no certificate.
         for_voters: for a listener that requires a client certificate in the handshake.
         for_workers: verifies optional client certificates; the listener then decides who needs one.
@@ -62,6 +65,33 @@ def _private_file(content: bytes) -> Iterator[str]:
             yield str(path)
 
 
+class _ObjectToVoter(ssl.SSLObject):
+    """The client's end of an asyncio connection."""
+
+    def do_handshake(self) -> None:
+        super().do_handshake()
+        _reject_console(self.getpeercert())
+
+
+class _SocketToVoter(ssl.SSLSocket):
+    """The client's end of a blocking connection."""
+
+    def do_handshake(self, block: bool = False) -> None:  # noqa: FBT001, FBT002 - the base class's signature
+        super().do_handshake(block)
+        _reject_console(self.getpeercert())
+
+
+def _reject_console(certificate: Mapping[str, Any] | None) -> None:
+    """Fail the handshake, before any token is sent, if the server is a console. It has its voter's CA and address."""
+    subject = (certificate or {}).get("subject", ())
+    if any(("organizationalUnitName", "console") in part for part in subject):
+        message = "it belongs to a console, not to a voter"
+        error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, message)
+        error.verify_code = _APPLICATION_VERIFICATION
+        error.verify_message = message
+        raise error
+
+
 def _create_context(protocol: int, trusted: bytes, verify: ssl.VerifyMode) -> ssl.SSLContext:
     """Return a TLS 1.3 context that trusts only the given PEM certificates; raise `CertificateError` if unreadable."""
     context = ssl.SSLContext(protocol)
@@ -70,6 +100,9 @@ def _create_context(protocol: int, trusted: bytes, verify: ssl.VerifyMode) -> ss
     context.set_ecdh_curve("prime256v1")  # otherwise a client could choose a group that costs ten times as much
     if protocol == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0  # our clients never resume sessions
+    else:
+        context.sslobject_class = _ObjectToVoter
+        context.sslsocket_class = _SocketToVoter
     try:
         context.load_verify_locations(cadata=trusted.decode("ascii"))
     except (ssl.SSLError, ValueError):

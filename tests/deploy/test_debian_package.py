@@ -170,7 +170,7 @@ def test_the_console_service_serves_tls_as_documented(host):
     wait_for("the renewed certificate", lambda: responds("https"))
     assert host.stdout_of(main_pid) == process
     host.run("systemctl disable --now fencepost-console")
-    host.run("rm -r /etc/fencepost-tls /etc/systemd/system/fencepost-console.service.d")  # made by the recipe
+    host.run("rm -r /etc/fencepost-tls")  # made by the recipe
 
 
 def test_a_voter_follows_an_update_of_the_systems_time_zone_data(host):

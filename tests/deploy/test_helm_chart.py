@@ -40,6 +40,7 @@ def render(values):
         ({"voter": {"replicas": 5}}, "replicas"),
         ({"worker": {"terminationGracePeriodSeconds": 0}}, "terminationGracePeriodSeconds"),
         ({"console": {"tlsSecret": "tls"}}, "requires console.url"),
+        ({"console": {"remoteAccess": True, "enabled": False}}, "requires console.enabled"),
         ({"worker": {"pods": [allow_pods("default")]}}, "could mount Fencepost's credentials"),
     ],
 )
@@ -103,14 +104,17 @@ def test_the_guides_deployment_of_an_applications_worker_is_valid():
     assert "initContainers" not in api.create(deployment, dry_run=True)["spec"]["template"]["spec"]
 
 
-def test_the_notes_print_secrets_that_work(tmp_path):
+@pytest.mark.parametrize("has_own_certificate", [False, True])
+def test_the_notes_print_secrets_that_work(tmp_path, has_own_certificate):
     api = shared_api_server()
     with cluster_with_api(tmp_path) as cluster, closing(Application(cluster, tmp_path / "shop")) as app:
         console = {"tlsSecret": "tls", "url": f"https://127.0.0.1:{cluster.base + 401}", "api": True}
+        if not has_own_certificate:
+            console = {"remoteAccess": True}
         words = ("install", "fencepost", CHART, f"--namespace={api.new_namespace()}", "--dry-run=client")
         done = helm(api.admin_kubeconfig, *words, values=REQUIRED_VALUES | {"console": console})
         notes = done.stdout.partition("NOTES:")[2].replace("/tmp/ca.pem", "copy.pem")
-        shutil.copy(cluster.dir / "console.pem", app.folder / "ca.pem")
+        shutil.copy(cluster.dir / "credentials/ca.pem", app.folder / "ca.pem")
         scripts = re.findall(r"(?s) -- (sh -c .*?)\n\n", notes)
         worker, client = (app.run_on_voter(each).stdout for each in scripts)
         app.start_worker("fencepost worker", FENCEPOST_WORKER_SECRET=worker)
@@ -120,7 +124,7 @@ def test_the_notes_print_secrets_that_work(tmp_path):
 class Release:
     """An installation of the chart with empty volumes and no container started. `cleanup` stops its processes."""
 
-    def __init__(self, folder, cleanup):
+    def __init__(self, folder, cleanup, console):
         api = shared_api_server()
         namespace, jobs = api.new_namespace(), api.new_namespace()
         self.local = Cluster(folder, tls=True)
@@ -134,7 +138,7 @@ class Release:
             "clusterId": tomllib.loads((self.local.dir / "node1.toml").read_text())["cluster_id"],
             "voter": {"extraConfig": "[timing]\ncontact_s = 600"},
             "worker": {"pods": [allow_pods(jobs)], "secrets": {"demo": "hooks"}},
-            "console": {"tlsSecret": "tls", "url": "https://jobs.example.org", "api": True},
+            "console": console,
         }
         done = helm(api.admin_kubeconfig, "install", "fencepost", CHART, f"--namespace={namespace}", values=values)
         assert done.returncode == 0, done.stderr
@@ -176,11 +180,36 @@ class Release:
 
 
 @pytest.fixture
-def release(tmp_path):
+def console():
+    return {"tlsSecret": "tls", "url": "https://jobs.example.org", "api": True}
+
+
+@pytest.fixture
+def release(tmp_path, console):
     if os.geteuid() != 0:
         skip_unless_ci("needs root, for mount namespaces")
     with ExitStack() as cleanup:
-        yield Release(tmp_path, cleanup)
+        yield Release(tmp_path, cleanup, console)
+
+
+@pytest.mark.parametrize("console", [{"remoteAccess": True}])
+def test_remote_access_needs_no_certificate_and_is_watched(release):
+    def serving():
+        return [each["is_serving"] for each in json.loads(release.cli("status", "--json").stdout)["consoles"]]
+
+    for pod in release.voters:
+        pod.start("console")  # before its certificate exists
+    release.load_and_start_voters()
+    wait_for("three consoles", lambda: serving() == [True, True, True])
+    secret = release.cli("credential", "issue", "app", "--namespaces=shop", "--targets=task", "--print-secret").stdout
+    first, second, _ = release.voters
+    assert first.get_status(7501, "/static/icon.svg", {"Host": f"fencepost-console.{first.namespace}.svc"}) == 200
+    assert first.get_status(7501, "/static/icon.svg", {"Host": "other.example.org"}) == 403
+
+    first.processes["console"].kill()
+    wait_for("the stopped console", lambda: serving() == [False, True, True])
+    done = second.exec("console", f"env FENCEPOST_CLIENT_SECRET={secret} fencepost schedules", b"")
+    assert done.returncode == 0, done.stderr
 
 
 def test_a_release_survives_new_addresses_a_lost_volume_and_a_restore(release, tmp_path):

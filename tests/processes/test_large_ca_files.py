@@ -42,6 +42,7 @@ def test_a_secret_is_usable_or_refused_without_a_change(tmp_path):
         assert ClientSecret.decode(cluster.cli(*ISSUE, *URL, "--ca", large).stdout, "").name == "app"
 
         invitation = cluster.cli("credential", "rotate", "app").stdout
+        assert "a client secret needs --url" in redeem(cluster, invitation).stderr
         assert redeem(cluster, invitation, *URL, "--ca", too_large).returncode == 2
         assert ClientSecret.decode(redeem(cluster, invitation, *URL).stdout, "").name == "app"
 

@@ -364,8 +364,7 @@ def test_instances_start_from_an_old_secret_with_an_expired_certificate_and_a_mo
 def test_a_secret_that_could_not_be_printed_is_replaced_as_advised(app):
     issue = commands(PAGE, "1. Issue the secrets")[1].replace("shop", "lost")
     advice = app.run_on_voter(f"{issue} > /dev/full", status=1).stderr.split("`")[1]
-    assert "a client secret needs --url" in app.run_on_voter(advice, status=2).stderr
-    secret = app.run_on_voter(advice + issue.partition("--print-secret")[2]).stdout
+    secret = app.run_on_voter(advice).stdout
     app.run("fencepost schedules", **{CLIENT: secret})
 
 
@@ -382,7 +381,7 @@ def test_a_secret_holds_nothing_of_the_voters(app):
     assert "a recovery credential stays on a voter's host" in refused.stderr
 
 
-@pytest.mark.parametrize(("page", "heading"), [(HOSTS, "6. Send alerts"), ("operate/kubernetes.md", "Send alerts")])
+@pytest.mark.parametrize(("page", "heading"), [(HOSTS, "3. Send alerts"), ("operate/kubernetes.md", "Send alerts")])
 def test_each_path_to_a_cluster_ends_with_a_notification(app, page, heading):
     cluster = app.cluster
     with closing(WebhookReceiver(app.folder)) as slack:

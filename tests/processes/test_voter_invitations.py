@@ -90,9 +90,22 @@ def wait_until_all_vote(host):
     host.wait_for_owner()
 
 
+def check_that_consoles_follow_their_voters(moved, other):
+    """Start only the console of node1's new host, and use it with a secret from another host."""
+    wait_for("the condition", lambda: "No console is serving" in other.cli("status").stdout)
+    moved.start("console")
+    wait_for("the console", lambda: other.json("status")["consoles"][0]["is_serving"])
+    down = [each["subject"] for each in other.json("status")["conditions"] if "console" in each["name"]]
+    assert down == ["node2", "node3"]
+    other.run("credential", "issue", "app", other.folder / "app", "--namespaces=demo", "--targets=task")
+    assert "demo/hello" in other.run("schedules", "--config", other.folder / "app/app.toml")
+    assert "https://127.0.0.9:" in (other.folder / "app/app.toml").read_text()
+    moved.kill("console")
+
+
 def test_three_hosts_are_set_up_and_one_is_replaced_at_a_new_address(new_host):
     first, second, third = (new_host(f"node{i}") for i in (1, 2, 3))
-    assert "fencepost voter invite node3" in init(first, "--local-worker", "worker1")
+    assert "fencepost voter invite node3" in init(first, "--local-worker", "worker1", "--remote-access")
     first.boot()
     foreign_ca, _ = Authority.create("another cluster", now_ms=time.time_ns() // 1_000_000)
     forged = replace(Invitation.decode(first.run("voter", "invite", "node2")), ca=foreign_ca.decode())
@@ -108,7 +121,7 @@ def test_three_hosts_are_set_up_and_one_is_replaced_at_a_new_address(new_host):
     third.run("trigger", "demo/hello", "--wait")
     wait_for("the given disks to go", lambda: [each.name for each in (first.dir / "data").iterdir()] == ["node1"])
     for host in (first, second, third):
-        files = {each.name for each in host.dir.iterdir()} - {"data", "credentials"}
+        files = {each.name for each in host.dir.iterdir()} - {"data", "credentials", "console"}
         assert files == {f"{host.voters[0]}.toml", "operator.toml", "recovery.toml", "console.toml"}
     assert "node1 is running" in second.cli("voter", "invite", "node1").stderr
 
@@ -122,6 +135,7 @@ def test_three_hosts_are_set_up_and_one_is_replaced_at_a_new_address(new_host):
     assert "operator has invited a host to be node1" in second.cli("credentials").stderr
     invitation = join(replacement, inviter, "--host", "127.0.0.9")
     wait_until_all_vote(replacement)
+    check_that_consoles_follow_their_voters(replacement, second)
     assert replacement.join(invitation).returncode == 0  # a repeat changes nothing
     disks = {each["name"]: each["disk_id"] for each in inviter.json("status")["voters"]}
     assert lost_disk != disks["node1"] == read_identity(replacement.dir / "data" / "node1").disk_id

@@ -80,7 +80,7 @@ class ChartPod:
     def _localize(self, text):
         """Replace listen addresses with the pod's, and put container paths under the working directory."""
         text = re.sub(r"0\.0\.0\.0|127\.0\.0\.1", self.ip, text)
-        return re.sub(r'(^|")(?=/(etc|mnt|var)/)', r"\1/proc/self/cwd", text)
+        return re.sub(r'(^|"|-r |--config )(?=/(etc|mnt|var)/)', r"\1/proc/self/cwd", text)
 
     def _process_options(self, container, argv):
         """Return the subprocess arguments that run `argv` in a container."""

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from tests.explore.storms.network import Namespaces
 from tests.support.debian_hosts import ROOT, Host, running_host
 from tests.support.processes import wait_for
+from tests.support.production import example
 
 TUTORIAL = "operate/high-availability-cluster.md"
 LAUNCHES = "var/tmp/launches"
@@ -92,14 +93,20 @@ class Site:
             print(f"host{number}# {command}\n{done.stdout}{done.stderr}")  # noqa: T201 -- a transcript for failures
         return output
 
-    def follow_tutorial(self) -> str:
-        """Build the tutorial's cluster on hosts 1 to 3, and add a schedule that runs every second."""
+    def start_tutorial(self) -> None:
+        """Install the package on hosts 1 to 3, and write the tutorial's files on the first."""
         first, *_ = [self.boot(number) for number in (1, 2, 3)]
         first.put(self._package.name, self._package.read_bytes())
-        page = (ROOT / "docs" / TUTORIAL).read_text().partition("\n## 5. ")[0]
-        (schedules,) = re.findall(r"(?ms)^```toml\n(.*?)^```$", page)
-        first.put("schedules.toml", schedules.encode())
-        output = self.follow(1, re.findall(r"(?m)^\$ (.*)$", page))
+        for name in ("alerts.toml", "schedules.toml"):
+            first.put(name, example(TUTORIAL, name).encode())
+        self.follow(1, commands(TUTORIAL, "1. Install the package"))
+
+    def follow_tutorial(self) -> str:
+        """Build the tutorial's cluster without its alerts, and add a schedule that runs every second."""
+        self.start_tutorial()
+        self.follow(1, commands(TUTORIAL, "2. Start the cluster"))
+        output = self.follow(1, commands(TUTORIAL, "Optional: run a command and test failover"))
+        first = self.hosts[1]
         first.put("tick.toml", TICK.encode())
         first.run("fencepost apply -f tick.toml")
         self.await_launches()

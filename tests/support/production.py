@@ -9,7 +9,7 @@ import sys
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.support.processes import ENVIRON, HANG_S, ROOT, STABLE_OWNER, Cluster, events, running_cluster, wait_for
+from tests.support.processes import ENVIRON, HANG_S, ROOT, STABLE_OWNER, Cluster, running_cluster, wait_for
 
 PAGE, HOSTS = "jobs/production.md", "operate/high-availability-cluster.md"
 WORKER, CLIENT = "FENCEPOST_WORKER_SECRET", "FENCEPOST_CLIENT_SECRET"
@@ -124,11 +124,10 @@ class Application:
 
 @contextmanager
 def cluster_with_api(folder):
-    """Run a voter and a console that serves the API, which the cluster tutorial's commands have configured."""
+    """Run a voter and its console, with remote access."""
     cluster = Cluster(folder, voters=1, tls=True).set_timing(**STABLE_OWNER)
-    certificate, settings, *_ = commands(HOSTS, "5. Serve the API to applications")
-    Application(cluster, folder / "administrator").run(f"{certificate} && {settings}")
+    cluster.cli("voter", "enable-remote-access", "--config", str(cluster.dir / "node1.toml")).check_returncode()
     with running_cluster(folder, workers=0, made=cluster):
         cluster.start("console")
-        wait_for("the console", lambda: events(cluster, "console", "serving"))
+        wait_for("the console", lambda: cluster.json("status")["consoles"][0]["is_serving"])
         yield cluster

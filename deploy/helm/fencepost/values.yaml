@@ -60,11 +60,15 @@ worker:
 
 console:
   enabled: true
-  # An existing kubernetes.io/tls Secret. With it the console gets a Service; without it, use kubectl port-forward.
+  # Serve the console and the applications' API over HTTPS, and report a console that is down. Each voter issues and
+  # renews its console's certificate, unless you set tlsSecret. Without either, use kubectl port-forward.
+  remoteAccess: false
+  # An existing kubernetes.io/tls Secret with your own certificate.
   tlsSecret: ""
-  # The https:// URL that clients use. Required with tlsSecret, because the console rejects other host names.
+  # The https:// URL that browsers use. Required with tlsSecret. With remoteAccess, notifications link to it, and the
+  # default is the Service's.
   url: ""
-  # Also serve the HTTP API under /v1.
+  # Serve the HTTP API under /v1 even without remoteAccess.
   api: false
   resources:
     requests: {cpu: 10m, memory: 96Mi}

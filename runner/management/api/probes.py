@@ -106,7 +106,7 @@ def status_query(
         # Compare clocks when the query runs, because it may have been queued.
         wall_ms, mono_s = clock.wall_ms(), clock.mono_s()
         form = build_form(db, clock_offsets=clock_offsets_s(management.node.clocks(), wall_ms, mono_s))
-        form = replace(form, ca=management.ca)
+        form = replace(form, ca=management.ca, consoles=management.consoles())
         if troubled is not None:
             form = with_schedules(db, form, principal, wall_ms, troubled)
         failures = management.failures.get(db, wall_ms, mono_s)

@@ -21,6 +21,7 @@ from fencepost.cluster.http.load_limits import LoopBudget, RateLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Randomness
 from fencepost.log import get_logger
+from fencepost.models.consoles import ConsoleForm
 from fencepost.models.jobs import SUBMIT_JOB, SUBMIT_JOBS
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
@@ -103,6 +104,7 @@ class Management:
     read_budget: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
     ca: str | None = None
+    consoles: Callable[[], list[ConsoleForm]] = list
     log_url: str | None = None
     console_url: str | None = None
     job_quotas: JobQuotas = field(default_factory=JobQuotas)

@@ -36,7 +36,15 @@ NOT_PAIRED = {
         *("POST /v1/voters/replace", "POST /v1/voters/invite", "POST /v1/backup"),
         *(
             f"fencepost {each}"
-            for each in ("voter invite", "voter prepare", "voter replace", "init", "grow", "migrate")
+            for each in (
+                "voter invite",
+                "voter prepare",
+                "voter replace",
+                "voter enable-remote-access",
+                "init",
+                "grow",
+                "migrate",
+            )
         ),
     ),
     "works on a stopped voter's files; the plans call its function on the tables": ("fencepost restore",),

@@ -16,6 +16,7 @@ LOW = {"disk_low": True}
 FULL = LOW | {"disk_full": True}
 SILENT = {"name": "w1", "last_contact_s": 30.0}
 STRANDED = {"namespace": "shop", "cause": "task", "schedules": 0, "jobs": 0, "runs": 3}
+NOT_SERVING = {"voter": "node1", "url": "https://a:7501", "is_serving": False, "problem": "connection refused"}
 ROLLBACK = {"worker": "w1", "evidence": "token"}
 DRAINED = {"name": "w1", "drained": "2026-01-01T00:00:00Z"}
 
@@ -147,6 +148,10 @@ def test_healthy_states(fields):
             "task_failing",
             "2,000 jobs of endpoint shop in a failed, the latest with: run 'rm -rf'.",
         ),
+        ({"consoles": [NOT_SERVING, {"is_serving": True}]}, "console_down", "https://a:7501 (connection refused)"),
+        ({"consoles": [NOT_SERVING, {"is_serving": None}]}, "console_down", "The console of node1"),
+        ({"consoles": [NOT_SERVING]}, "no_console console_down", "applications cannot submit jobs"),
+        ({"consoles": [{"certificate_days": 9, "is_expiring": True}]}, "console_certificate", "expires in 9 days"),
         ({"untold": ["ops/on-call"]}, "notification", "ops/on-call"),
     ],
 )

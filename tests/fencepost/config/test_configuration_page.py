@@ -21,6 +21,7 @@ FORMS = {
     "### `[admission]`": files._AdmissionForm,
     "### `[credentials]`": files._CredentialsForm,
     "### Voter `[tls]`": files.NodeTlsForm,
+    "### `remote_access`": files.RemoteAccessForm,
     "### `[[principal]]`": files._PrincipalForm,
     "### `[job_quota]`": files.JobQuotaForm,
     "## `worker.toml`": files._WorkerForm,

@@ -336,7 +336,7 @@ async def test_status_is_never_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
         "voters", "workers", "unheard", "refused", "uncalled", "runs", "waiting_pools", "clock", "now", "tzdata", "frozen", "timing", "trouble", "held_up", "uncovered_namespaces", "untold",
         "backup", "overloaded", "stranded", "redirected", "blocked_pools",
         "unresolved", "troubled", "certificates", "rollback", "rollback_reports", "missing", "survey", "conditions",
-        "paused", "truncated", "unsuccessful_jobs", "rule_endpoints", "ca",
+        "paused", "truncated", "unsuccessful_jobs", "rule_endpoints", "ca", "consoles",
         "unresolved_hosts", "past_timeout", "failing_tasks", "failing_workers", "quotas", "notifies_conditions", "checked_at",
     }  # fmt: skip
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}

@@ -78,3 +78,8 @@ securityContext:
     storageClassName: {{ quote . }}
     {{- end }}
 {{- end }}
+
+{{/* The file in which a voter keeps its console's certificate, or nothing if it issues none. Takes $. */}}
+{{- define "fencepost.issuedCertificate" -}}
+{{- if and .Values.console.remoteAccess (not .Values.console.tlsSecret) }}/mnt/tls/issued.pem{{ end }}
+{{- end }}

@@ -1,4 +1,4 @@
-{{- if and .Values.console.enabled .Values.console.tlsSecret -}}
+{{- if and .Values.console.enabled (or .Values.console.tlsSecret .Values.console.remoteAccess) -}}
 apiVersion: v1
 kind: Service
 metadata: {{- include "fencepost.metadata" (list $ "console") | nindent 2 }}

@@ -1,3 +1,4 @@
+{{- $issued := include "fencepost.issuedCertificate" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "fencepost.metadata" (list $ "voter") | nindent 2 }}
@@ -8,6 +9,13 @@ data:
     name = "node{{ . }}"
     cluster_id = {{ required "set clusterId to the cluster_id that `fencepost init` generated" $.Values.clusterId | quote }}
     data_dir = "/var/lib/fencepost/node{{ . }}"
+    {{- if $.Values.console.remoteAccess }}
+    {{- if not $.Values.console.enabled }}{{ fail "console.remoteAccess requires console.enabled" }}{{ end }}
+    remote_access = { port = 7501{{ with $issued }}, certificate = {{ quote . }}{{ end }} }
+    {{- if not (regexMatch `(?m)^\s*console_url\s*=` $.Values.voter.extraConfig) }}
+    console_url = {{ $.Values.console.url | default (printf "https://%s-console.%s.svc" $.Release.Name $.Release.Namespace) | quote }}
+    {{- end }}
+    {{- end }}
     {{- $.Values.voter.extraConfig | nindent 4 }}
 
     [listen]
@@ -53,15 +61,21 @@ data:
   console.toml: |
     management_urls = ["http://127.0.0.1:7301"]
     cluster = {{ quote $.Release.Name }}
-    {{- if or .tlsSecret .url }}
-    {{- $_ := required "console.url requires console.tlsSecret" .tlsSecret }}
+    {{- if $issued }}
+    listen = "{{ $.Values.listenHost }}:7501"
+    tls = { certificate = {{ quote $issued }}, key = {{ quote $issued }} }
+    {{- with .url }}
+    url = {{ quote . }}
+    {{- end }}
+    {{- else if or .tlsSecret .url }}
+    {{- $_ := required "console.url requires console.tlsSecret or console.remoteAccess" .tlsSecret }}
     listen = "{{ $.Values.listenHost }}:7501"
     url = {{ required "console.tlsSecret requires console.url" .url | quote }}
     tls = { certificate = "/mnt/tls/tls.crt", key = "/mnt/tls/tls.key" }
     {{- else }}
     listen = "127.0.0.1:7501"
     {{- end }}
-    {{- if .api }}
+    {{- if or .api .remoteAccess }}
     api = true
     {{- end }}
   {{- end }}

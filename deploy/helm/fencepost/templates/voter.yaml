@@ -1,4 +1,5 @@
 {{- $voter := list $ "voter" -}}
+{{- $issued := include "fencepost.issuedCertificate" . -}}
 apiVersion: v1
 kind: Service
 metadata: {{- include "fencepost.metadata" $voter | nindent 2 }}
@@ -93,15 +94,23 @@ spec:
             - {name: config, mountPath: /etc/fencepost, readOnly: true}
             - {name: data, mountPath: /var/lib/fencepost}
             - {name: tmp, mountPath: /tmp}
+            {{- if $issued }}
+            - {name: tls, mountPath: /mnt/tls}
+            {{- end }}
         {{- if .Values.console.enabled }}
         # A sidecar, because the management listener is loopback only. Its own UID keeps it out of the voter's /proc.
         - name: console
           {{- include "fencepost.container" (list $ .Values.console 7101) | nindent 10 }}
+          {{- if $issued }}
+          # The voter writes the first certificate when it has started.
+          command: [sh, -c, "until test -r {{ $issued }}; do sleep 1; done; exec fencepost console --config /mnt/chart/console.toml"]
+          {{- else }}
           command: [fencepost, console, --config, /mnt/chart/console.toml]
+          {{- end }}
           volumeMounts:
             - {name: chart, mountPath: /mnt/chart}
-          {{- if .Values.console.tlsSecret }}
-            - {name: tls, mountPath: /mnt/tls}
+          {{- if or .Values.console.tlsSecret $issued }}
+            - {name: tls, mountPath: /mnt/tls, readOnly: true}
           readinessProbe:
             tcpSocket: {port: 7501}
           {{- end }}
@@ -111,6 +120,9 @@ spec:
         - {name: credentials, secret: {secretName: {{ quote .Values.credentialsSecret }}}}
         - {name: config, emptyDir: {medium: Memory}}
         - {name: tmp, emptyDir: {}}
+        {{- if $issued }}
+        - {name: tls, emptyDir: {medium: Memory}}
+        {{- end }}
         {{- with and .Values.console.enabled .Values.console.tlsSecret }}
         - {name: tls, secret: {secretName: {{ quote . }}}}
         {{- end }}

@@ -1,0 +1,64 @@
+"""Conditions of the consoles through which applications reach the cluster."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from fencepost.conditions import health
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.manual import cite
+from fencepost.models.cluster import StatusForm
+from fencepost.models.conditions import ConditionKey
+
+catalog: Final = Catalog()
+
+
+@catalog.define(
+    "no_console",
+    "critical",
+    subject="cluster",
+    cause="Remote access is on, but no console is serving.",
+    next_step="Start the consoles (`systemctl start fencepost-console`), or run `fencepost doctor` on the voters' hosts.",
+    notify_after_s=SOON_S,
+)
+def _no_console(status: StatusForm) -> Iterator[Finding]:
+    if status.owner is not None and status.consoles and all(each.is_serving is False for each in status.consoles):
+        first = status.consoles[0]
+        yield Finding(f"No console is serving, so applications cannot submit jobs ({first.url}: {first.problem}).")
+
+
+@catalog.define(
+    "console_down",
+    "warning",
+    subject="voter",
+    cause="The console on a voter's host is stopped, unreachable or not ready, or its certificate is invalid.",
+    next_step="Start it (`systemctl start fencepost-console`), or run `fencepost doctor` on its host. The other voters"
+    " must reach its port.",
+)
+def _console_down(status: StatusForm) -> Iterator[Finding]:
+    if status.owner is None:  # no console can be ready, and `no_owner` has the fix
+        return
+    for each in status.consoles:
+        if each.is_serving is False:
+            causes = [ConditionKey("voter_unreachable", "", each.voter), ConditionKey("no_console")]
+            cause = f"The console of {each.voter} is not serving at {each.url} ({each.problem})."
+            yield Finding(cause, each.voter, explained_by=causes)
+
+
+@catalog.define(
+    "console_certificate",
+    "warning",
+    subject="voter",
+    cause=f"A console's certificate has under {health.CERTIFICATE_WARNING_DAYS} days and under a sixth of its lifetime left.",
+    next_step=f"Renew it; see {cite('docs/operate/remote-access.md')}.",
+)
+def _console_certificate(status: StatusForm) -> Iterator[Finding]:
+    for each in status.consoles:
+        if not each.is_expiring or each.certificate_days is None:
+            continue
+        cause = f"The certificate of the console at {each.url} {health.describe_expiry(each.certificate_days)}."
+        if each.uses_cluster_ca:
+            next_step = f"Check the logs of {each.voter} and its console for renewal errors."
+            causes = health.expiring_authority(each.certificate_days, status)
+            yield Finding(cause, each.voter, next_step=next_step, explained_by=causes)
+        else:
+            yield Finding(cause, each.voter)
