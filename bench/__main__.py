@@ -18,6 +18,7 @@ from bench.scenarios import (
     consoles,
     disk_stall,
     each_second,
+    election,
     failover,
     filtered_lists,
     idle,
@@ -55,7 +56,7 @@ from bench.support.table import print_line
 
 SLOTS = 200
 TASK_SLOTS = 1_000
-DEFAULT_SCENARIOS = ("throughput", "failover", "bulk", "restart", "calendar")
+DEFAULT_SCENARIOS = ("throughput", "election", "bulk", "restart", "calendar")
 TARGET_SCENARIOS = (
     "second-namespace",
     "idle-workers",
@@ -73,6 +74,7 @@ OPTIONAL_SCENARIOS = (
     *SCALING_SCENARIOS,
     "targets",
     *TARGET_SCENARIOS,
+    "failover",
     "path",
     "overload",
     "backlog",
@@ -109,7 +111,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--repeats", type=int, default=5, help="throughput, retained: rounds")
     parser.add_argument("--seconds", type=float, default=2.0, help="throughput, restart: seconds per measurement")
     parser.add_argument("--warm", type=float, default=0.7, help="warm-up seconds before each measurement")
-    parser.add_argument("--faults", type=int, default=5, help="failover: repetitions of each fault")
+    parser.add_argument("--faults", type=int, default=5, help="election: repetitions of each fault")
     parser.add_argument("--rows", type=int, default=100_000, help="restart: rows of state")
     parser.add_argument("--restarts", type=int, default=3, help="restart: repetitions")
     parser.add_argument("--questions", type=int, default=100, help="calendar: lookups per expression")
@@ -156,7 +158,10 @@ def parse_arguments() -> Namespace:
 
 def _add_target_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--against", metavar="COMMIT", help="submit-to-start, *-slots, undelayed: compare with it")
-    parser.add_argument("--build", metavar="COMMIT", help="targets, large-burst: measure it instead of this checkout")
+    parser.add_argument("--build", metavar="COMMIT", help="targets, large-burst, failover: measure this commit")
+    outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
+    names = ", ".join(fault.value for fault in outages)
+    parser.add_argument("--outages", nargs="+", type=failover.Fault, default=outages, help=f"failover: any of {names}")
     parser.add_argument("--blocked", type=int, default=100_000, help="blocked-work: waiting jobs of another task")
     parser.add_argument("--stall", type=float, default=1.0, help="disk-stall, embedded: seconds")
     parser.add_argument(
@@ -175,16 +180,16 @@ def measure(options: Namespace, folder: Path) -> None:
     with_etcd = not options.no_etcd and etcd.version() is not None
     print_line("# Bench\n")
     host.print_environment(folder, shlex.join(["python", "-m", "bench", *sys.argv[1:]]))
-    if not with_etcd and {"throughput", "failover"} & set(scenarios):
+    if not with_etcd and {"throughput", "election"} & set(scenarios):
         print_line(f"\nSkipping etcd: {'--no-etcd' if options.no_etcd else etcd.MISSING}.")
     if "throughput" in scenarios:
         print_line(
             f"\n## Throughput: median (min-max) of {options.repeats} rounds of {options.seconds:g} s, alternating"
         )
         throughput.run(folder, options.repeats, options.warm, options.seconds, with_etcd=with_etcd)
-    if "failover" in scenarios:
-        print_line(f"\n## Failover: median (min-max) of {options.faults}")
-        failover.run(folder, options.faults, with_etcd=with_etcd)
+    if "election" in scenarios:
+        print_line(f"\n## Election: median (min-max) of {options.faults}")
+        election.run(folder, options.faults, with_etcd=with_etcd)
     if "bulk" in scenarios:
         print_line("\n## Bulk cancellation and rerun\n")
         bulk.run(folder, options.matches)
@@ -205,10 +210,17 @@ def measure(options: Namespace, folder: Path) -> None:
             f"\n## Worker start with {options.ledger_rows:,} ledger rows: median (min-max) of {options.rounds}\n"
         )
         worker_start.run(folder, options.ledger_rows, options.rounds)
+    _measure_failover(options, folder)
     _measure_targets(options, folder)
     _measure_scaling(options, folder)
     _measure_end_to_end(options, folder)
     _measure_components(options, folder)
+
+
+def _measure_failover(options: Namespace, folder: Path) -> None:
+    if "failover" in options.scenarios:
+        print_line("\n## Failover: the longest delays that users see, in seconds\n")
+        failover.run(folder, builds.export(options.build) if options.build else builds.CHECKOUT, options.outages)
 
 
 def _measure_targets(options: Namespace, folder: Path) -> None:

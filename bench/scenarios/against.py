@@ -8,7 +8,7 @@ from pathlib import Path
 from statistics import median
 from typing import Final
 
-from bench.scenarios.failover import Fault, time_failover
+from bench.scenarios.election import Fault, time_failover
 from bench.support import noop_tasks, rig, runners
 from bench.support.builds import Build
 from bench.support.delays import SLOW_DISKS, THREE_REGIONS, THREE_ZONES, Condition
@@ -53,7 +53,7 @@ def run_slots(folder: Path, rounds: int, builds: Sequence[Build], slots: int) ->
 
 
 def run_undelayed(folder: Path, rounds: int, builds: Sequence[Build]) -> None:
-    """Print the main figures of `path` and `failover`, with a new cluster for each build in every round."""
+    """Print the main figures of `path` and `election`, with a new cluster for each build in every round."""
     folders = (folder / f"undelayed{n}" for n in count())
     measurements = {build.title: partial(lambda it: _measure_undelayed(next(folders), it), build) for build in builds}
     ours, theirs, *_ = *alternate(rounds, measurements).values(), []

@@ -1,108 +1,214 @@
-"""Failover time: from losing the owner to the next change that a survivor accepts."""
+"""What clients, the CLI and workers see when the voter that they list first fails."""
 
-import asyncio
+import json
+import os
 import signal
+import sys
 import time
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
 from enum import Enum
-from itertools import cycle
+from itertools import pairwise
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
-from bench.peers import etcd
-from bench.support import runners, wire
-from bench.support.figures import MS, spread
-from bench.support.member import Cluster, leader_of
+from bench.support import failover_app
+from bench.support.builds import Build
+from bench.support.failover_site import CLIENT_CONFIG, CLIENTS, FENCEPOST, VOTERS, WORKERS, Site
 from bench.support.processes import Failed
-from bench.support.table import print_line, table
+from bench.support.table import print_line, print_progress, table
 
-POLL_S: Final = 0.01
-ATTEMPT_S: Final = 2.0
-TIMEOUT_S: Final = 30.0
-RETRYABLE: Final = frozenset({408, 429, 500, 502, 503, 504})
-"""Statuses expected while there is no leader. Any other error is a benchmark bug and aborts the run."""
-SETTLE_S: Final = 1.5
-"""Settling time between faults, so that each is independent of the last."""
+MAX_TRIES: Final = 3
+OUTAGE_S: Final = 6.0
+LONG_OUTAGE_S: Final = 35.0
+"""Longer than the silence after which an owner declares a worker's runs Unknown."""
 
 
 class Fault(Enum):
-    """How the owner fails."""
+    """How a voter fails."""
 
-    KILLED = "kill -9"
-    STOPPED = "SIGSTOP"
-
-
-def run(folder: Path, repeats: int, *, with_etcd: bool) -> None:
-    """Kill or suspend the leader of a new cluster, and optionally etcd's, `repeats` times; print failover times."""
-    systems: list[Callable[[Path], AbstractContextManager[Cluster]]] = [runners.running]
-    if with_etcd:
-        systems.append(etcd.running)
-    rows: list[list[str]] = []
-    for running in systems:
-        with running(folder / f"failover-{len(rows)}") as cluster:
-            for fault in Fault:
-                elapsed_ms = [time_failover(cluster, fault) * MS for _ in range(repeats)]
-                rows.append([cluster.title, fault.value, spread(elapsed_ms), str(len(elapsed_ms))])
-    print_line(
-        f"\n### Time from owner failure to the next accepted change (survivors probed every {POLL_S * MS:.0f} ms)\n"
-    )
-    table(["system", "fault", "ms", "n"], rows)
+    NONE = "none"
+    KILLED = "killed"
+    RESTARTED = "restarted"
+    SUSPENDED = "suspended"
+    DROPS_PACKETS = "drops-packets"
+    CUT_FROM_PEERS = "cut-from-peers"
+    CUT_FROM_WORKERS = "cut-from-workers"
+    NO_DNS_NAME = "no-dns-name"
 
 
-def time_failover(cluster: Cluster, fault: Fault) -> float:
-    """Kill or suspend the owner, per `fault`; return the seconds until a survivor accepts a change, and restart it."""
-    owner = leader_of(cluster)
-    time.sleep(SETTLE_S)
-    owner = leader_of(cluster)  # it may have changed meanwhile
-    survivors = [port for name, port in cluster.ports.items() if name != owner]
-    start_s = time.perf_counter()
-    if fault is Fault.KILLED:
-        cluster.processes.kill(owner)
-    else:
-        cluster.processes.signal(owner, signal.SIGSTOP)
-    elapsed_s = asyncio.run(first_accepted(cluster, survivors)) - start_s
-    if fault is Fault.STOPPED:
-        cluster.processes.kill(owner)  # as an operator would; the process tests cover a resumed owner
-    cluster.start(owner)
-    return elapsed_s
+ONLY_PEERS_REACH_IT: Final = frozenset({Fault.CUT_FROM_WORKERS, Fault.NO_DNS_NAME})
 
 
-async def first_accepted(cluster: Cluster, ports: Sequence[int]) -> float:
-    """Send overlapping changes every `POLL_S`; return the `perf_counter` time of the first success.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observed:
+    """The longest delays of one trial, and its errors. `role` is the voter's just before the fault."""
 
-    Raises:
-        Failed: timeout, or a non-retryable error.
-    """
-    accepted: asyncio.Future[float] = asyncio.get_running_loop().create_future()
+    role: str
+    connected_s: float
+    new_s: float
+    command_s: float
+    worker_start_s: float
+    gap_s: float
+    errors: int
+    unknown_runs: int
 
-    async def attempt(port: int) -> None:
-        """Send one change; resolve `accepted` with the time if it succeeds, or fail it on a permanent refusal."""
+
+def run(folder: Path, build: Build, faults: Sequence[Fault]) -> None:
+    """Inject each fault into a follower and the owner, and print the delays."""
+    if os.geteuid() != 0:
+        print_line("Skipped: this scenario needs root, to create network namespaces.")
+        return
+    site = Site(folder / "failover", build)
+    with site.running():
+        normal = _observe(site, "follower", Fault.NONE)
+        rows = [["none", *_cells(normal, normal)]]
+        for fault in faults:
+            for role in ("follower", "owner"):
+                rows.append([f"{role} {fault.value}", *_cells(_observe(site, role, fault), normal)])
+                print_progress(" ".join(rows[-1]))
+    delays = ["connected submit", "new client", "CLI", "worker start", "gap in starts"]
+    table(["fault", *delays, "errors", "Unknown"], [*rows, ["target", "2", "2", "+2", "+2", "3", "0", "0"]])
+    print_line(f"\nNormally, the CLI takes {normal.command_s:.1f} s, and a worker {normal.worker_start_s:.1f} s.")
+    print_line("Where only its peers reach the owner, the target for every delay is 15 s.")
+
+
+def _observe(site: Site, role: str, fault: Fault) -> Observed:
+    for number in range(MAX_TRIES):
+        seen = Trial(site, role, fault, number).run()
+        if seen.role == role:
+            return seen
+        print_progress("an election came before the fault; repeating the trial")
+    raise Failed("the owner keeps changing without a fault; use an idle machine")
+
+
+def _cells(seen: Observed, normal: Observed) -> list[str]:
+    return [
+        f"{seen.connected_s:.1f}",
+        f"{seen.new_s:.1f}",
+        f"{seen.command_s - normal.command_s:+.1f}",
+        f"{seen.worker_start_s - normal.worker_start_s:+.1f}",
+        f"{seen.gap_s:.1f}",
+        str(seen.errors),
+        str(seen.unknown_runs),
+    ]
+
+
+class Trial:
+    """One fault of one voter, with new clients and workers."""
+
+    def __init__(self, site: Site, role: str, fault: Fault, number: int) -> None:
+        owner = site.wait_until_healthy()
+        self._site = site
+        self._fault = fault
+        self._voter = owner if role == "owner" else next(name for name in VOTERS if name != owner)
+        self._name = f"{role}-{fault.value}-{number}"
+        self._folder = site.folder / self._name
+        self._outage_s = LONG_OUTAGE_S if role == "owner" and fault in ONLY_PEERS_REACH_IT else OUTAGE_S
+
+    def run(self) -> Observed:
+        """Measure the delays. Raises `Failed` unless every accepted job took effect exactly once."""
+        site = self._site
+        self._folder.mkdir()
+        site.list_first(self._voter)
+        self._start_worker("worker")
+        program = (sys.executable, "-m", failover_app.__name__, CLIENT_CONFIG, self._name)
+        with ThreadPoolExecutor() as pool:
+            clients = pool.submit(site.run, CLIENTS, *program)
+            try:
+                site.processes.wait_for("the load", lambda: clients.done() or self._is_under_load())
+                role = "owner" if site.wait_until_healthy() == self._voter else "follower"
+                injected_s = time.monotonic()
+                with self._outage():
+                    began_s = time.monotonic()
+                    self._start_worker("worker2")
+                    commands_s = [self._time_command("trigger", f"bench/{self._name}"), self._time_command("status")]
+                    self._wait_for_recovery(began_s)
+                    ended_s = time.monotonic()
+            finally:
+                (self._folder / "stop").touch()
+            clients.result()
+        first_job_s = site.processes.wait_for("the new worker", lambda: self._read("first-job"))[0]
+        site.processes.terminate("worker", "worker2")
+        self._check_effects()
+        starts_s = sorted(each for each in self._read("starts") if injected_s < each < ended_s)
+        return Observed(
+            role=role,
+            connected_s=max(self._read("connected")),
+            new_s=max(self._read("new")),
+            command_s=max(commands_s),
+            worker_start_s=first_job_s - began_s,
+            gap_s=max(later - earlier for earlier, later in pairwise([injected_s, *starts_s, ended_s])),
+            errors=len(self._read("errors")),
+            unknown_runs=len(self._read("unknown")),
+        )
+
+    def _start_worker(self, name: str) -> None:
+        options = ("--config", f"cluster/{name}.toml", "--tasks", failover_app.__name__)
+        self._site.start(name, WORKERS, *FENCEPOST, "worker", *options)
+
+    def _is_under_load(self) -> bool:
+        return len(self._read("long-runs")) == failover_app.LONG_RUNS and bool(self._read("effects"))
+
+    @contextmanager
+    def _outage(self) -> Iterator[None]:
+        site = self._site
+        voter = self._voter
+        peers = [name for name in VOTERS if name != voter]
+        match self._fault:
+            case Fault.KILLED:
+                site.processes.kill(voter)
+            case Fault.RESTARTED:
+                site.processes.terminate(voter)
+                site.start_voter(voter)
+            case Fault.SUSPENDED:
+                site.processes.signal(voter, signal.SIGSTOP)
+            case Fault.DROPS_PACKETS:
+                site.hosts.partition(voter, (*peers, WORKERS, CLIENTS))
+            case Fault.CUT_FROM_PEERS:
+                site.hosts.partition(voter, peers)
+            case Fault.CUT_FROM_WORKERS:
+                site.hosts.partition(voter, (WORKERS, CLIENTS))
+            case Fault.NO_DNS_NAME:
+                site.hosts.remove_name(voter)
+            case Fault.NONE:
+                pass
+        yield
+        site.hosts.repair()
+        if self._fault is Fault.KILLED:
+            site.start_voter(voter)
+        site.processes.signal(voter, signal.SIGCONT)
+
+    def _time_command(self, *arguments: str) -> float:
+        started_s = time.monotonic()
         try:
-            async with asyncio.timeout(ATTEMPT_S):
-                response = await wire.send(port, cluster.change())
-        except (OSError, wire.Truncated):  # includes TimeoutError
-            return
-        if accepted.done():
-            return
-        if cluster.accepted(response):
-            accepted.set_result(time.perf_counter())
-        elif response.status not in RETRYABLE:
-            accepted.set_exception(Failed(f"a change was refused: {response.status} {response.body[:300]!r}"))
+            self._site.run(CLIENTS, *FENCEPOST, *arguments, "--config", CLIENT_CONFIG)
+        except Failed as error:
+            failover_app.record(str(self._folder), "errors", str(error))
+        return time.monotonic() - started_s
 
-    async def probe_forever() -> None:
-        """Start an attempt every POLL_S on the ports in rotation, without waiting for earlier attempts."""
-        async with asyncio.TaskGroup() as group:
-            for port in cycle(ports):
-                group.create_task(attempt(port))
-                await asyncio.sleep(POLL_S)
+    def _wait_for_recovery(self, began_s: float) -> None:
+        """Let the outage last until both workers start jobs, so that the repair does not shorten their delays."""
 
-    polling = asyncio.ensure_future(probe_forever())
-    try:
-        async with asyncio.timeout(TIMEOUT_S):
-            return await accepted
-    except TimeoutError:
-        raise Failed(f"{cluster.title}: no change was accepted within {TIMEOUT_S:.0f} s of the loss") from None
-    finally:
-        polling.cancel()
-        await asyncio.gather(polling, return_exceptions=True)
+        def is_over() -> bool:
+            has_resumed = max(self._read("starts"), default=0) > began_s + self._outage_s
+            has_recovered = has_resumed and bool(self._read("first-job"))
+            return has_recovered or time.monotonic() > began_s + LONG_OUTAGE_S
+
+        self._site.processes.wait_for("the end of the outage", is_over, every_s=failover_app.INTERVAL_S)
+
+    def _check_effects(self) -> None:
+        for error in self._read("errors"):
+            print_progress(f"{self._name}: {error}")
+        effects = Counter(self._read("effects"))
+        for job_id in (*self._read("accepted"), *effects):
+            if effects[job_id] != 1:
+                raise Failed(f"job {job_id} took effect {effects[job_id]} times")
+
+    def _read(self, name: str) -> list[Any]:
+        """Return the values that the application has recorded under a name."""
+        path = self._folder / name
+        return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []

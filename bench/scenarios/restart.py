@@ -7,7 +7,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.scenarios.failover import first_accepted
+from bench.scenarios.election import first_accepted
 from bench.support import voters
 from bench.support.figures import MS, Load, Shape, spread
 from bench.support.member import leader_of

@@ -56,6 +56,14 @@ class Processes:
         for name in names:
             self._running.pop(name).wait()
 
+    def terminate(self, *names: str) -> None:
+        """Stop processes with SIGTERM and wait until they exit."""
+        for name in names:
+            self._running[name].terminate()
+        for name in names:
+            self._running[name].wait()
+            del self._running[name]
+
     def signal(self, name: str, signum: signal.Signals) -> None:
         self._running[name].send_signal(signum)
 
