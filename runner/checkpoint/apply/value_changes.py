@@ -44,20 +44,39 @@ _SECRET_HINT: Final = re.compile(
     r"pass|pwd|secret|token|key|auth|bearer|credential|://|[a-z0-9]{20}|:[^\s:@]{1,64}@|[\" ]-p\w",
     re.ASCII | re.IGNORECASE,
 )
+_LOGIN: Final = re.compile(
+    r"""
+    ["\ ] (-[a-z]{0,8}u | -a | --[a-z-]{0,16}(user|login))  # -u, -fsSu, --proxy-user
+    (","|[\ =]{1,8})?                                       # the next argument, or the rest of this one
+    (\\")? [^\s"]{0,128} [:%,]                              # NAME:, or NAME% for smbclient and NAME, for lftp
+    """,
+    re.ASCII | re.IGNORECASE | re.VERBOSE,
+)
 _ORIGIN: Final = re.compile(r"https?://[^/?#@]*(?=[/?#]|\Z)")
 _EMPTY: Final[tuple[object, ...]] = (None, UNSET, ())
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
-def of_schedule(old: ScheduleSpec, new: ScheduleSpec, *, has_new_target: bool) -> tuple[ValueChange, ...]:
+def of_schedule(
+    old: ScheduleSpec, new: ScheduleSpec, *, has_new_target: bool, hides_logins: bool
+) -> tuple[ValueChange, ...]:
     """Compare two versions of a schedule or notification rule."""
     fields = [
         name
         for name in ScheduleSpec.__struct_fields__
         if name != "schedule_id" and (getattr(old, name) != getattr(new, name) or (name == "target" and has_new_target))
     ]
-    return compare(*({key: value for name in fields for key, value in _settings(spec, name)} for spec in (old, new)))
+    before = {key: value for name in fields for key, value in _settings(old, name)}
+    after = {key: value for name in fields for key, value in _settings(new, name)}
+    return compare(before, after, hides_logins=hides_logins)
+
+
+def hide_login(change: ValueChange) -> ValueChange:
+    """Hide arguments that contain a user's name and password, such as curl's `-u NAME:PASSWORD`."""
+    if _ARGUMENTS.match(change.key) and _LOGIN.search(f"{change.old} {change.new}"):
+        return ValueChange(change.key, hidden=True)
+    return change
 
 
 def of_endpoint(old: Endpoint, new: EndpointSpec) -> tuple[ValueChange, ...]:
@@ -78,7 +97,9 @@ def of_pools(old: Mapping[str, int], changed: Mapping[str, int]) -> tuple[ValueC
     return compare(settings(old), settings(changed))
 
 
-def compare(old: Mapping[str, object], new: Mapping[str, object]) -> tuple[ValueChange, ...]:
+def compare(
+    old: Mapping[str, object], new: Mapping[str, object], *, hides_logins: bool = False
+) -> tuple[ValueChange, ...]:
     """Return the values that differ, by key. A last entry with the key `ELLIPSIS` stands for those over the limit."""
     changes: list[ValueChange] = []
     for key in sorted(old.keys() | new.keys()):
@@ -89,7 +110,8 @@ def compare(old: Mapping[str, object], new: Mapping[str, object]) -> tuple[Value
             return *changes, ValueChange(ELLIPSIS, hidden=True)
         is_literal = any(key in side and not isinstance(side[key], SecretName) for side in (old, new))
         is_suspect = _ARGUMENTS.match(key) and _SECRET_HINT.search(f"{key} {before} {after}")
-        if is_suspect or (is_literal and _NEVER_STORED.match(key)):
+        has_login = hides_logins and hide_login(ValueChange(key, before, after)).hidden
+        if is_suspect or has_login or (is_literal and _NEVER_STORED.match(key)):
             changes.append(ValueChange(key[:MAX_KEY_CHARS], hidden=True))
         else:
             changes.append(ValueChange(key[:MAX_KEY_CHARS], _excerpt(before, after), _excerpt(after, before)))

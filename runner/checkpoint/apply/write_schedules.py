@@ -134,7 +134,12 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
         keys = tuple(edit.keys) if outcome == "changed" else None
         fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=keys, renamed_from=old_name)
         if stored is not None and keys and commit.has(Feature.VALUE_CHANGES):
-            changes = value_changes.of_schedule(stored.spec, spec, has_new_target=stored.digest != digest)
+            changes = value_changes.of_schedule(
+                stored.spec,
+                spec,
+                has_new_target=stored.digest != digest,
+                hides_logins=commit.has(Feature.HIDDEN_LOGINS),
+            )
             fact = msgspec.structs.replace(fact, changes=changes)
         commit.audit(Cause(principal, "apply", fact=fact), to_state=outcome)
     _write_in_batches(commit, _UPSERT, rows)

@@ -187,3 +187,5 @@ class Feature(Enum):
     """Events wait until a notification lists them, repeats fold into a count, and an alert's ending repeats its names."""
     CHECKED_DEPLOYMENTS = 6
     """Only an explicit rename is rolled back, an apply can be strict, and a run that a retiming left out is recorded."""
+    HIDDEN_LOGINS = 6
+    """The audit event of an edit omits arguments such as `-u NAME:PASSWORD`."""

@@ -3,6 +3,7 @@
 import pytest
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.management.api.resources.events import list_events
 from tests.support.live_management import NAME, TICK, change, live_cluster
 from tests.support.management import INSPECTOR, OPERATOR, RECOVERY, VIEWER
@@ -43,6 +44,7 @@ def call(**args):
         ({}, {"every_s": None, "cron": "0 3 * * *"}, ['cron: unset -> "0 3 * * *"', 'every: "1m" -> unset']),
         ({}, {"jitter_ms": 500, "retry": {"attempts": 3}}, ['jitter: "0s" -> "500ms"', "retry.attempts: 1 -> 3"]),
         ({}, {"end": "2027-01-01T00:00:00Z"}, ['end: unset -> "2027-01-01T00:00:00Z"']),
+        (command(), command("-u", "ann", "9:30"), ['command.argv: ["sync"] -> ["sync","-u","ann","9:30"]']),
         (command("eu"), command("us"), ['command.argv: ["sync","eu"] -> ["sync","us"]']),
         (command(), command(env={"A": {"secret": "api"}}), ['command.env.A: unset -> {"secret":"api"}']),
         (call(timeout_ms=1), call(timeout_ms=True), ["call.args.timeout_ms: 1 -> true"]),
@@ -58,6 +60,12 @@ async def test_an_edit_is_spelled_as_in_a_file(old, new, expected):
     [
         (command(env={"A": "hunter2"}), command(env={"A": {"secret": "api"}}), "command.env.A"),
         (command("--password", "hunter2"), command(), "command.argv"),
+        (command("-u", "admin:hunter2"), command(), "command.argv"),
+        (command(), command("-fsSuadmin:hunter2"), "command.argv"),
+        (command(), command("--proxy-user=me@example.org:hunter2"), "command.argv"),
+        (command(), command('curl --user "admin:hunter2" db'), "command.argv"),
+        (command(), command("-U", "admin%hunter2"), "command.argv"),
+        (command("-u", "a" + "-" * 90 + ":x", "- " * 99), command("-u", "a" + "-" * 90 + ":hunter2"), "command.argv"),
         (command("-phunter2"), command(), "command.argv"),
         (command(), command("postgres://me:hunter2@db"), "command.argv"),
         (call(), call(api_key="hunter2"), "call.args.api_key"),
@@ -68,6 +76,13 @@ async def test_a_possible_secret_is_never_stored(old, new, key):
     db = await edited(old, new)
     assert shown(db) == [f"{key} changed"]
     assert "hunter2" not in str(db.execute("SELECT * FROM events").fetchall())
+
+
+async def test_a_login_that_version_5_stored_is_not_shown(monkeypatch):
+    monkeypatch.setattr(Feature.HIDDEN_LOGINS, "since", 99)
+    db = await edited(command(), command("-u", "admin:hunter2"))
+    assert "hunter2" in str(db.execute("SELECT * FROM events").fetchall())
+    assert shown(db) == ["command.argv changed"]
 
 
 async def test_only_those_who_may_export_any_target_see_its_values():
