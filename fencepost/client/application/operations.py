@@ -41,10 +41,12 @@ from fencepost.client.application.submissions import (
     JobOptions,
     NewJob,
     TaskJob,
+    batch_body,
     batches_of,
     checked_jobs,
     job_body,
     outcome_of,
+    refuse_oversized,
     task_job,
 )
 from fencepost.client.application.task_arguments import base64_arguments
@@ -139,8 +141,9 @@ class Operations:
                 options = options._replace(delay=job.delay, at=job.at)
             prepared.append(task_job(job.task, options, call_options, job.args))
         results: dict[str, JobChanged | Exception] = {}
+        oversized = refuse_oversized(prepared)
         try:
-            for batch in batches_of(prepared):
+            for batch in batches_of(job for job in prepared if job.options.id not in oversized):
                 while undecided := [job for job in batch if job.options.id not in results]:
                     yield from self._submit_batch(undecided, key, results, is_new=shared.key is None)
         except (NotDone, OutcomeUnknown) as error:
@@ -151,6 +154,7 @@ class Operations:
             raise OutcomeUnknown(
                 f"{message}. Last error: {cause}", key=key, code=error.code, status=error.status
             ) from error
+        results.update(oversized)
         return {job_id: results[job_id] for job_id in jobs}
 
     def _submit_batch(
@@ -160,7 +164,7 @@ class Operations:
 
         Voters up to 0.4 lack the route, and get one request per job.
         """
-        body = b'{"jobs":[%b]}' % b",".join(job.body for job in batch)
+        body = batch_body(batch)
         call = Change(SUBMIT_JOBS.path, JobBatchResult, {"base64_args": ",".join(batch[0].base64_args) or None}, body)
         try:
             decided = (yield from self.retrier.change(call, key, is_new=is_new)).results

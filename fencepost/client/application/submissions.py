@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
+from http import HTTPStatus
 from typing import Final, Literal, NamedTuple, TypeVar
 
 from fencepost.client.application.arguments import (
@@ -109,6 +110,20 @@ def checked_jobs(jobs: object) -> Iterator[tuple[str, NewJob]]:
                 f"job {job_id!r} must be fencepost.call(...) or fencepost.NewJob(...), not {type(job).__name__}"
             )
         yield job_id, job if isinstance(job, NewJob) else NewJob(job)
+
+
+def batch_body(jobs: Iterable[TaskJob]) -> bytes:
+    return b'{"jobs":[%b]}' % b",".join(job.body for job in jobs)
+
+
+def refuse_oversized(jobs: Iterable[TaskJob]) -> dict[str, Exception]:
+    """Return the error of each job that no request can hold. A voter would reject that request without reading it."""
+    errors: dict[str, Exception] = {}
+    for job in jobs:
+        if len(batch_body([job])) > MAX_BODY_BYTES:
+            message = f"the job is too large ({len(job.body):,} bytes); store the data elsewhere, and pass its ID"
+            errors[job.options.id] = refusal_of(message, "content_too_large", HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+    return errors
 
 
 def batches_of(jobs: Iterable[TaskJob]) -> Iterator[list[TaskJob]]:

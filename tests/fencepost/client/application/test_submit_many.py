@@ -5,7 +5,7 @@ from urllib.parse import parse_qsl
 
 import pytest
 
-from fencepost import NewJob, OutcomeUnknown
+from fencepost import NewJob, OutcomeUnknown, Refused
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.submissions import CallOptions, JobOptions
@@ -48,6 +48,8 @@ class Site:
             return Response(404, {}, b'{"certainty": "not_done"}')
         if self.is_down:
             return None
+        if len(step.body or b"") > 1 << 20:  # as the listener does
+            return Response(413, {}, b'{"certainty": "not_done"}')
         sent = {"key": step.headers.get("Idempotency-Key"), "raw": step.body, "principal": self.principal}
         reply = await self.voter.ask(step.method, path, **sent, **dict(parse_qsl(query)))
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
@@ -95,3 +97,11 @@ async def test_a_low_rate_limit_slows_a_batch_beyond_the_timeout_without_failing
     results = await site.submit_many({f"j{n}": NewJob("mail") for n in range(45)})
     assert [(each.created, each.again) for each in results.values()] == [(True, False)] * 45
     assert 40 <= site.now_s < 43
+
+
+@pytest.mark.parametrize("size", [70_000, 1_000_000, 1 << 20])
+async def test_an_oversized_job_is_only_its_own_error(size):
+    site = Site()
+    results = await site.submit_many({"a": NewJob("mail"), "b": NewJob("mail", {"x": "x" * size}), "c": NewJob("mail")})
+    assert isinstance(results["b"], Refused)
+    assert (results["a"].created, results["c"].created, await site.count_jobs()) == (True, True, 2)
