@@ -52,6 +52,7 @@ class Failure(Exception):
         code: the server's error code, if it sent one.
         summary: the message without CLI advice and transport details, where the server provides that.
         stale_index: if a voter refused a read on its local state, that state's log index.
+        retry_after_s: after a restore, when to repeat the request, whose key is still unused.
     """
 
     def __init__(self, message: str, *, code: str | None = None, summary: str | None = None) -> None:
@@ -60,6 +61,7 @@ class Failure(Exception):
         self.code = code
         self.summary = summary or message
         self.stale_index: int | None = None
+        self.retry_after_s: int | None = None
 
 
 class BadRequest(Failure):

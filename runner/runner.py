@@ -194,7 +194,10 @@ class Runner:
         if owned is None:
             return Fleet((), complete=False)
         return Fleet(
-            owned.connected_workers(self._timing.contact_s), drained, complete=owned.has_met_workers(self._timing)
+            owned.connected_workers(self._timing.contact_s),
+            drained,
+            complete=owned.has_met_workers(self._timing),
+            polls_due_in_s=max(0.0, self._timing.contact_s - owned.served.served_s),
         )
 
     def stranded(self, db: sqlite3.Connection) -> Mapping[GroupKey, StrandedGroup]:

@@ -124,6 +124,10 @@ REFUSED: Final = {
     "row_revision": {"description": "The attempt's current revision.", "type": "integer"},
     "after": {"description": "Earliest time of an attestation.", "type": "string"},
     "heard": {"description": "The last report that the work is running.", "type": "string"},
+    "retry_after_s": {
+        "description": "After a restore: repeat the request, and its key, this much later.",
+        "type": "integer",
+    },
     "open": {"description": "Number of attempts still awaiting a report.", "type": "integer"},
     "holds": {"description": "The namespace's storage usage.", "type": "string"},
     "quota": {"description": "`holds` as fields: namespace, unit, used, limit and added.", "type": "object"},

@@ -6692,6 +6692,10 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/MatchForm'
+        retry_after_s:
+          description: a match was restored from a backup, and its rerun is refused for this long, while workers
+            report.
+          type: integer
     MissedForm:
       description: 'Missed occurrences that a redelivery sends: first, last and count.'
       type: object
@@ -10167,6 +10171,9 @@ components:
         heard:
           description: The last report that the work is running.
           type: string
+        retry_after_s:
+          description: 'After a restore: repeat the request, and its key, this much later.'
+          type: integer
         open:
           description: Number of attempts still awaiting a report.
           type: integer

@@ -3,11 +3,13 @@
 from argparse import Namespace
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Final
 
 from fencepost.cli import output, run_text
 from fencepost.cli.arguments import query_time, schedule_or_job_name
 from fencepost.cli.parser import Parser, text_argument
+from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.shell import Shell, add_output_options
 from fencepost.client import api, bulk
 from fencepost.client.bulk import BulkResult
@@ -113,7 +115,7 @@ def _list_matches(selection: Read[MatchesForm], shell: Shell) -> MatchesForm:
     listing = bulk.Listing(selection)
     while (call := listing.next_call()) is not None:
         try:
-            listing.add(shell.read(call))
+            listing.add(send_after_reports(shell, partial(shell.read, call), lambda page: page.retry_after_s or None))
         except Failure as error:
             if error.code != "not_found":  # the route; a missing schedule has another code
                 raise

@@ -75,6 +75,7 @@ class Problem(msgspec.Struct):
     summary: str | None = None
     again: bool | None = None
     no_voter: bool = False
+    retry_after_s: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +198,7 @@ def refusal_error(voter: str, response: Response) -> Failure:
     problem, kind = response.problem, _ERRORS.get(response.status, Failure)
     error = kind(response.error_message(voter), code=problem.code, summary=problem.summary or problem.detail)
     error.stale_index = response.stale_index
+    error.retry_after_s = problem.retry_after_s
     return error
 
 

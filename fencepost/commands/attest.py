@@ -8,6 +8,7 @@ from typing import Final
 
 from fencepost import deprecated
 from fencepost.cli.parser import Commands, Parser, between, text_argument
+from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import PAGE, Shell, add_change
 from fencepost.client import api
@@ -129,7 +130,7 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
     if attestation.summary:
         shell.write("\n".join(f"attesting {cell(line)}" for line in attestation.summary), None)
     try:
-        return shell.change(arguments, attestation.call)
+        return send_after_reports(shell, lambda: shell.change(arguments, attestation.call))
     except Forbidden as error:
         config = shell.recovery_config() or "DIR/recovery.toml"
         raise Forbidden(f"{error}; attest with a recovery credential, such as --config {config}") from error

@@ -6,6 +6,7 @@ from fencepost.cli import change_text
 from fencepost.cli.arguments import add_time_range, schedule_name, time_argument
 from fencepost.cli.declared import add_subject
 from fencepost.cli.parser import Commands
+from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.shell import Shell, add_change, add_output_options
 from fencepost.client import api
 from fencepost.errors import Exit
@@ -48,5 +49,6 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
         succeeded=arguments.succeeded,
     )
     if not arguments.dry_run:
-        return shell.change(arguments, BACKFILL_SCHEDULE.call(body))
-    return shell.show(arguments, shell.client.read(api.preview_backfill(body)), change_text.backfill_preview)
+        return send_after_reports(shell, lambda: shell.change(arguments, BACKFILL_SCHEDULE.call(body)))
+    preview = send_after_reports(shell, lambda: shell.client.read(api.preview_backfill(body)))
+    return shell.show(arguments, preview, change_text.backfill_preview)

@@ -4,6 +4,7 @@ from argparse import Namespace
 
 from fencepost.cli import selection
 from fencepost.cli.parser import Commands, text_argument
+from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.commands.logs import WAIT_HELP, finished_attempts, follow_run, sleep_for_wait
@@ -47,7 +48,7 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force, timeout_ms, arguments.current)
     sleep = sleep_for_wait(arguments, shell)
     before = () if sleep is None else finished_attempts(run_id, shell)
-    code, _ = shell.submit(arguments, RERUN.call(body), to_stderr=arguments.wait)
+    code, _ = send_after_reports(shell, lambda: shell.submit(arguments, RERUN.call(body), to_stderr=arguments.wait))
     return code if sleep is None else follow_run(run_id, shell, sleep, before)
 
 

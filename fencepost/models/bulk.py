@@ -56,12 +56,14 @@ class MatchesForm(Struct, frozen=True):
         as_of: identifies the moment of the selection; pass it with every later page.
         next: the next page's `after`; null on the last page.
         unselected: the Quiesced runs that a rerun without `state` leaves, although they satisfy its filters.
+        retry_after_s: a match was restored from a backup, and its rerun is refused for this long, while workers report.
     """
 
     matches: list[MatchForm]
     as_of: str
     next: str | None
     unselected: list[MatchForm] = []
+    retry_after_s: int | UnsetType = UNSET
 
 
 NOT_SELECTED: Final = RefusalForm(
@@ -79,7 +81,7 @@ def without_unselected(page: MatchesForm, action: BulkAction) -> MatchesForm:
             unselected.append(MatchForm(run=each.run, refusal=NOT_SELECTED))
         else:
             matches.append(each)
-    return MatchesForm(matches, page.as_of, page.next, unselected)
+    return MatchesForm(matches, page.as_of, page.next, unselected, page.retry_after_s)
 
 
 class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

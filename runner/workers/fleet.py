@@ -22,9 +22,20 @@ _MAX_LISTED: Final = 5
 class Fleet:
     """The connected workers at one moment. Targets with the same requirements are checked only once."""
 
-    def __init__(self, connected: Collection[Contact], drained: Collection[str] = (), *, complete: bool = True) -> None:
-        """Unless `complete`, some workers may not have polled yet, and only rejected arguments are reported."""
+    def __init__(
+        self,
+        connected: Collection[Contact],
+        drained: Collection[str] = (),
+        *,
+        complete: bool = True,
+        polls_due_in_s: float = 0.0,
+    ) -> None:
+        """Unless `complete`, some workers may not have polled yet, and only rejected arguments are reported.
+
+        `polls_due_in_s` is how much longer a new owner waits before it takes a silent worker for lost.
+        """
         self.complete = complete
+        self.polls_due_in_s = polls_due_in_s
         self._connected, self._distinct, self._drained = connected, distinct_among(connected), drained
         self._problems: dict[Hashable, TargetProblem | None] = {}
         self._with_choices: dict[str, set[str]] = {}

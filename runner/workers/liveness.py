@@ -65,8 +65,10 @@ def with_signs_of_life(
             op = replace(op, contact=_describe_host_contact(workers, attempts, served_s, timing))
         case _:
             return op
-    if isinstance(op, AttestOp | Rerun):
-        evidence = why_lost_attempt_may_be_running(workers, head, op.run_id, attempts_of[op.run_id], served_s, timing)
+    if not isinstance(op, AttestHostOp):  # a host's attestation never covers an attempt from before a restore
+        for run_id in attested_run_ids(op):
+            if evidence is None:
+                evidence = why_lost_attempt_may_be_running(workers, head, run_id, attempts_of[run_id], served_s, timing)
     return replace(op, heard=evidence or why_any_may_be_running(workers, attempts, served_s, timing))
 
 
@@ -94,7 +96,7 @@ class _ListedRow(NamedTuple):
         )
 
 
-def _is_restored(head: Head, attempts: Sequence[Attempt]) -> bool:
+def is_restored(head: Head, attempts: Sequence[Attempt]) -> bool:
     """Return whether a restore may have lost attempts of a run."""
     return head.restored_ms is not None and (
         not attempts or attempts[0].generation < head.generation or attempts[0].n > 1
@@ -103,7 +105,7 @@ def _is_restored(head: Head, attempts: Sequence[Attempt]) -> bool:
 
 def _lost_rows(workers: WorkerRegistry, head: Head, run_id: str, attempts: Sequence[Attempt]) -> Iterator[_ListedRow]:
     """Yield the rows that any worker's poll lists for a restored run, if the checkpoint has no claim for their attempt."""
-    if not _is_restored(head, attempts):
+    if not is_restored(head, attempts):
         return
     known = {each.n for each in attempts if each.worker}
     restored = [each for each in attempts if each.generation < head.generation]
@@ -121,12 +123,16 @@ def why_lost_attempt_may_be_running(
         (contact, row, _), ago_s = listed, served_s - listed.contact.served_s
         if ago_s < timing.contact_s and row.phase != "ended" and (row.observable or not listed.is_reported):
             return f"worker {contact.worker} polled {ago_s:.0f} s ago and lists attempt {row.attempt} as {row.phase}"
-    if not _is_restored(head, attempts):
+    if not is_restored(head, attempts):
         return None
     if (poll_due_in_s := timing.contact_s - served_s) > 0:
-        return f"a worker that ran it after the backup may not have polled yet; it will within {poll_due_in_s:.0f} s"
+        return describe_restore_wait(poll_due_in_s)
     listing = (each for each in workers if not each.complete and served_s - each.served_s < timing.contact_s)
     return next((f"worker {each.worker} has not listed all of its attempts yet" for each in listing), None)
+
+
+def describe_restore_wait(poll_due_in_s: float) -> str:
+    return f"a worker that ran it after the backup may not have polled yet; it will within {poll_due_in_s:.0f} s"
 
 
 def _earlier_rows(

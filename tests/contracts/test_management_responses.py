@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redel
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.replies import result_reply
 from fencepost.runner.management.api.routes import management_routes
+from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import CannotTell
 from tests.contracts.management_rig import (
     DOCUMENT,
@@ -395,6 +396,18 @@ async def replays(attestation):
     return at
 
 
+async def wait_after_restore():
+    """Rerun a restored run while workers may still report; return the rig."""
+    site = occurrences.ScheduleDriver()
+    await site.apply(occurrences.HOURLY)
+    run_id, _ = site.block(1)
+    site.restore(2)
+    site.owner.management.owner.fleet = lambda _drained=(): Fleet((), complete=False, polls_due_in_s=12.5)
+    async with serving(site.owner) as at:
+        assert (await at.ask(409, "POST /v1/rerun", {"run_id": run_id}, key=site.key()))["retry_after_s"] == 13
+    return at
+
+
 async def cautions():
     """Apply definitions that provoke every field of a caution; return the rig."""
     site = occurrences.ScheduleDriver()
@@ -424,6 +437,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         await refused_alike(at, monkeypatch)
     seen = at.seen | await without_room(owner)
     at.members |= (await cautions()).members
+    at.members |= (await wait_after_restore()).members
     for attestation in ("attest", "attest/incarnation", "attest/host"):
         replayed = await replays(attestation)
         at.members, seen = at.members | replayed.members, seen | replayed.seen

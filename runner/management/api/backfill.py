@@ -38,6 +38,7 @@ from fencepost.runner.management.api.dry_run import UNSENT, dry_run
 from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
+from fencepost.runner.management.api.restore_wait import retry_after_s
 from fencepost.runner.workers.fleet import Fleet
 
 _MAY_REPORT_SUCCESS: Final = (RunState.SUCCEEDED, RunState.QUIESCED, RunState.CANCELLED)
@@ -166,7 +167,7 @@ def _change_or_preview(
     if op.force and commit.has(Feature.BACKFILL_EVIDENCE) and not schedule.spec.is_delivery:
         op = _with_running(op, commit.head, schedule, fleet)
         if not fleet.has_listed_all() and _runs_restored(commit, op):
-            raise refusal_problem("awaits_workers")
+            raise refusal_problem("awaits_workers", {"retry_after_s": retry_after_s(fleet)})
     unstored: Mapping[str, object] = {}  # the counts that results of older cluster versions lack
     if op.force and not commit.has(Feature.BACKFILL_EVIDENCE):
         unstored = count_possible_repeats(select_occurrences(commit, schedule, op))

@@ -29,8 +29,7 @@ _ADVICE: Final = {
         "remove the schedule if the job has run, or use a later time",
     ),
     "awaits_workers": Advice(
-        "a worker may still be running an occurrence from before the restore, and not all have polled the new owner",
-        "retry in 30 s",
+        "a worker may still be running an occurrence from before the restore, and not all have polled the new owner"
     ),
     "before_restore": Advice(
         "the run predates a restore, so a later attempt may be running on any host",
@@ -257,6 +256,8 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
     subjects = ""
     if (advice := explain_deployment_refusal(reason, detail)) is None:
         advice = _ADVICE.get(reason, Advice(reason.replace("_", " ")))
+        if "retry_after_s" in detail:  # time resolves it, so an override would only remove a safeguard
+            advice = Advice(advice.summary, f"retry in {detail['retry_after_s']} s")
         subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
     notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]
     if detail.get("violation") in _VIOLATIONS:

@@ -2,12 +2,12 @@
 
 import re
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from msgspec import UNSET
+from msgspec import UNSET, structs
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
@@ -34,6 +34,7 @@ from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_oldest_runs, page_of_runs
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_name
+from fencepost.runner.management.api import restore_wait
 from fencepost.runner.management.api.batches import Item, predict_refusal, refusal_form, submit_batch
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
@@ -43,6 +44,7 @@ from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRe
 from fencepost.runner.management.api.resources.jobs import job_form
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import run_form
+from fencepost.runner.workers.fleet import Fleet
 
 router: Final = Router()
 
@@ -65,7 +67,20 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
         require_access(request.principal, query.namespace)
     selection = replace(selection_of(query, request.principal), states=states, worker=query.worker)
     selection = replace(selection, prefix=query.prefix or "") if query.one_off else selection
-    return Read(partial(list_matches, query=query, selection=selection, principal=request.principal), needs_commit=True)
+    find = partial(list_matches, query=query, selection=selection, principal=request.principal)
+    if query.action == "rerun":
+        return Read(partial(_with_restore_wait, find=find), needs_commit=True, needs_fleet=True)
+    return Read(find, needs_commit=True)
+
+
+def _with_restore_wait(
+    db: sqlite3.Connection, *, find: Callable[..., MatchesForm], commit: Commit, fleet: Fleet
+) -> MatchesForm:
+    page = find(db, commit=commit)
+    run_ids = [each.run.run_id for each in page.matches if each.run is not None and each.refusal is None]
+    if restore_wait.first_deferred_run(db, run_ids, fleet) is None:
+        return page
+    return structs.replace(page, retry_after_s=restore_wait.retry_after_s(fleet))
 
 
 @router.post(RERUN_BATCH)

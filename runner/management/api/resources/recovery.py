@@ -33,8 +33,9 @@ from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
 )
-from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
+from fencepost.runner.management.api.permissions import may_access, redact_output
 from fencepost.runner.management.api.request_kinds import Change, Page, ParsedRequest, Read
+from fencepost.runner.management.api.restore_wait import require_reported, require_visible_and_reported
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import unknown_form
 
@@ -65,14 +66,14 @@ def get_unknown(request: Request, query: UnknownQuery) -> ParsedRequest:
     )
 
 
-@router.post(ATTEST, precondition=require_visible_runs)
+@router.post(ATTEST, precondition=require_visible_and_reported)
 def post_attest(request: Request) -> ParsedRequest:
     body = body_without_query(request, AttestBody)
     check_statement(body)
     return Change(lambda operation, _: attest_op(body, operation), ATTESTING)
 
 
-@router.post(ATTEST_INCARNATION)
+@router.post(ATTEST_INCARNATION, precondition=require_reported)
 def post_attest_incarnation(request: Request) -> ParsedRequest:
     body = body_without_query(request, AttestIncarnationBody)
     check_statement(body)

@@ -68,7 +68,6 @@ from fencepost.runner.management.api.parameters import (
 from fencepost.runner.management.api.permissions import (
     may_read_output,
     redact_output,
-    require_visible_runs,
     visible_run,
 )
 from fencepost.runner.management.api.request_kinds import (
@@ -83,6 +82,7 @@ from fencepost.runner.management.api.request_kinds import (
     after_yield,
 )
 from fencepost.runner.management.api.rerun_warning import rerun_warnings
+from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.run_reference import resolve_name, resolve_run
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
@@ -144,7 +144,7 @@ def _known_rerun_refusal(db: sqlite3.Connection, op: Rerun, version: int) -> OpR
     return refusal if is_new_rule else None
 
 
-@router.post(RERUN, precondition=require_visible_runs, known_refusal=_known_rerun_refusal)
+@router.post(RERUN, precondition=require_visible_and_reported, known_refusal=_known_rerun_refusal)
 def post_rerun(request: Request) -> ParsedRequest:
     """Parse a request to run a finished run again; `despite_evidence` must be one plain line."""
     body = body_without_query(request, RerunBody)
