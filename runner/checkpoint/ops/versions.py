@@ -134,24 +134,28 @@ ROLES_SINCE: Final[Mapping[str, Feature]] = {"inspector": Feature.INSPECTORS}
 _DISPENSABLE: Final[Mapping[type[Struct], str]] = {
     ReportOp: "rejected_by",
     ClaimOp: "host",
-    AdmitOp: "earlier",
     SubmitJob: "quota",
     ForgetOperations: "events",
 }
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),
     Quiet: ("interrupted", "in_flight"),  # leaves a plain proof: never a success, and never retried
-    Finish: ("permanent", "retry_in_ms", "retry_excluded"),
+    Finish: ("retry_excluded",),  # leaves a permanent failure
 }
 
 
 def downgrade(op: Op, version: int) -> Op:
-    """Remove dispensable fields that a cluster version lacks, so that the operation need not wait for the upgrade."""
+    """Remove dispensable fields that a cluster version lacks, so that the operation need not wait for the upgrade.
+
+    A field that forbids or delays a launch is never dispensable. Its operation is denied, and the worker asks again.
+    """
     if (name := _DISPENSABLE.get(type(op))) is not None and not SINCE[type(op), name].is_in(version):
         op = replace(op, **{name: UNSET})
     if type(op) is ReportOp:
         kind = type(op.report)
         names = ("host", *_DISPENSABLE_IN_REPORTS.get(kind, ()))
+        if isinstance(op.report, Finish) and op.report.retry_in_ms == op.report.retry_after_ms:
+            names += ("retry_in_ms",)  # the older field, which is capped, holds the whole delay
         if lacking := {name: UNSET for name in names if not SINCE[kind, name].is_in(version)}:
             op = replace(op, report=replace(op.report, **lacking))
     match None if Feature.STORED_FACTS.is_in(version) else op:

@@ -162,15 +162,11 @@ def test_an_invalid_policy_is_refused_where_it_is_written(mistake, message):
         mistake()
 
 
-def test_a_chosen_delay_does_not_keep_a_report_from_an_older_cluster():
+@pytest.mark.parametrize(("delay_ms", "version"), [(3_600_000, 1), (3_600_001, 4)])
+def test_a_report_waits_for_the_upgrade_only_if_an_older_cluster_would_retry_too_early(delay_ms, version):
     identity = {"run_id": "r", "attempt": 1, "incarnation": "i", "ledger": "l"}
-    report = Finish(**identity, succeeded=False, ended_ms=1, retry_after_ms=5, retry_in_ms=5)
-    op = ReportOp(worker="w", report=report)
-    assert (required_version(op), required_version(downgrade(op, 3)), downgrade(op, 3).report.retry_after_ms) == (
-        4,
-        1,
-        5,
-    )
+    report = Finish(**identity, succeeded=False, ended_ms=1, retry_after_ms=3_600_000, retry_in_ms=delay_ms)
+    assert required_version(downgrade(ReportOp(worker="w", report=report), 3)) == version
 
 
 @pytest.mark.parametrize(

@@ -62,7 +62,8 @@ class Scenario:
         """Deliver the row's reports as the owner does; return the run's state and reason."""
         for report in pending_reports(self.row):
             op = downgrade(report_op("w1", rewrite(report)), self.version)
-            assert required_version(op) <= self.version
+            if required_version(op) > self.version:
+                continue  # denied, so the worker repeats it
             self.result = self.driver.do(op)
             assert self.result.kind in {"recorded", "evidence"}
         return self.status
@@ -124,7 +125,8 @@ def test_each_cell_is_stored_as_the_reference_prints_it(kind, ending, cause):
 def test_an_older_cluster_retries_only_failures_and_passes_only_successes(kind, ending, cause, on_unknown):
     verdict = VERDICTS[kind, ending, cause]
     state, _ = Scenario(2, on_unknown=on_unknown).end(ending, cause, kind).report()
-    has_failed = verdict in {Verdict.FAILED, Verdict.PERMANENT}
+    assert (state == "Active") == (verdict is Verdict.PERMANENT), "only that report waits"
+    has_failed = verdict is Verdict.FAILED
     assert (state == "Pending", state == "Succeeded") == (has_failed, verdict is Verdict.SUCCEEDED)
 
 
@@ -136,12 +138,11 @@ def test_a_permanent_failure_notifies_and_its_rerun_has_the_usual_retries():
     assert (scenario.rerun().kind, scenario.status[0]) == ("done", "Pending")
 
 
-def test_an_older_cluster_stores_a_permanent_failure_as_an_ordinary_one():
+def test_a_permanent_failure_waits_for_a_cluster_that_will_not_retry_it():
     scenario = Scenario(2).end(Ending.PERMANENT, None)
-    scenario.report()
-    assert scenario.driver.attempt(scenario.run_id).reason == "raised"
+    assert scenario.report()[0] == "Active"
     scenario.version = ops.VERSION
-    assert scenario.report()[0] == "Pending", "a report repeated after the upgrade changes nothing"
+    assert scenario.report() == ("Failed", "permanent")
 
 
 def test_an_interruption_notifies_as_a_failure_frees_the_schedule_and_keeps_the_result():
