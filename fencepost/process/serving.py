@@ -2,6 +2,7 @@
 
 import asyncio
 import atexit
+import contextvars
 import os
 import platform
 import threading
@@ -135,6 +136,7 @@ class _WorkerThread(threading.Thread):
         self.ready = Future[None]()
         self._worker = worker
         self._pid = os.getpid()
+        self._starter_context = contextvars.copy_context()  # its tasks inherit it, as those of any other worker do
         self._until_cancelled = Future[None]()
         self._drained = threading.Event()
 
@@ -142,7 +144,7 @@ class _WorkerThread(threading.Thread):
         """Run the worker on a new event loop, passing a startup error to `ready` and a later one to its `error`."""
         try:
             with private_running_loop():
-                asyncio.run(self._serve())
+                self._starter_context.run(asyncio.run, self._serve())
         except BaseException as error:
             if self.ready.done():
                 self._worker.error = self._worker.error or error

@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
 from fencepost.worker.engine import task_log, task_result
+from fencepost.worker.engine.attempt_context import separate_context
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.validation_errors import hide_arguments
 from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS, Hook, Run, stop_request
@@ -31,7 +32,7 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
     raised: ExcInfo = (None, None, None)
     outer_run = CURRENT_RUN.set(run)
     try:
-        for hook in hooks:
+        for hook in (separate_context, *hooks):
             manager = hook(run)
             if hasattr(manager, "__enter__") or not hasattr(manager, "__aenter__"):
                 manager.__enter__()
@@ -60,7 +61,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
     raised: ExcInfo = (None, None, None)
     CURRENT_RUN.set(run)
     try:
-        for hook in hooks:
+        for hook in (separate_context, *hooks):
             manager = hook(run)
             if hasattr(manager, "__aenter__"):
                 await manager.__aenter__()
