@@ -105,6 +105,8 @@ def test_a_guide_precedes_a_generated_entry_unless_the_query_is_its_name():
 @pytest.mark.parametrize(
     ("words", "page"),
     [
+        ("priority", "jobs/limit-concurrency"),
+        ("sqlalchemy", "jobs/flask-and-fastapi"),
         ("cancel a job", "jobs/retries-and-timeouts"),
         ("run worker in docker", "jobs/deploy-an-application"),
         ("fix unknown run", "recovery"),
