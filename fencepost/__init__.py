@@ -43,6 +43,7 @@ if TYPE_CHECKING:
         TriggerResult,
     )
     from fencepost.client.application.retries import new_key
+    from fencepost.client.application.schedule_options import ScheduleOptions
     from fencepost.client.application.submissions import NewJob
     from fencepost.client.application.task_call import TaskCall, call
     from fencepost.process.serving import serving
@@ -75,6 +76,7 @@ __all__ = [
     "RunChange",
     "RunStatus",
     "RunSummary",
+    "ScheduleOptions",
     "ScheduleStatus",
     "TaskCall",
     "TriggerResult",
@@ -97,6 +99,7 @@ _CLIENT_MODULES = {
     "Client": "blocking",
     "Job": "blocking",
     "NewJob": "submissions",
+    "ScheduleOptions": "schedule_options",
     "TaskCall": "task_call",
     "call": "task_call",
     "new_key": "retries",

@@ -25,6 +25,10 @@ def register(commands: Commands) -> None:
     validate = add_command(commands, "validate", description)
     files = "schedule file, or - for standard input; several files are checked as one set"
     validate.add_argument("file", metavar="FILE", type=Path, nargs="*", help=files)
+    as_in_apply = "the same, as in `apply`; repeatable"
+    validate.add_argument(
+        "-f", "--file", dest="more_files", type=Path, action="append", default=[], metavar="FILE", help=as_in_apply
+    )
     add_declarations_option(validate)
     validate.add_argument("--json", action="store_true", help="print JSON")
     validate.set_defaults(main=validate_files)
@@ -50,7 +54,7 @@ def load_sources(files: Sequence[Path], modules: Sequence[str], *, allow_empty: 
 
 def validate_files(arguments: Namespace) -> Exit:
     """Check schedule files offline, print each next occurrence and any warnings; raise InputError if invalid."""
-    body = load_sources(arguments.file, arguments.tasks)
+    body = load_sources([*arguments.file, *arguments.more_files], arguments.tasks)
     report = validate(body, time.time_ns() // 1_000_000)
     if arguments.tasks:
         from fencepost.process.code_checks import code_warnings

@@ -30,7 +30,7 @@ GROUPS = {
         "serving",
         "EmbeddedWorker",
     ],
-    "Calls and schedules": ["call", "TaskCall", "NewJob", "schedule", "new_key"],
+    "Calls and schedules": ["call", "TaskCall", "NewJob", "schedule", "ScheduleOptions", "new_key"],
     "Clients": ["Client", "Job", "AsyncClient", "AsyncJob"],
     "Results": RESULTS,
     "Exceptions": EXCEPTIONS,

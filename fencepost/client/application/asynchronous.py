@@ -5,7 +5,7 @@ from __future__ import annotations  # `help` then shows the public names of type
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Literal, Self, TypeVar
+from typing import Literal, Self, TypeVar, Unpack
 
 from fencepost.client.aio import run_steps
 from fencepost.client.application.arguments import Duration, RetryOn
@@ -24,6 +24,7 @@ from fencepost.client.application.results import (
     ScheduleStatus,
     TriggerResult,
 )
+from fencepost.client.application.schedule_options import PutScheduleOptions
 from fencepost.client.application.session_pool import SessionPool
 from fencepost.client.application.submissions import CallOptions, JobOptions, NewJob, handles_of
 from fencepost.client.application.task_call import TaskCall
@@ -175,7 +176,7 @@ class AsyncClient(BaseClient[SessionPool]):
         cron: str | None = None,
         every: Duration | None = None,
         key: str | None = None,
-        **settings: object,
+        **settings: Unpack[PutScheduleOptions],
     ) -> ApplyResult:
         """Create the schedule `NAMESPACE/NAME`, or replace its whole definition.
 

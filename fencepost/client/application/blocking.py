@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Literal, Self, TypeVar
+from typing import Literal, Self, TypeVar, Unpack
 
 from fencepost.client.application.arguments import Duration, RetryOn
 from fencepost.client.application.base import BaseClient
@@ -25,6 +25,7 @@ from fencepost.client.application.results import (
     ScheduleStatus,
     TriggerResult,
 )
+from fencepost.client.application.schedule_options import PutScheduleOptions
 from fencepost.client.application.submissions import CallOptions, JobOptions, NewJob, handles_of
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.messages import Steps
@@ -212,7 +213,7 @@ class Client(BaseClient[ConnectionPool]):
         cron: str | None = None,
         every: Duration | None = None,
         key: str | None = None,
-        **settings: object,
+        **settings: Unpack[PutScheduleOptions],
     ) -> ApplyResult:
         """Create the schedule `NAMESPACE/NAME`, or replace its whole definition.
 

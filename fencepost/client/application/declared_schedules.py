@@ -5,7 +5,7 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, Final, Unpack, cast
 
 from fencepost.client.application.arguments import (
     Duration,
@@ -16,6 +16,7 @@ from fencepost.client.application.arguments import (
     with_durations,
     without_none,
 )
+from fencepost.client.application.schedule_options import ScheduleOptions
 from fencepost.client.application.task_arguments import base64_arguments
 from fencepost.client.application.task_call import TaskCall, is_replaced
 from fencepost.client.application.values import to_json
@@ -44,7 +45,7 @@ def schedule(
     retry_on: RetryOn | None = None,
     cron: str | None = None,
     every: Duration | None = None,
-    **settings: object,
+    **settings: Unpack[ScheduleOptions],
 ) -> None:
     """Declare the schedule `NAMESPACE/NAME`. `fencepost apply --tasks MODULE` validates and applies it; no worker does.
 

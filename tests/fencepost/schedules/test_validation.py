@@ -48,12 +48,13 @@ def test_a_calendar_is_not_reported_if_it_has_future_dates_or_its_schedule_has_e
     assert (code, "calendar" in err) == (0, False)
 
 
-def test_valid_files_need_no_configuration(validate, tmp_path):
+@pytest.mark.parametrize("option", [[], ["-f"], ["--file"]])
+def test_valid_files_need_no_configuration(validate, tmp_path, option):
     (tmp_path / "b.toml").write_text(schedule("b", 'after = "a"'))
     text = schedule(
         "a", 'cron = "0 3 * * *"', 'timezone = "asia/tokyo"', "start = 2100-01-01", "exclude = [2100-01-01]"
     )
-    code, out, err = validate(text, str(tmp_path / "b.toml"))
+    code, out, err = validate(text, *option, str(tmp_path / "b.toml"))
     assert (code, err) == (0, "")
     assert [line.split() for line in out.splitlines()[1:]] == [
         ["ops/a", "2100-01-01T18:00:00Z", "2100-01-02T03:00:00+09:00"],

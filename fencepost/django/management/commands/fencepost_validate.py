@@ -14,8 +14,13 @@ class Command(CliCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Add the options of `fencepost validate`."""
         parser.add_argument("file", nargs="*", help="also check this schedule file")
+        parser.add_argument(
+            "-f", "--file", dest="more_files", metavar="FILE", action="append", default=[], help="the same"
+        )
         parser.add_argument("--json", action="store_true", help="print JSON")
 
-    def handle(self, *_: object, file: Sequence[object], json: bool, **__: object) -> None:
+    def handle(
+        self, *_: object, file: Sequence[object], more_files: Sequence[object], json: bool, **__: object
+    ) -> None:
         """Print each schedule's next occurrence, or raise CommandError."""
-        self.run_fencepost("validate", [*map(str, file), *(["--json"] if json else [])])
+        self.run_fencepost("validate", [*map(str, [*file, *more_files]), *(["--json"] if json else [])])

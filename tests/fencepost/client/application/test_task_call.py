@@ -12,6 +12,9 @@ import pytest
 import fencepost
 from fencepost.client.application.operations import JobOptions, Operations
 from fencepost.client.application.retries import Retrier
+from fencepost.client.application.schedule_options import PutScheduleOptions
+from fencepost.models.definitions import ScheduleBody
+from fencepost.runner.management.definitions.spelling import FILE_KEYS
 from tests.support.processes import ENVIRON, ROOT
 
 OPERATIONS = Operations(Retrier("a", 30.0, lambda: 0.0, max))
@@ -60,6 +63,15 @@ async def main(client: fencepost.Client, other: fencepost.AsyncClient) -> list[o
     fencepost.call(payout, regoin="us")  # wrong
     fencepost.call(refund)  # wrong
     payout(1)  # wrong
+    shared: fencepost.ScheduleOptions = {"timezone": "UTC", "retry": {"attempts": 3}}
+    fencepost.schedule("shop/a", "payout", every=60, **shared)
+    fencepost.schedule("shop/a", "payout", every=60, overlap="skip", jitter="5m")
+    client.put_schedule("shop/a", task="payout", every=60, **shared)
+    client.put_schedule("shop/a", webhook={"endpoint": "crm"}, every_s=60)
+    fencepost.schedule("shop/a", "payout", every=60, timzone="UTC")  # wrong
+    fencepost.schedule("shop/a", "payout", every=60, overlap=3)  # wrong
+    client.put_schedule("shop/a", task="payout", every=60, timzone="UTC")  # wrong
+    await other.put_schedule("shop/a", task="payout", every=60, overlap="queue")  # wrong
     client.submit(charge, namespace="shop", id="a")  # wrong
     return [
         job.status().state == "Scheduled",
@@ -110,6 +122,14 @@ def test_a_decorator_above_the_task_is_looked_through(charge):
 def test_a_wrong_call_raises_before_anything_is_sent(charge, mistake, message):
     with pytest.raises(TypeError, match=message):
         mistake(charge)
+
+
+def test_every_schedule_key_has_a_typed_option():
+    fields = {*ScheduleBody.__struct_fields__}
+    file_keys = {FILE_KEYS.get(each, each) for each in fields}
+    parameters = {"namespace", "name", "cron", "every"}
+    assert fencepost.ScheduleOptions.__optional_keys__ == file_keys - parameters
+    assert PutScheduleOptions.__optional_keys__ == (file_keys | fields) - parameters
 
 
 @pytest.mark.host
