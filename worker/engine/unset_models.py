@@ -39,6 +39,9 @@ def convert_with_unset(convert: Callable[[object], object], value: object, unset
         models = list(_by_position(converted, accepted, unset))
     for model, names in models:
         model.model_fields_set.intersection_update(names)
+        # pydantic dumps an extra field even with `exclude_unset`, so an undeclared one cannot be kept as unset.
+        for name in (model.__pydantic_extra__ or {}).keys() - names:
+            del model.__pydantic_extra__[name]
     return converted
 
 
@@ -86,7 +89,7 @@ def _by_comparison(value: Any, reference: Any) -> _SetFields:
     if type(value) is not type(reference) or (not _is_model(value) and len(members) != len(others)):
         raise _Untraceable(value)
     if _is_model(value):
-        yield value, reference.model_fields_set
+        yield value, {*reference.model_fields_set, *(reference.__pydantic_extra__ or ())}
     for key, member in members.items():
         try:
             yield from _by_comparison(member, others.get(key))

@@ -93,3 +93,11 @@ def test_a_validator_that_reorders_models_never_mixes_up_their_set_fields(worker
     value = [SUBMITTER.patch(id=1, name="x"), SUBMITTER.patch(id=2, email=None)]
     reversing = Annotated[list[WORKERS[worker].patch], pydantic.AfterValidator(lambda rows: rows[::-1])]
     assert describe(deliver(value, reversing)) == describe([value[::-1]] * calls)
+
+
+def test_an_unset_field_does_not_arrive_as_an_extra_field_of_an_earlier_model():
+    class Earlier(pydantic.BaseModel, extra="allow"):
+        id: int
+
+    (received,) = deliver(SUBMITTER.patch(id=1, name="x"), Earlier)
+    assert received.model_dump(exclude_unset=True) == {"id": 1, "name": "x"}
