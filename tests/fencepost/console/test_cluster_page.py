@@ -103,12 +103,12 @@ def test_unavailable_workers_are_listed_first() -> None:
 
 async def test_the_page_shows_voter_and_owner_state(voters: tuple[Voter, Voter]) -> None:
     for each in voters:
-        each.node.clocks = lambda: (PeerClock("node1", NOW_MS + 90_000, 0.0), PeerClock("node3", NOW_MS, 0.0))
+        each.node.clocks = lambda: (PeerClock("node2", NOW_MS + 90_000, 0.0), PeerClock("node3", NOW_MS, 0.0))
     async with console(voters) as site:
         await site.sign_in()
         text = await site.get("cluster")
         assert shown(text, "verdict") == "The cluster has a quorum Owner: node1. Voter failures tolerated: 1."
-        assert "node1 Owner up to date 1 min 30 s ahead node2 Follower up to date node3 Follower" in shown(
+        assert "node1 Owner up to date node2 Follower up to date 1 min 30 s ahead node3 Follower" in shown(
             text, "voters"
         )
         assert "4 of 5 ready" in shown(text, "workers")
