@@ -21,14 +21,12 @@ class _Logger:
     def __init__(self, name: str) -> None:
         """Create both a structlog logger and a fallback to `logging`, the latter named under `ROOT`."""
         self._configured = structlog.get_logger(name)
-        self._standard = structlog.stdlib.BoundLogger(
-            logging.getLogger(name if name.startswith(ROOT) else f"{ROOT}.{name}"),
-            [structlog.processors.format_exc_info, _render],
-            {},
-        )
+        self._logger = logging.getLogger(name if name.startswith(ROOT) else f"{ROOT}.{name}")
+        self._standard = structlog.stdlib.BoundLogger(self._logger, [structlog.processors.format_exc_info, _render], {})
 
     def __getattr__(self, method: str) -> object:
         """Delegate to structlog if it is configured, otherwise to the standard logging module."""
+        self._logger.disabled = False  # by default, `dictConfig` disables every logger that exists already
         return getattr(self._configured if structlog.is_configured() else self._standard, method)
 
 

@@ -3,7 +3,6 @@
 Without a handler, the signal would kill the worker before it adopts its jobs, and PID 1 would not receive it at all.
 """
 
-import os
 import signal
 import sys
 import threading
@@ -16,7 +15,7 @@ _received_mono_s: Final[list[float]] = []
 
 
 def remember_sigterm() -> None:
-    """Record the first SIGTERM, and exit at the second. Does nothing on Windows or outside the main thread.
+    """Record the first SIGTERM, and ignore any other. Does nothing on Windows or outside the main thread.
 
     A parent may have blocked the signal, so that one sent during the interpreter's startup is delivered now.
     """
@@ -44,6 +43,5 @@ def seconds_since_sigterm() -> float | None:
 
 
 def _record(*_: object) -> None:
-    if _received_mono_s:
-        os._exit(1)
-    _received_mono_s.append(time.monotonic())
+    if not _received_mono_s:
+        _received_mono_s.append(time.monotonic())

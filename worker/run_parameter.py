@@ -5,7 +5,6 @@ not receive it by accident. Where the signature allows both readings, a warning 
 """
 
 import inspect
-import logging
 import re
 import sys
 from functools import cache, partial
@@ -14,6 +13,7 @@ from types import SimpleNamespace, UnionType
 from typing import Any, Final, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from fencepost.worker.task import Function, Run
+from fencepost.worker.task_logger import task_logger
 
 _NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
 _POSITIONAL: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
@@ -125,4 +125,4 @@ def _may_describe_run(kind: Any) -> bool:  # noqa: ANN401 - an annotation
 
 @cache
 def _warn_once(task: str, ambiguity: str) -> None:
-    logging.getLogger("fencepost.tasks").warning("task %s: %s", task, ambiguity)
+    task_logger().warning("task %s: %s", task, ambiguity)

@@ -8,6 +8,8 @@ from itertools import count
 from types import CodeType, FrameType
 from typing import Final, NamedTuple
 
+from fencepost.worker.task_logger import task_logger
+
 
 class Registration(NamedTuple):
     """The latest registration of a name.
@@ -80,6 +82,4 @@ def module_frame() -> FrameType | None:
 @cache
 def log_once(warning: str) -> None:
     """Log a warning about a task's definition, once per process."""
-    import logging  # noqa: PLC0415 - slow to import, and rarely needed
-
-    logging.getLogger("fencepost.tasks").warning("%s", warning)
+    task_logger().warning("%s", warning)

@@ -308,6 +308,10 @@ class Worker:
         self._track_task(self._group.create_task(self._run_and_free_slot(resumed)))
         return resumed
 
+    def explain_lost_contact(self, cause: str | None) -> None:
+        """Name a problem of this process as the cause of failed polls, or with None withdraw it."""
+        self._poller.local_problem = cause
+
     def has_disk_space(self) -> bool:
         """Return whether the engine has enough free disk space for more work."""
         return self._engine.has_disk_space()

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from pathlib import Path
-from typing import Literal
+from typing import Annotated, Literal
 
-from msgspec import Struct, structs
+from msgspec import Meta, Struct, structs
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.auth import Principal
@@ -55,6 +55,7 @@ from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.protocol import GRANT_EXPIRY_S, MAX_POLL_S
 from fencepost.worker.protocol.kinds import Kind
 from fencepost.worker.protocol.slots import MAX_POOLS, Places
+from fencepost.worker.restart_limits import RestartLimits
 from fencepost.worker.timing import Timing as WorkerTiming
 
 Network = IPv4Network | IPv6Network
@@ -153,6 +154,7 @@ class WorkerConfig:
     host_id: str | None = None
     log_output: bool = False
     output_limits: OutputLimits = field(default_factory=OutputLimits)
+    restart_limits: RestartLimits = field(default_factory=RestartLimits)
     networks: tuple[Network, ...] = ()
     proxy: Proxy | None = None
     kubernetes: KubernetesSettings | None = None
@@ -239,6 +241,8 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     log_output: bool = False
     max_output_mib: int = OutputLimits().max_bytes >> 20
     max_output_files: int = OutputLimits().max_files
+    exit_when_stuck: bool = False
+    max_memory_mib: Annotated[int, Meta(ge=1)] | None = None
     secrets: str = "secrets"
     networks: list[str] = []
     proxy: ProxyForm | None = None
@@ -341,6 +345,7 @@ def load_worker(path: Path, overrides: WorkerOverrides | None = None) -> WorkerC
         host_id=resolve_host_id(file, form.host_id, os.environ, socket.gethostname()),
         log_output=form.log_output,
         output_limits=_parse_output_limits(file, form),
+        restart_limits=RestartLimits(form.exit_when_stuck, form.max_memory_mib),
         secrets=resolve_path(file, ("secrets",), form.secrets),
         networks=tuple(_parse_network(file, ("networks", i), text) for i, text in enumerate(form.networks)),
         proxy=None if form.proxy is None else load_proxy(file, form.proxy),

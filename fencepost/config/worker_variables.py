@@ -1,11 +1,13 @@
 """Configures a worker from its secret or its file, and from the environment variables that override either."""
 
 import os
+import re
 import socket
 import stat
 import tempfile
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -25,13 +27,17 @@ from fencepost.errors import InputError
 from fencepost.manual import cite
 from fencepost.runner.ids import NAME
 from fencepost.worker.protocol.slots import MAX_POOLS, MAX_SLOTS, Places
+from fencepost.worker.restart_limits import RestartLimits
 from fencepost.worker.timing import Timing
 
 SLOTS_VARIABLE: Final = "FENCEPOST_SLOTS"
 POOLS_VARIABLE: Final = "FENCEPOST_POOLS"
 DATA_VARIABLE: Final = "FENCEPOST_DATA_DIR"
 GRACE_VARIABLE: Final = "FENCEPOST_TERMINATION_GRACE"
-OVERRIDES: Final = (SLOTS_VARIABLE, POOLS_VARIABLE, DATA_VARIABLE, GRACE_VARIABLE)
+STUCK_VARIABLE: Final = "FENCEPOST_EXIT_WHEN_STUCK"
+MEMORY_VARIABLE: Final = "FENCEPOST_MAX_MEMORY_MIB"
+OVERRIDES: Final = (SLOTS_VARIABLE, POOLS_VARIABLE, DATA_VARIABLE, GRACE_VARIABLE, STUCK_VARIABLE, MEMORY_VARIABLE)
+_BOOLEANS: Final = {"true": True, "1": True, "false": False, "0": False}
 
 
 def configure_worker(file: Path | None, environ: Mapping[str, str]) -> WorkerConfig:
@@ -47,7 +53,7 @@ def configure_worker(file: Path | None, environ: Mapping[str, str]) -> WorkerCon
         config = load_worker(file, overrides)
         if overrides.data_dir is not None:
             _create_folder(overrides.data_dir)
-        return config
+        return replace(config, restart_limits=_override_restart_limits(config.restart_limits, environ))
     if (source := find_secret(WorkerSecret, environ)) is None:
         raise InputError(
             f"a worker needs {WorkerSecret.VARIABLE}, or a worker.toml (--config FILE); get either with `fencepost worker"
@@ -85,6 +91,7 @@ def load_secret_worker(source: SecretSource, environ: Mapping[str, str]) -> Work
         timing=Timing(termination_grace_s=overrides.termination_grace_s),
         secrets=data_dir / "secrets",
         copies=True,
+        restart_limits=_override_restart_limits(RestartLimits(), environ),
         host_id=host_id,
         tls=None if secret.ca is None else WorkerTls(secret.ca.encode(), None, certificate),
     )
@@ -135,7 +142,7 @@ def _create_folder(folder: Path) -> os.stat_result:
 
 def _parse_overrides(environ: Mapping[str, str]) -> WorkerOverrides:
     """Validate the variables; an empty one counts as unset. Raises InputError."""
-    slots, pools, data_dir, grace = (environ.get(name, "").strip() for name in OVERRIDES)
+    slots, pools, data_dir, grace, *_ = (environ.get(name, "").strip() for name in OVERRIDES)
     for name in OVERRIDES:
         refuse_secret_as(name, environ.get(name, ""))
     return WorkerOverrides(
@@ -144,6 +151,18 @@ def _parse_overrides(environ: Mapping[str, str]) -> WorkerOverrides:
         data_dir=Path(data_dir).absolute() if data_dir else None,
         termination_grace_s=_parse_grace_s(grace) if grace else None,
     )
+
+
+def _override_restart_limits(limits: RestartLimits, environ: Mapping[str, str]) -> RestartLimits:
+    if text := environ.get(STUCK_VARIABLE, "").strip():
+        if text.lower() not in _BOOLEANS:
+            raise InputError(f"{STUCK_VARIABLE}={quoted(text)} is neither true nor false")
+        limits = replace(limits, exit_when_stuck=_BOOLEANS[text.lower()])
+    if text := environ.get(MEMORY_VARIABLE, "").strip():
+        if not re.fullmatch(r"[1-9][0-9]{0,8}", text):
+            raise InputError(f"{MEMORY_VARIABLE}={quoted(text)} is not a positive number of MiB, such as 512")
+        limits = replace(limits, max_memory_mib=int(text))
+    return limits
 
 
 def _parse_slots(text: str) -> int:

@@ -37,6 +37,7 @@ from fencepost.doctor.listeners import loopback_problems, refused_peer_text, wro
 from fencepost.doctor.local_worker import check_local_worker, is_unregistered
 from fencepost.doctor.pools import check_pools
 from fencepost.doctor.secrets import find_secret_problem
+from fencepost.doctor.stuck_slots import check_stuck_slots
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm, WorkersForm
 from fencepost.runner.settings import Timing
@@ -71,7 +72,8 @@ class Finding:
     def is_warning(self) -> bool:
         """Whether it is a condition that needs action, but does not fail the command."""
         kind = TYPES.get(self.check)
-        return self.verdict == "note" and (self.check == "work" or (kind is not None and kind.severity != "info"))
+        needs_action = self.check in {"work", "stuck_slots"} or (kind is not None and kind.severity != "info")
+        return self.verdict == "note" and needs_action
 
 
 def evaluate(facts: Sequence[Facts], *, strict: bool = False) -> list[Finding]:
@@ -348,6 +350,7 @@ def _check_worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Ch
     if voters:
         yield from _check_admission(voters, is_secret=facts.is_secret)
     yield from check_pools(facts, nodes)
+    yield from check_stuck_slots(facts)
     if facts.kubernetes is not None:
         yield from check_kubernetes(facts.kubernetes)
     if facts.accounts_error is not None:

@@ -45,6 +45,7 @@ from fencepost.errors import InputError
 from fencepost.process.systemd import read_unit
 from fencepost.provisioning.requirements import kernel_warning, sqlite_problem
 from fencepost.worker.admission.addresses import may_learn
+from fencepost.worker.stuck_slots import read_stuck_slots
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
 """The first of these keys that a file has determines its kind."""
@@ -293,6 +294,7 @@ def _collect_worker_facts(file: Path, config: WorkerConfig, clocks: Clocks) -> W
         kubernetes=None if config.kubernetes is None else collect_kubernetes_facts(file, config.kubernetes, clocks),
         kernel_warning=kernel_warning(),
         output_error=host.find_unwritable_output(config.data_dir),
+        stuck_slots=tuple(read_stuck_slots(config.data_dir, clocks.wall_s())),
         exposed_secrets=host.exposed_secrets(config.secrets),
         stopped=host.has_worker_stopped(config.data_dir),
         certificates=certificates,

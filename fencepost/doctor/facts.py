@@ -14,6 +14,7 @@ from fencepost.config.files import NodeConfig, WorkerConfig
 from fencepost.models.consoles import ConsoleForm
 from fencepost.process.systemd import Unit
 from fencepost.provisioning.local_worker import PendingWorker
+from fencepost.worker.stuck_slots import StuckSlots
 
 T = TypeVar("T")
 
@@ -169,6 +170,7 @@ class WorkerFacts:
     exposed_secrets: tuple[Path, ...]
     kernel_warning: str | None = None
     output_error: str | None = None
+    stuck_slots: tuple[StuckSlots, ...] = ()
     accounts_error: str | None = None
     root_warnings: tuple[str, ...] = ()
     kubernetes: KubernetesFacts | None = None

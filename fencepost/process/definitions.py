@@ -60,7 +60,7 @@ def compare_second_import(modules: Sequence[str]) -> list[str]:
         None, modules, allow_empty=True, env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
     )
     if loaded.errors:
-        return [f"the declarations were not compared with a second import: {loaded.errors[0]}"]
+        return [f"the declarations were not compared with a second import: {loaded.errors[-1]}"]
     return list(unstable_declarations(declared, loaded.tables))
 
 

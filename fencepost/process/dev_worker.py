@@ -1,14 +1,13 @@
 """What a worker does differently under `fencepost dev`: marking its log lines, and exiting for a reload."""
 
 import asyncio
-import os
 from concurrent.futures import Future
-from threading import Timer
 from typing import Final
 
 import structlog
 
 from fencepost.dev_link import reload_request
+from fencepost.process.shutdown import exit_after
 from fencepost.process.worker_output import OWN_LINE_KEY
 from fencepost.worker.task import CURRENT_RUN
 from fencepost.worker.worker import Worker
@@ -37,9 +36,7 @@ async def run_until_reload(worker: Worker) -> None:
         await worker.run()
     finally:
         draining.cancel()
-    timer = Timer(_EXIT_S, os._exit, [0])  # a thread that the application started outside any task may never end
-    timer.daemon = True
-    timer.start()
+    exit_after(_EXIT_S, status=0)
 
 
 async def _drain_on_request(worker: Worker, request: Future[None]) -> None:

@@ -1,9 +1,32 @@
-"""Keeps an embedded worker's event loop to itself when gevent has turned its thread into a greenlet."""
+"""Lets a worker coexist with gevent's monkey-patching, or refuses it if it comes too late."""
 
 import asyncio
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Final
+
+from fencepost.errors import InputError
+
+LATE_PATCH_FIX: Final = (
+    "gevent patched Python after Fencepost had started: remove `monkey.patch_all()` from the modules that tasks import,"
+    " or patch first with `python -m gevent.monkey --module fencepost worker ...`"
+)
+
+
+def has_patched_threads() -> bool:
+    """Return whether gevent has replaced the locks or queues through which native threads communicate."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and any(map(monkey.is_module_patched, ("threading", "queue")))
+
+
+@contextmanager
+def refusing_late_patches() -> Iterator[None]:
+    """Raise InputError if the block patches threads. The worker would hang, or take jobs and never start them."""
+    was_patched = has_patched_threads()
+    yield
+    if has_patched_threads() and not was_patched:
+        raise InputError(LATE_PATCH_FIX)
 
 
 @contextmanager

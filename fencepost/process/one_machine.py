@@ -213,15 +213,14 @@ def is_reachable(url: str) -> bool:
 
 @contextmanager
 def _stop_on_signal() -> Iterator[Event]:
-    """Yield an event that the first SIGINT, SIGTERM or SIGHUP sets; a second signal raises KeyboardInterrupt.
+    """Yield an event that the first SIGINT, SIGTERM or SIGHUP sets; a further SIGINT raises KeyboardInterrupt.
 
     Restores the previous handlers on exit.
     """
     stopping = Event()
 
-    def handle_signal(_: int, __: object) -> None:
-        """Request a graceful stop; raise KeyboardInterrupt if one was already requested."""
-        if stopping.is_set():
+    def handle_signal(number: int, _: object) -> None:
+        if stopping.is_set() and number == signal.SIGINT:
             raise KeyboardInterrupt
         stopping.set()
 

@@ -5,10 +5,11 @@ import atexit
 import contextvars
 import os
 import platform
+import signal
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import AsyncContextDecorator, AsyncExitStack
+from contextlib import AsyncContextDecorator, AsyncExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -164,5 +165,23 @@ class _WorkerThread(threading.Thread):
         """Request shutdown and wait for it, unless called from this thread. Does nothing in a forked child."""
         if self._pid == os.getpid():
             self._until_cancelled.cancel()
-            if threading.current_thread() is not self:
-                self._drained.wait()
+            if threading.current_thread() is not self and not self._drained.is_set():
+                with _deferring_sigterm():
+                    self._drained.wait()
+
+
+@contextmanager
+def _deferring_sigterm() -> Iterator[None]:
+    """Deliver SIGTERM only after the block. A handler that calls `sys.exit` would otherwise abandon the drain."""
+    handler = signal.getsignal(signal.SIGTERM)
+    if handler is None or threading.current_thread() is not threading.main_thread():  # it could not be restored
+        yield
+        return
+    received: list[int] = []
+    signal.signal(signal.SIGTERM, lambda number, _: received.append(number))
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, handler)
+        if received:
+            signal.raise_signal(signal.SIGTERM)

@@ -7,6 +7,7 @@ import signal
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from pathlib import Path
+from threading import Timer
 from types import FrameType
 from typing import Final, NoReturn
 
@@ -21,20 +22,20 @@ _log = structlog.get_logger("fencepost")
 
 
 def on_signal(stop: Callable[[], None]) -> None:
-    """Call `stop` on the first SIGTERM or SIGINT. A second signal exits immediately, which is as safe as a crash.
+    """Call `stop` on the first SIGTERM or SIGINT. A further SIGINT exits immediately, which is as safe as a crash.
 
+    A further SIGTERM is ignored: platforms repeat it, and a wrapper may forward one that this process also received.
     Installs the handlers on the running event loop and returns at once.
-
-    The second handler bypasses the event loop, which may be the thing that hangs.
     """
     loop = asyncio.get_running_loop()
+    is_stopping = False
 
     def request_stop() -> None:
-        """Call `stop`, and make any further stop signal terminate the process immediately."""
-        for each in _SIGNALS:
-            loop.remove_signal_handler(each)
-            signal.signal(each, _exit_on_second_signal)
-        stop()
+        nonlocal is_stopping
+        if not is_stopping:
+            is_stopping = True
+            signal.signal(signal.SIGINT, _exit_on_second_signal)  # bypasses the event loop, which may hang
+            stop()
 
     for each in _SIGNALS:
         loop.add_signal_handler(each, request_stop)
@@ -78,6 +79,13 @@ def exit_now(reason: str) -> NoReturn:
     _log.critical("process ended", why=reason)
     flush_log()
     os._exit(1)
+
+
+def exit_after(delay_s: float, *, status: int) -> None:
+    """Exit unless the interpreter has by then. It would wait forever for a thread that the application never stops."""
+    timer = Timer(delay_s, os._exit, [status])
+    timer.daemon = True
+    timer.start()
 
 
 def log_failures(errors: BaseExceptionGroup[BaseException]) -> None:

@@ -1,6 +1,5 @@
 """Discovers Python tasks in named modules and in the entry points of installed packages."""
 
-import logging
 import os
 import sys
 import traceback
@@ -11,8 +10,10 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.errors import InputError
+from fencepost.process.green_threads import LATE_PATCH_FIX, has_patched_threads
 from fencepost.worker.engine.signature import Signature, signatures
 from fencepost.worker.task import registered, run_deferred_imports
+from fencepost.worker.task_logger import task_logger
 
 GROUP: Final = "fencepost.tasks"
 """Entry points of this group name modules with tasks."""
@@ -22,7 +23,25 @@ _DJANGO_FIX: Final = (
     f"set DJANGO_SETTINGS_MODULE and put `--tasks {DJANGO_APP}` first, or use `manage.py fencepost_dev`"
 )
 
-_log = logging.getLogger("fencepost.tasks")
+
+class ImportFailure(InputError):
+    """An exception in the application's imports. Its lines are the traceback, and then the one-line message."""
+
+    def __init__(self, subject: str, error: Exception, fix: str = "") -> None:
+        report = traceback.TracebackException.from_exception(error)
+        # Without the import machinery's frames, none remain if the module's name was only mistyped.
+        machinery = (__file__, "<frozen importlib", import_module.__code__.co_filename)
+        report.stack[:] = [frame for frame in report.stack if not frame.filename.startswith(machinery)]
+        modules = [frame for frame in report.stack if frame.name == "<module>"]
+        headline, _, details = str(error).partition("\n")
+        if modules and not isinstance(error, SyntaxError):  # which names its own line
+            headline += f" ({Path(modules[-1].filename).name}, line {modules[-1].lineno})"
+        super().__init__(f"{subject} cannot be imported: {type(error).__name__}: {headline}{fix}")
+        self._traceback = "".join(report.format()).splitlines() if report.stack or details else []
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        return (*self._traceback, str(self))
 
 
 def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
@@ -35,6 +54,7 @@ def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
         fencepost.worker.errors.Unfit: a task has a parameter that a schedule cannot supply.
     """
     named = [*modules]
+    was_patched = has_patched_threads()
     if named and os.getcwd() not in sys.path:  # noqa: PTH109 -- as sys.path has it
         sys.path.insert(0, os.getcwd())  # noqa: PTH109 -- the same
     for module in [*named, *(each.module for each in entry_points(group=GROUP))]:
@@ -45,18 +65,20 @@ def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
         except Exception as error:
             where = f"--tasks {module}" if module in named else f"the entry point {module} of {GROUP}"
             fix = f"; {_DJANGO_FIX}" if module != DJANGO_APP and _is_django_setup_error(error) else ""
-            raise InputError(f"{where} cannot be imported: {_describe(error)}{fix}") from error
+            if isinstance(error, RuntimeError) and has_patched_threads() and not was_patched:  # it broke an import lock
+                fix = f"; {LATE_PATCH_FIX}"
+            raise ImportFailure(where, error, fix) from error
     try:
         run_deferred_imports()
     except Exception as error:
-        raise InputError(f"the project's tasks cannot be imported: {_describe(error)}") from error
+        raise ImportFailure("the project's tasks", error) from error
     return signatures(registered())
 
 
 def warn_if_django_is_not_set_up() -> None:
     """Warn if the task modules use Django without having set it up, so that they would fail only when they run."""
     if _django_awaits_setup():
-        _log.warning("the task modules import Django, which is not set up; %s", _DJANGO_FIX)
+        task_logger().warning("the task modules import Django, which is not set up; %s", _DJANGO_FIX)
 
 
 def _django_awaits_setup() -> bool:
@@ -72,14 +94,5 @@ def _set_up_django() -> None:
     apps = import_module("django.apps").apps
     if not apps.ready:
         import_module("django").setup()
-        _log.disabled = False  # by default, a LOGGING setting disables every logger that exists already
     if not apps.is_installed(DJANGO_APP):
         raise LookupError(f'add "{DJANGO_APP}" to INSTALLED_APPS')
-
-
-def _describe(error: Exception) -> str:
-    """Return an exception with the innermost top-level line that raised it. A syntax error names its own."""
-    frames = [each for each in traceback.extract_tb(error.__traceback__) if each.name == "<module>"]
-    has_line = frames and not isinstance(error, SyntaxError)
-    where = f" ({Path(frames[-1].filename).name}, line {frames[-1].lineno})" if has_line else ""
-    return f"{type(error).__name__}: {error}{where}"

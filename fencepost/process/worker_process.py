@@ -3,11 +3,13 @@
 import asyncio
 import logging
 import os
+import signal
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
-from typing import NoReturn
+from typing import Final, NoReturn
 
 import structlog
 
@@ -15,10 +17,11 @@ from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.config.packaged import refuse_root_by_hand
 from fencepost.config.secret_source import SecretSource
-from fencepost.config.worker_variables import restart_variables
+from fencepost.config.worker_variables import MEMORY_VARIABLE, restart_variables
 from fencepost.process.accounts import check_accounts
 from fencepost.process.crash_dumps import enable_crash_dumps, report_freezes
 from fencepost.process.dev_worker import mark_own_log_lines, run_until_reload
+from fencepost.process.green_threads import refusing_late_patches
 from fencepost.process.host_identity import identify_host
 from fencepost.process.host_limits import ensure_limits
 from fencepost.process.host_shutdown import drain_for_signal, notify_systemd, stop_scope
@@ -27,10 +30,11 @@ from fencepost.process.orphans import adopt_orphans
 from fencepost.process.other_systems import supported_tasks, with_supported_kinds
 from fencepost.process.pod_engine import check_kubernetes_client, open_pod_engine
 from fencepost.process.remote_engine import open_remote_engine
-from fencepost.process.shutdown import exit_now, exit_on, log_failures, on_signal
+from fencepost.process.shutdown import exit_after, exit_now, exit_on, log_failures, on_signal
 from fencepost.process.stuck_tasks import LastReport, end_stuck_tasks
 from fencepost.process.system import SystemClock, log_to_stderr, raise_gc_threshold
 from fencepost.process.task_modules import discover_tasks, warn_if_django_is_not_set_up
+from fencepost.process.worker_health import resident_mib
 from fencepost.process.worker_startup import WorkerSetup, open_worker
 from fencepost.startup_signal import remember_sigterm, seconds_since_sigterm
 from fencepost.worker import errors
@@ -50,6 +54,9 @@ from fencepost.worker.ledger.recovery import stuck_tasks
 from fencepost.worker.protocol.kinds import DEFAULT_KINDS
 from fencepost.worker.shutdown_plan import Stopping
 from fencepost.worker.worker import Worker
+
+_EXIT_S: Final = 10.0
+"""How long the application's exit handlers may delay a restart."""
 
 _log = structlog.get_logger("fencepost.worker")
 
@@ -94,7 +101,9 @@ def run(
     if config.kubernetes is not None:
         asyncio.run(check_kubernetes_client(config.kubernetes, clock))
     try:
-        tasks = supported_tasks(discover_tasks(modules)) if config.serves is None or "task" in config.serves else {}
+        with refusing_late_patches():
+            tasks = supported_tasks(discover_tasks(modules)) if config.serves is None or "task" in config.serves else {}
+        _check_memory_limit(config)
         if not _await_ledger_upgrade(config, clock):
             return 0
         check_importable(tasks)
@@ -104,15 +113,37 @@ def run(
     warn_if_django_is_not_set_up()
     if not tasks:  # user code may rely on the collector to close connections and files
         raise_gc_threshold()
-    setup = WorkerSetup(config, tasks, ledger, folder, this_host, clock, scope, hands_over)
+    return _serve(WorkerSetup(config, tasks, ledger, folder, this_host, clock, scope, hands_over), file_to_reload)
+
+
+def _serve(setup: WorkerSetup, file_to_reload: str | None) -> int:
+    """Run the worker, close its ledger and return the exit code."""
+    is_restarting = False
+
+    def restart(worker: Worker, why: str) -> None:
+        nonlocal is_restarting
+        is_restarting = True
+        _log.error("exiting_for_restart", why=why)
+        worker.drain(setup.scope)
+
     try:
-        asyncio.run(_run_worker(setup, file_to_reload))
+        asyncio.run(_run_worker(replace(setup, restart=restart), file_to_reload))
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)  # closing the event loop made a repeated signal fatal
     except BaseExceptionGroup as error_group:
         log_failures(error_group)
         return 1
     finally:
-        ledger.close()
+        setup.ledger.close()
+    if is_restarting:
+        exit_after(_EXIT_S, status=1)  # no supervisor is about to kill this process
+        return 1  # some supervisors restart only after a failure
     return 0
+
+
+def _check_memory_limit(config: WorkerConfig) -> None:
+    """Raise Unfit for a limit that would restart the worker as soon as it had taken jobs."""
+    if why := config.restart_limits.exceeded(blocked_pools=(), memory_mib=resident_mib()):
+        raise Unfit(f"before its first job, {why}; raise max_memory_mib or {MEMORY_VARIABLE}")
 
 
 def _file_to_reload(config: WorkerConfig, config_file: Path | None) -> str | None:
@@ -208,4 +239,5 @@ def _end_tasks(worker: Worker, setup: WorkerSetup, file: str | None, calls: Sequ
     ledger.close(keep_lock=True)
     instance = folder.name if config.copies else ""
     report = LastReport(file, str(folder.absolute()), ledger.worker, instance, worker.incarnation, worker.plan.flush_s)
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # unlike a handler, this survives execve
     end_stuck_tasks(report, restart_variables(config))

@@ -1,9 +1,10 @@
 """The start-up that all workers share once the application is imported: standalone, `dev`, Django and embedded."""
 
+import asyncio
 import io
 import os
 import sys
-from collections.abc import AsyncIterator, Iterator, Mapping, Sized
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sized
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,6 +18,7 @@ from fencepost.process.adopted_workers import AdoptedWorkers
 from fencepost.process.certificates import open_admission
 from fencepost.process.host_shutdown import SHELL_WARNING, is_behind_shell
 from fencepost.process.system import SystemClock
+from fencepost.process.worker_health import HealthMonitor
 from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.engine.base import Engine, HostEngine
 from fencepost.worker.engine.code_version import code_version
@@ -32,6 +34,7 @@ from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.output_log import OutputLog
 from fencepost.worker.output_retention import OutputRetention
+from fencepost.worker.restart_limits import RestartLimits
 from fencepost.worker.shutdown_plan import Stopping, plan_shutdown
 from fencepost.worker.unused_instances import UnusedInstances
 from fencepost.worker.unused_output import UnusedOutput
@@ -49,6 +52,7 @@ class WorkerSetup:
         folder: the ledger's directory.
         scope: what stops together with this process.
         hands_over: at a shutdown, leave the work that survives it to the next incarnation.
+        restart: drains the worker, for a given reason, and then exits its process; None for an embedded worker.
     """
 
     config: WorkerConfig
@@ -59,6 +63,7 @@ class WorkerSetup:
     clock: SystemClock
     scope: Stopping
     hands_over: bool = False
+    restart: Callable[[Worker, str], None] | None = None
 
 
 @asynccontextmanager
@@ -78,7 +83,15 @@ async def open_worker(
     instance = setup.folder.name if setup.config.copies else ""
     with _withhold_secrets(setup, in_process.calls), _open_engines(setup, in_process, others) as engine:
         async with open_admission(setup.config, instance, setup.clock) as admission:
-            yield _assemble(setup, engine, admission, pods)
+            worker = _assemble(setup, engine, admission, pods)
+            in_process.calls.is_worker_stopping = lambda: worker.is_draining
+            monitor = HealthMonitor(worker, setup.config, setup.folder, in_process.calls)
+            monitoring = asyncio.get_running_loop().create_task(monitor.run(setup.restart))
+            try:
+                yield worker
+            finally:
+                monitoring.cancel()
+                await asyncio.wait([monitoring])
 
 
 def _log_warnings(setup: WorkerSetup) -> None:
@@ -86,6 +99,9 @@ def _log_warnings(setup: WorkerSetup) -> None:
         _log.warning("runs_as_root", why=warning)
     if setup.scope is Stopping.CONTAINER and is_behind_shell():
         _log.warning("sigterm_not_forwarded", why=SHELL_WARNING)
+    if setup.restart is None and setup.config.restart_limits != RestartLimits():
+        why = "an embedded worker never exits its application, so it ignores exit_when_stuck and max_memory_mib"
+        _log.warning("restart_limits_ignored", why=why, fix="run a separate worker")
 
 
 def _flush_printed_lines() -> None:

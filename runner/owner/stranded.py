@@ -33,7 +33,7 @@ from fencepost.runner.ids import is_job
 from fencepost.runner.schedule_spec import LATENESS_MS
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.task_fit import TargetProblem
-from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.kinds import kind_of
 
 SLICE_ROWS: Final = 500
@@ -101,6 +101,7 @@ class Survey:
         has_more_jobs: it stopped after the first slice of jobs that are not yet due.
         saw_every_task: beyond that slice, it saw a job of each task and pool.
         ready_since_ms: by namespace and pool, when the oldest run became ready.
+        ready_runs: by namespace, pool and any endpoint, the ready runs that more workers would start.
         calendars: the number of schedules by the last date, namespace and name of a calendar that they will outlast.
     """
 
@@ -112,6 +113,7 @@ class Survey:
     has_more_jobs: bool = False
     saw_every_task: bool = False
     ready_since_ms: dict[tuple[str, str], int] = field(default_factory=dict)
+    ready_runs: Counter[tuple[str, str, str | None]] = field(default_factory=Counter)
     calendars: Counter[tuple[str, str, str]] = field(default_factory=Counter)
     _subjects: Counter[str] = field(default_factory=Counter)
     _counting_slices: int = 0
@@ -133,6 +135,7 @@ class Survey:
             if ready_ms is not None:
                 scope = work.namespace, work.pool
                 self.ready_since_ms[scope] = min(ready_ms, self.ready_since_ms.get(scope, ready_ms))
+                self._count_if_startable(work, fleet)
             for name, last_date in work.calendar_ends:
                 self.calendars[last_date, work.namespace, name] += 1
             if (problem := _worker_problem(work, fleet) or _run_problem(work, ready_ms, now_ms)) is not None:
@@ -140,6 +143,14 @@ class Survey:
         if self.has_more_jobs:
             self._count_later_jobs(db)
         return found
+
+    def _count_if_startable(self, work: Waiting, fleet: Fleet) -> None:
+        """Count a ready run, unless its pool has workers and none fits it: more of the same would not help."""
+        has_workers = fleet.diagnose(None, work.pool, work.namespace) is None
+        has_fitting_worker = _worker_problem(work, fleet) is None
+        if has_fitting_worker or not has_workers:
+            endpoint = work.target.endpoint if isinstance(work.target, WebhookTarget) else None
+            self.ready_runs[work.namespace, work.pool, endpoint] += 1
 
     def _sample_later_jobs(self, db: sqlite3.Connection, fleet: Fleet, after: Position) -> list[Waiting]:
         """Return a job of each task and pool that has none up to `after`, and note which of the rest to count."""

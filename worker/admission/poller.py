@@ -160,6 +160,7 @@ class Poller:
         self.window = BatchWindow(occupied, clock)
         self._closing, self._is_adopting = asyncio.Event(), False
         self._in_contact = True
+        self.local_problem: str | None = None
         self._poll_timeout: asyncio.Timeout | None = None
         self._stated: Capacity | None = None  # the newest that the owner has, or is about to receive in a poll
         self._owner_reads_updates = False
@@ -447,5 +448,7 @@ class Poller:
             self._in_contact = answered
             if answered:
                 _log.warning("in contact with the cluster again")
+            elif self.local_problem is not None:
+                _log.warning("no contact with the cluster", why=self.local_problem, error=why)
             else:
                 _log.warning("no contact with the cluster", why=why)

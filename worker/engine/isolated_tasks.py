@@ -43,6 +43,7 @@ class _StoredResult(msgspec.Struct):
 
     Attributes:
         logged: as in `Result`, like `permanent`, `possibly_completed`, `postponed` and `retry_excluded`.
+        reported: an error tracker in the process has received the failure.
         signalled: the process received SIGTERM before the task finished.
         saw_stop: that request reached the task.
         finished_mono_s: when the task finished, on `CLOCK_MONOTONIC`.
@@ -53,6 +54,7 @@ class _StoredResult(msgspec.Struct):
     tail: Annotated[str, msgspec.Meta(max_length=MAX_TAIL_BYTES)]
     logged: bool = False
     permanent: bool = False
+    reported: bool = False
     signalled: bool = False
     saw_stop: bool = False
     finished_mono_s: float = float("inf")
@@ -224,7 +226,8 @@ def _conclude(record: Record, folder: Path, key: tuple[str, int]) -> Outcome:
     outcome = replace(outcome, evidence="; ".join(filter(None, (outcome.evidence, request.dropped))))
     if not outcome.succeeded and not ((stored := _read_result(folder)) and stored.logged):
         postponed = stored is not None and stored.postponed
-        log_if_failed(task_log.AttemptName(*key, request.task, request.job_id), outcome, postponed=postponed)
+        attempt = task_log.AttemptName(*key, request.task, request.job_id)
+        log_if_failed(attempt, outcome, postponed=postponed, skip_trackers=stored is not None and stored.reported)
     return outcome
 
 

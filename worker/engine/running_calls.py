@@ -1,6 +1,7 @@
 """The set of running task calls, which also remembers those that have just finished."""
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final, Protocol, TypeVar
 
 from fencepost.worker.ports import Clock
@@ -20,6 +21,7 @@ class RunningCalls(set[T]):
 
     def __init__(self, clock: Clock) -> None:
         super().__init__()
+        self.is_worker_stopping: Callable[[], bool] = lambda: False
         self._clock = clock
         self._finished = deque[tuple[float, str]](maxlen=_MAX_REMEMBERED)
 

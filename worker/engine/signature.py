@@ -1,7 +1,6 @@
 """Reads a task's parameters, describes them to the owner, and converts JSON arguments to their annotated types."""
 
 import inspect
-import logging
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -23,6 +22,7 @@ from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.protocol.unset_fields import Tree, with_all_fields
 from fencepost.worker.run_parameter import task_parameters, unwrap_function
 from fencepost.worker.task import Function, Run, behind_async_to_sync
+from fencepost.worker.task_logger import task_logger
 from fencepost.worker.task_policy import policy_of
 from fencepost.worker.unpatched_dates import DATE_CLASSES, real_date_classes, unpatched
 
@@ -40,8 +40,6 @@ MAX_NESTED_BYTES: Final = 128 * 1024
 """The limit on the descriptions of all tasks with nested types, which every poll carries."""
 
 Converter = Callable[[object], object]
-
-_log = logging.getLogger("fencepost.tasks")
 
 
 class BadArguments(Exception):
@@ -141,7 +139,9 @@ def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:
         if size <= bytes_left:
             bytes_left -= size
             continue
-        _log.warning("task %s: its nested types are too large to advertise, so they do not affect routing", name)
+        task_logger().warning(
+            "task %s: its nested types are too large to advertise, so they do not affect routing", name
+        )
         plain = tuple(msgspec.structs.replace(each, types=()) for each in task.form.parameters)
         built[name] = replace(task, form=msgspec.structs.replace(task.form, parameters=plain))
     return MappingProxyType(built)
@@ -202,7 +202,7 @@ def _evaluate_annotation(task: str, parameter: inspect.Parameter, namespace: dic
     try:
         return unpatched(get_type_hints(holder, namespace, dates, include_extras=True)["value"])
     except Exception as fault:  # noqa: BLE001 - an annotation is an arbitrary expression
-        _log.warning(
+        task_logger().warning(
             "task %s: cannot evaluate the type of %s (%s); it is passed as plain JSON", task, parameter.name, fault
         )
         return Any

@@ -49,7 +49,7 @@ def accept_arguments(task: Signature, target: TaskTarget, run: task_log.Attempt)
     return arguments, dropped
 
 
-def log_if_failed(run: task_log.Attempt, outcome: Outcome, *, postponed: bool) -> None:
+def log_if_failed(run: task_log.Attempt, outcome: Outcome, *, postponed: bool, skip_trackers: bool = False) -> None:
     """Log an outcome that is neither a success nor a cancellation, for a failure whose exception was not logged.
 
     A retry that the task asked for (`Result.postponed`) is routine, unless the attempt also timed out or was interrupted.
@@ -57,9 +57,8 @@ def log_if_failed(run: task_log.Attempt, outcome: Outcome, *, postponed: bool) -
     if postponed and outcome.before_stop and outcome.reason == "raised":
         task_log.log(run, f"will be retried: {outcome.evidence}", level=logging.INFO)
     elif not outcome.succeeded and outcome.before_stop:
-        task_log.log_failure(
-            run, PERMANENT if outcome.permanent else outcome.reason or "failed", outcome.evidence, tail=outcome.tail
-        )
+        reason = PERMANENT if outcome.permanent else outcome.reason or "failed"
+        task_log.log_failure(run, reason, outcome.evidence, tail=outcome.tail, skip_trackers=skip_trackers)
 
 
 def task_ending(result: Result, *, saw_stop: bool) -> Ending:

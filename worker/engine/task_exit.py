@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from fencepost.worker.engine.open_files import flush_open_files
+from fencepost.worker.engine.task_log import REPORTED_TO_TRACKER
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.task_signals import is_stopped_by_keeper
 from fencepost.worker.task import Run, detached, stop_request
@@ -138,9 +139,10 @@ class TaskExit:
             }
         if self._tracker is not None:
             self._result = self._result.with_work_of(self._tracker)
+        fields = self._result._asdict() | self._stop_facts | {"reported": REPORTED_TO_TRACKER.is_set()}
         draft = self._folder / f"{RESULT}.draft"
         with suppress(OSError):
-            draft.write_text(json.dumps(self._result._asdict() | self._stop_facts), "ascii")
+            draft.write_text(json.dumps(fields), "ascii")
             draft.replace(self._folder / RESULT)
 
 

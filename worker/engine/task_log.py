@@ -8,11 +8,12 @@ from threading import Event
 from typing import Final, NamedTuple
 
 from fencepost.worker.task import Run
+from fencepost.worker.task_logger import task_logger
 
 IN_TASK_PROCESS: Final = Event()
 """Set in an isolated process, where importing the application must not start another worker."""
-
-_log = logging.getLogger("fencepost.tasks")
+REPORTED_TO_TRACKER: Final = Event()
+"""Set in an isolated process once its own error tracker has received the failure."""
 
 
 class AttemptName(NamedTuple):
@@ -27,41 +28,91 @@ class AttemptName(NamedTuple):
 Attempt = Run | AttemptName
 
 
-def log_failure(run: Attempt, reason: str, detail: str, *, fault: BaseException | None = None, tail: str = "") -> bool:
-    """Log a failed attempt; return False if that is left to the worker.
+def log_failure(
+    run: Attempt,
+    reason: str,
+    detail: str,
+    *,
+    fault: BaseException | None = None,
+    tail: str = "",
+    skip_trackers: bool = False,
+) -> bool:
+    """Log a failed attempt; return False if the worker must still write it to the application's log.
 
-    The standard streams of an isolated process are the attempt's output, not the application's log. Without a handler
-    that leads elsewhere, it only prints the traceback.
+    The standard streams of an isolated process are the attempt's output, not that log.
     """
-    if IN_TASK_PROCESS.is_set() and not _has_external_handler():
+    message = f"failed ({reason}): {detail}\n{tail}".rstrip(": \n")
+    if not IN_TASK_PROCESS.is_set() or _has_external_handler():
+        log(run, message, fault=fault, skip_trackers=skip_trackers)
+        return True
+    if _has_error_tracker():  # only this process has the exception, and the scope of the task's hooks
+        log(run, message, fault=fault)
+        REPORTED_TO_TRACKER.set()
+    else:
         with suppress(BaseException):
             traceback.print_exception(fault)
-        return False
-    log(run, f"failed ({reason}): {detail}\n{tail}".rstrip(": \n"), fault=fault)
-    return True
+    return False
 
 
-def log(run: Attempt, message: str, *, fault: BaseException | None = None, level: int = logging.ERROR) -> None:
-    """Log a message about an attempt, ignoring any exception from the application's handlers and filters."""
+def log(
+    run: Attempt,
+    message: str,
+    *,
+    fault: BaseException | None = None,
+    level: int = logging.ERROR,
+    skip_trackers: bool = False,
+) -> None:
+    """Log a message about an attempt, ignoring any exception from the application's handlers and filters.
+
+    Args:
+        skip_trackers: pass the record only to handlers, because an error tracker has it already.
+    """
     job = "" if run.job_id is None else f", job {run.job_id}"
     fields = {"task": run.task, "job_id": run.job_id, "run_id": run.id, "attempt": run.attempt}
+    template = f"task {run.task}%s, run %s, attempt %s: %s"  # error trackers group records by it
+    logger = _HandlersOnly(task_logger()) if skip_trackers else task_logger()
     with suppress(BaseException):
-        _log.log(
+        logger.log(
             level,
-            f"task {run.task}%s, run %s, attempt %s: %s",  # error trackers group records by this template
+            template,
             *(job, run.id, run.attempt, message),
             exc_info=None if fault is None else (type(fault), fault, fault.__traceback__),
             extra={f"fencepost_{name}": value for name, value in fields.items()},
         )
 
 
+def _has_error_tracker() -> bool:
+    """Return whether a library receives records without a handler, as Sentry does by replacing this method."""
+    return logging.Logger.callHandlers.__module__ != "logging" and task_logger().isEnabledFor(logging.ERROR)
+
+
+class _HandlersOnly(logging.Logger):
+    """Stands in for a logger, without the method that error trackers replace."""
+
+    def __init__(self, original: logging.Logger) -> None:
+        super().__init__(original.name, original.getEffectiveLevel())
+        self.filters = original.filters
+
+    def callHandlers(self, record: logging.LogRecord) -> None:  # noqa: N802 - overrides
+        for handler in _handlers() or filter(None, [logging.lastResort]):
+            if record.levelno >= handler.level:
+                handler.handle(record)
+
+
+def _handlers() -> list[logging.Handler]:
+    """Return the handlers to which the records of tasks propagate."""
+    handlers: list[logging.Handler] = []
+    logger: logging.Logger | None = task_logger()
+    while logger is not None:
+        handlers += logger.handlers
+        logger = logger.parent if logger.propagate else None
+    return handlers
+
+
 def _has_external_handler() -> bool:
     streams = (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__)
-    logger: logging.Logger | None = _log
-    while logger is not None:
-        for each in logger.handlers:
-            is_console = isinstance(each, logging.StreamHandler) and each.stream is not None and each.stream in streams
-            if not is_console and not isinstance(each, logging.NullHandler) and each.level <= logging.ERROR:
-                return _log.isEnabledFor(logging.ERROR)
-        logger = logger.parent if logger.propagate else None
+    for each in _handlers():
+        is_console = isinstance(each, logging.StreamHandler) and each.stream is not None and each.stream in streams
+        if not is_console and not isinstance(each, logging.NullHandler) and each.level <= logging.ERROR:
+            return task_logger().isEnabledFor(logging.ERROR)
     return False

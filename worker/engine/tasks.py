@@ -47,6 +47,8 @@ STOP_DEADLINE_S: Final = STOP_GRACE_S + 30.0
 """How long after a request a stop is unconfirmed. The owner's default for a cancellation is the same."""
 _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
+_SIGNAL_WAIT_S: Final = 1.0
+"""How much later than a subprocess its worker may learn of a SIGTERM that went to every process."""
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
 
 T = TypeVar("T")
@@ -109,6 +111,7 @@ class TaskEngine:
             timeout_s=None if target.timeout_ms is None else target.timeout_ms / 1000,
             expires_at_s=capability.expires_at_s,
             note=dropped,
+            pool=claim.binding.authority,
         )
 
     def _report_blocked(self, culprit: "asyncio.Task[object]", location: str) -> None:
@@ -179,6 +182,7 @@ class Call:
         timeout_s: float | None,
         expires_at_s: float,
         note: str = "",
+        pool: str = "",
     ) -> None:
         """Prepare the call and its receipt. `observe` starts it; it is in `calls` while any part of it runs.
 
@@ -187,6 +191,9 @@ class Call:
         """
         self.key = run.id, run.attempt
         self.label = f"task {run.task}, run {run.id}, attempt {run.attempt}"
+        self.pool = pool
+        self.is_stuck = False
+        self._has_awaited_signal = False
         self._note = note
         self.receipt = _receipt(clock)
         self._function = function
@@ -269,6 +276,7 @@ class Call:
 
     def _report_unconfirmed_stop(self, cause: StopCause) -> None:
         """Log where the task is stuck, and report that unless the owner is itself waiting for a cancellation."""
+        self.is_stuck = True
         tasks = [*filter(None, [self._body]), *self._tracker.children.copy()]
         location = stuck_code.locate(self._tracker.busy_threads(), tasks, self._tracker.package)
         state = f"it is at {location}" if location else f"it waits for {self._tracker.running_work()}"
@@ -338,6 +346,14 @@ class Call:
 
         Until then it reschedules itself with backoff, and cancels child asyncio tasks after the grace period.
         """
+        if result is not None and result.succeeded and self._tracker.has_lost_subprocess():
+            if self._calls.is_worker_stopping():  # the task may have returned only because its subprocess died
+                stop_request(self._run).reached_subprocesses = True
+                self._request_stop(StopCause.SHUTDOWN)
+            elif not self._has_awaited_signal:
+                self._has_awaited_signal = True
+                self._loop.call_later(_SIGNAL_WAIT_S, self._finish_when_idle, result, cause)
+                return
         completed = result is not None and self._ending(result) is Ending.COMPLETED
         running = self._tracker.close_if_idle(ignore_background=completed)
         if self._tracker.is_closed:
@@ -355,7 +371,7 @@ class Call:
 
     def _ending(self, result: Result) -> Ending:
         """Classify the function's result. Its tracked work can still see a stop request after it has returned."""
-        return task_ending(result, saw_stop=self._cause is not None and stop_request(self._run).was_seen)
+        return task_ending(result, saw_stop=self._cause is not None and stop_request(self._run).has_reached_task)
 
     def _build_outcome(self, result: Result | None, cause: StopCause | None, left_running: str) -> Outcome:
         """Build the outcome, noting leftover work and a blocked loop; no result means the task was never called.

@@ -1,6 +1,7 @@
 """Observes a process that a task started, and leaves its exit status to whoever started it."""
 
 import os
+import signal
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -9,6 +10,7 @@ from typing import Final, Protocol
 from fencepost.worker.engine import host
 
 _UNKNOWN_START: Final = -1
+_TERMINATED: Final = (-signal.SIGTERM, 128 + signal.SIGTERM)  # the latter from a shell or the JVM
 _STATUS_WAIT_S: Final = 1.0
 """How long the starter may take to publish the status of a process that it has reaped."""
 
@@ -31,6 +33,7 @@ class TrackedProcess:
         found = host.read_process(pid)
         self.key: host.Key = (pid, _UNKNOWN_START) if found is None else found.key
         self.ancestor = ancestor
+        self.is_signalled_by_task = False
         self._handle = handle
         self._status: int | None = None
         self._status_due_s = float("inf")
@@ -55,6 +58,10 @@ class TrackedProcess:
     def descendants(self) -> list[host.Process]:
         return [*host.descendants(self.key)]
 
+    def was_terminated(self) -> bool:
+        """Return whether it is known to have died of a SIGTERM that the task did not send."""
+        return self._status in _TERMINATED and not self.is_signalled_by_task
+
     def has_failed(self) -> bool:
         """Return whether it is known to have been killed or to have exited with an error."""
         return bool(self._status) if self.ancestor is None else self.ancestor.has_failed()
@@ -77,8 +84,8 @@ def _may_be_alive(key: host.Key) -> bool:
 
 
 def _zombie_status(key: host.Key) -> int | None:
-    """Return the exit status or signal number of a child that nobody has reaped, without reaping it."""
+    """Return the exit status, or -N for signal N, of a child that nobody has reaped, without reaping it."""
     with suppress(OSError):
         if host.key_of(key[0]) == key and (found := os.waitid(os.P_PID, key[0], os.WEXITED | os.WNOHANG | os.WNOWAIT)):
-            return found.si_status
+            return found.si_status if found.si_code == os.CLD_EXITED else -found.si_status
     return None

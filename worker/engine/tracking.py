@@ -29,6 +29,7 @@ class _Item:
     is_process: bool = False
     in_flight: bool = False
     thread_id: int | None = None
+    was_terminated: Callable[[], bool] | None = None
 
 
 class Tracker:
@@ -49,7 +50,7 @@ class Tracker:
     """
 
     __slots__ = (
-        *("_completed", "_items", "_lock", "_marks_new_work", "_prune_at"),
+        *("_completed", "_items", "_lock", "_lost_subprocess", "_marks_new_work", "_prune_at"),
         *("children", "has_had_work", "is_closed", "package", "threads"),
     )
 
@@ -60,6 +61,7 @@ class Tracker:
         self.threads: set[int] = set()
         self._items: dict[object, _Item] = {}
         self._completed = ""
+        self._lost_subprocess = False
         self._lock = threading.RLock()  # a finalizer may start work while the lock is held
         self._prune_at = _MIN_PRUNE_AT
 
@@ -92,6 +94,7 @@ class Tracker:
 
         process = TrackedProcess(pid, handle)
         item = _Item(f"process {pid}", process.is_running, process.has_failed, background, delays_exit, is_process=True)
+        item.was_terminated = process.was_terminated
         self._add(process, item)
 
     def add_descendants(self, pid: int | None = None, *, orphans: bool = False) -> None:
@@ -107,6 +110,7 @@ class Tracker:
             tracked = {key: item for key, item in self._items.copy().items() if isinstance(key, TrackedProcess)}
         known = {each.key: each for each in tracked}
         for root in (each for each in tracked if pid in {None, each.key[0]}):
+            root.is_signalled_by_task |= pid is not None
             for each in root.descendants():
                 if each.key not in known:
                     process = known[each.key] = TrackedProcess(each.pid, ancestor=root)
@@ -140,6 +144,13 @@ class Tracker:
         with self._lock:
             self._prune()
             return self._completed or next((each.name for each in self._items.copy().values() if each.in_flight), "")
+
+    def has_lost_subprocess(self) -> bool:
+        """Return whether a tracked process has died of a SIGTERM that the task did not send."""
+        if self.has_had_work:
+            with self._lock:
+                self._prune()
+        return self._lost_subprocess
 
     def busy_threads(self) -> list[int]:
         """Return the IDs of all threads that are running the attempt's code."""
@@ -199,6 +210,8 @@ class Tracker:
             item = self._items.pop(key, None)
             if item is not None and item.in_flight and not self._completed and not item.has_failed():
                 self._completed = item.name
+            if item is not None and item.was_terminated is not None and item.was_terminated():
+                self._lost_subprocess = True
 
     def _prune(self) -> None:
         """Drop finished items and set the size at which to prune again."""

@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.tables import schedule_health
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount
 from fencepost.runner.checkpoint.tables.schedule_health import ScheduleHealth
 from fencepost.runner.checkpoint.tables.stalls import Stall, find_stall, suspects
+from fencepost.runner.management.api.pool_load import PoolLoad
 from fencepost.runner.management.api.ports import Tables
 from fencepost.runner.owner.trusted_time import ClockState
 from fencepost.runner.schedule_spec import FullName
@@ -76,14 +77,19 @@ def certificate_series(expiry_ms: Mapping[str, int]) -> bytes:
     return generate_latest(registry)
 
 
-def load_series(pending: Mapping[str, int], survey: SurveyForm | None, wall_ms: int, dropped_log_lines: int) -> bytes:
-    """Render each pool's Pending runs and, with the owner's `survey`, its oldest wait; and the dropped log lines."""
+def load_series(load: PoolLoad, survey: SurveyForm | None, wall_ms: int, dropped_log_lines: int) -> bytes:
+    """Render each pool's runs and, with the owner's `survey`, its oldest wait; and the dropped log lines."""
+    pending = load.pending
     families: list[Metric] = [
         _labelled_gauge("fencepost_pool_pending_runs", "Pending runs.", "pool", pending),
+        _labelled_gauge("fencepost_pool_running_runs", "Active and Cancelling runs.", "pool", load.running),
         CounterMetricFamily(
             "fencepost_log_lines_dropped", "Log lines that could not be written.", value=dropped_log_lines
         ),
     ]
+    if load.startable is not None:
+        help_text = "Pending runs that more workers would start now."
+        families.append(_labelled_gauge("fencepost_pool_startable_runs", help_text, "pool", load.startable))
     if survey is not None:
         since_s = {pool: datetime.fromisoformat(at).timestamp() for pool, at in survey.ready_since.items()}
         wall_s = wall_ms / 1000

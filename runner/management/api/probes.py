@@ -22,8 +22,9 @@ from fencepost.runner.management.api.metrics import (
     schedule_series,
 )
 from fencepost.runner.management.api.parameters import decode_query
+from fencepost.runner.management.api.pool_load import read_pool_load
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
-from fencepost.runner.management.api.run_totals import pending_by_pool, uncapped_counts
+from fencepost.runner.management.api.run_totals import uncapped_counts
 from fencepost.runner.management.api.schedule_problems import find_suspects, troubled_forms
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import (
@@ -62,8 +63,9 @@ async def get_metrics(management: Management, request: Request) -> Reply:
         form = replace(form, runs=await uncapped_counts(tables, form.runs, namespaces))
     wall_ms, valid_workers = management.clock.wall_ms(), management.bearers.names_with_role("worker")
     body = cluster_series(form, drained, valid_workers, wall_ms) + certificate_series(management.certificates())
-    pending = await tables.read(partial(pending_by_pool, namespaces=request.principal.namespaces))
-    body += load_series(pending, form.survey, wall_ms, management.dropped_log_lines())
+    survey = None if form.survey is None else management.owner.last_survey()
+    load = await tables.read(partial(read_pool_load, survey=survey, namespaces=namespaces))
+    body += load_series(load, form.survey, wall_ms, management.dropped_log_lines())
     body += await schedule_series(tables, management.memory.run_counts(), request.principal, limit, wall_ms)
     return Reply(body=body, content_type=CONTENT_TYPE)
 

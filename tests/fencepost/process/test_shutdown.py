@@ -1,4 +1,4 @@
-"""One signal starts a graceful shutdown, and a second exits at once."""
+"""One signal starts a graceful shutdown, and a further Ctrl-C exits at once."""
 
 import json
 import signal
@@ -44,23 +44,23 @@ def line(found: subprocess.Popen[str]) -> str:
 
 
 @pytest.mark.parametrize(
-    ("then", "second"),
-    [("await asyncio.sleep(60)", signal.SIGINT), ("while True: pass", signal.SIGTERM)],
+    "then",
+    ["await asyncio.sleep(60)", "while True: pass"],
     ids=["waiting for work to end", "wedged, so that no event is handled any more"],
 )
-def test_a_second_signal_exits_immediately(then: str, second: signal.Signals) -> None:
+def test_a_further_ctrl_c_exits_immediately(then: str) -> None:
     with process(then) as found:
         assert line(found) == "ready"
         found.send_signal(signal.SIGTERM)
         assert line(found) == "stopping"
-        found.send_signal(second)
+        found.send_signal(signal.SIGINT)
         rest, stderr = found.communicate(timeout=20)
         assert (found.returncode, rest) == (1, ""), "nothing is tidied up"
-        assert json.loads(stderr)["why"] == f"{second.name} while stopping"
+        assert json.loads(stderr)["why"] == "SIGINT while stopping"
 
 
-def test_one_signal_shuts_down_gracefully() -> None:
-    with process("pass") as found:
+def test_a_further_sigterm_does_not_disturb_the_shutdown() -> None:
+    with process("import signal; signal.raise_signal(signal.SIGTERM); await asyncio.sleep(0.01)") as found:
         assert line(found) == "ready"
         found.send_signal(signal.SIGINT)
         rest, stderr = found.communicate(timeout=20)

@@ -43,3 +43,16 @@ def test_an_import_failure_is_reported_in_one_line(folder: Path) -> None:
         with pytest.raises(InputError, match=f"--tasks {name} cannot be imported: .*{why}") as raised:
             discover_tasks([name])
         assert "\n" not in str(raised.value)
+
+
+def test_the_applications_traceback_precedes_that_line(folder: Path) -> None:
+    (folder / "settings_jobs.py").write_text("def load():\n    raise ValueError('1 error\\nport: missing')\nload()")
+    with pytest.raises(InputError) as raised:
+        discover_tasks(["settings_jobs"])
+    *traceback, summary = raised.value.lines
+    assert [line.partition(", ")[2] for line in traceback if "File" in line] == [
+        "line 3, in <module>",
+        "line 2, in load",
+    ]
+    assert traceback[-2:] == ["ValueError: 1 error", "port: missing"]
+    assert summary == "--tasks settings_jobs cannot be imported: ValueError: 1 error (settings_jobs.py, line 3)"

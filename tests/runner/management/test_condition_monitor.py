@@ -17,9 +17,9 @@ from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
 from fencepost.runner.checkpoint.tables import failures, queries
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.metrics import load_series
-from fencepost.runner.management.api.run_totals import pending_by_pool
+from fencepost.runner.management.api.pool_load import read_pool_load
 from fencepost.runner.schedule_spec import At, NamedDates, Retry
-from fencepost.worker.protocol import TaskTarget
+from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.history import Witnessed
 from fencepost.worker.protocol.resources import Resources
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
@@ -353,18 +353,37 @@ async def test_released_events_keep_their_keys_and_delays(one, worker):
 @scenario
 async def test_pending_runs_and_the_oldest_wait_are_exported_by_pool(one, worker):
     def samples():
-        text = load_series(pending_by_pool(one.log.db, None), status(one).survey, one.clock.wall_ms(), 0).decode()
+        load = read_pool_load(one.log.db, one.runner.last_survey(), None)
+        text = load_series(load, status(one).survey, one.clock.wall_ms(), 0).decode()
         return [float(line.split()[1]) for line in text.splitlines() if '{pool="default"}' in line]
 
     worker.slots = 0
     await worker.poll()
     await submit(one, 3)
     await serve(worker, 20)
-    assert samples() == [3, pytest.approx(20, abs=4)]
-    assert pending_by_pool(one.log.db, {"other"}) == {}
+    assert samples() == [3, 0, 0, pytest.approx(20, abs=4)]
+    assert read_pool_load(one.log.db, one.runner.last_survey(), {"other"}) == ({}, {}, {})
     worker.slots = 4
     await serve(worker, 1)
-    assert samples() == [0, 0]
+    assert samples() == [0, 0, 0, 0]
+    await submit(one, 2, "u", task="unknown")
+    await serve(worker, 20)
+    assert samples()[:3] == [2, 0, 0], "more workers of this kind would not start them"
+
+
+@scenario
+async def test_startable_deliveries_stop_at_their_endpoints_concurrency_limit(one, worker):
+    await submit(one, 1, "running")
+    await worker.launched()
+    worker.slots = 0
+    await worker.poll()
+    await submit(one, 2)
+    fields = {"target": WebhookTarget("pager", "{}"), "deadline_s": 86_400, "retry": Retry(None)}
+    deliveries = [spec(f"job:hook{n}", At((0,)), **fields) for n in range(6)]
+    await one.runner.submit_all([SubmitJob(operation(each.name), each, 0, bounded=False) for each in deliveries])
+    await serve(worker, 20)
+    load = read_pool_load(one.log.db, one.runner.last_survey(), None)
+    assert load == ({"default": 2 + 6}, {"default": 1}, {"default": 2 + 4})
 
 
 def test_tasks_beyond_the_budget_of_a_search_are_judged_in_the_next(monkeypatch):
