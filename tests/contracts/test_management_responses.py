@@ -39,6 +39,7 @@ from tests.support.incident import NOW_MS, IncidentDriver, build_incident
 from tests.support.inserted_rows import insert_run
 from tests.support.live_management import change, live_cluster
 from tests.support.management import Voter
+from tests.support.occurrences import FIXED, HOURLY, ScheduleDriver
 from tests.support.raw_http import RawResponse, request_bytes, send_raw
 
 
@@ -423,6 +424,18 @@ async def cautions():
     return at
 
 
+async def outdated_rerun() -> Rig:
+    """Rerun a run whose schedule has been edited since."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY)
+    attempt = site.block(1)
+    site.finish(attempt, succeeded=False)
+    await site.apply(HOURLY | FIXED)
+    async with serving(site.owner) as at:
+        await at.ask(200, "POST /v1/rerun/batch", {"run_ids": [attempt[0]]}, key=site.key())
+    return at
+
+
 @pytest.mark.slow
 async def test_every_status_of_every_path_matches_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     incident = build_incident()
@@ -436,7 +449,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
         await oddities(at, incident)
         await refused_alike(at, monkeypatch)
     seen = at.seen | await without_room(owner)
-    at.members |= (await cautions()).members
+    at.members |= (await cautions()).members | (await outdated_rerun()).members
     at.members |= (await wait_after_restore()).members
     for attestation in ("attest", "attest/incarnation", "attest/host"):
         replayed = await replays(attestation)

@@ -8,7 +8,7 @@ import pytest
 
 import fencepost
 from tests.support.attestations import is_attested
-from tests.support.processes import FENCEPOST, Cluster, wait_for
+from tests.support.processes import FENCEPOST, Cluster, running_cluster, wait_for
 from tests.support.side_effects import RECORD_LAUNCH, WAIT_FOR_RELEASE, command_schedule, launches, release_jobs
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(300)]
@@ -199,3 +199,24 @@ def test_reruns_and_cancellations_work_after_a_rewind(shop):
     count = launches(shop.folder, "flaky").total()
     wait_for("later occurrences", lambda: launches(shop.folder, "flaky").total() > count + 1)
     assert (shop.states(), shop.paid()) == (dict.fromkeys("abc", "Cancelled"), [])
+
+
+def test_a_corrected_command_runs_for_each_failed_occurrence_in_order_with_its_dependant(tmp_path):
+    def schedules(script):
+        report = command_schedule("report", "sleep 1; echo $FENCEPOST_SCHEDULED_FOR >> reported")
+        load = command_schedule("load", script, more='max_runs = 4\noverlap = "queue_all"')
+        return load + report.replace('every = "1s"', 'after = "load"')
+
+    def lines(name):
+        return (tmp_path / name).read_text().splitlines() if (tmp_path / name).exists() else []
+
+    record = "echo $FENCEPOST_SCHEDULED_FOR $FENCEPOST_IDEMPOTENCY_KEY >>"
+    with running_cluster(tmp_path, voters=3) as cluster:
+        cluster.apply(schedules(f"{record} failed; exit 1"))
+        wait_for("four failures", lambda: sum(run["state"] == "Failed" for run in cluster.runs()) == 4)
+        cluster.apply(schedules(f"{record} loaded"))
+        assert "4 reruns would keep" in cluster.call("rerun", "--schedule", "test/load", "--dry-run").stderr
+        assert cluster.call("rerun", "--schedule", "test/load", "--current").returncode == 0
+        wait_for("four reports", lambda: len(lines("reported")) == 4)
+    assert lines("loaded") == sorted(lines("failed"))
+    assert lines("reported") == [time for time, _key in map(str.split, lines("loaded"))]

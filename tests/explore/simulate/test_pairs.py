@@ -1,6 +1,9 @@
-"""Pair plans: the table has every change, a fixed sample passes, and the oracle detects the defects of version 4."""
+"""Pair plans: the table has every change, a fixed sample passes, and the oracle detects earlier versions' defects."""
 
 import inspect
+import os
+import time
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -10,13 +13,15 @@ import fencepost
 from fencepost.commands import parser
 from fencepost.runner.authorization import LISTENERS
 from fencepost.runner.checkpoint.apply import pause
-from tests.explore.simulate.pairs import every_pair, oracle
+from tests.explore.simulate.pairs import every_pair, oracle, quiet_commands, timetable
 from tests.explore.simulate.pairs.actions import ACTIONS
+from tests.explore.simulate.pairs.interfaces import Outcome
 from tests.explore.simulate.pairs.plans import INTERFACES, REPORT, draw_pairs, pair_plan
 from tests.explore.simulate.pairs.scenario import PairScenario
 from tests.explore.simulate.plan import Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
+from tests.explore.simulate.simulate import REGRESSIONS
 
 EXTENDED_PARTS = 100
 
@@ -61,6 +66,12 @@ TAKES_EFFECT_AFTER = {
     "roll back": ("scheduled", "edit"),
     "resume": ("running and paused",),
     "resume --catch-up": ("running and paused",),
+    "reuse a name": ("scheduled", "rename and edit"),
+    "pause the dependant": ("running, with a dependant",),
+    "resume the dependant": ("running, with a dependant", "pause the dependant"),
+    "backfill the dependant --force": ("attested, but complete", REPORT),
+    "backfill the webhook": ("succeeded", "deploy a webhook"),
+    "rerun --current": ("failed", "edit"),
     "undrain": ("scheduled", "drain"),
     "unfreeze": ("scheduled", "freeze"),
     "backfill": ("running", "clock accept"),
@@ -75,7 +86,7 @@ TAKES_EFFECT_AFTER = {
     "rerun all --state Quiesced": ("attested, but complete",),
     **dict.fromkeys(("attest", "attest --host", "attest --worker"), ("unknown, but complete",)),
 }
-CHANGES_NOTHING = {"submit again"}
+CHANGES_NOTHING = {"submit again", "reuse a name"}
 
 VERSION_4_DEFECTS = {
     ("unknown after a crash", "rename"): "rule 2: launched despite an Unknown hold",
@@ -86,6 +97,19 @@ VERSION_4_DEFECTS = {
     ("running, with a dependant, rewound",): "rule 3: a run holds its slot until a rewound time",
     ("scheduled, clock behind", "freeze", "submit"): "rule 3: `submit` succeeded, but the work never launched",
 }
+VERSION_5_DEFECTS = {
+    "reruns_beside_a_live_occurrence_and_a_dependant": "rule 4: a rerun or backfill displaced a live occurrence",
+    "dependant_paused_while_its_upstream_runs": "rule 4: the dependant did not follow",
+    "backfill_of_a_webhook_that_a_restore_lost": "rule 4: a webhook arrived under a second key",
+}
+"""By saved plan, what goes wrong under cluster version 5."""
+WARNED_OF = {
+    "daily_schedule_moved_later": "rule 4: a period ran twice",
+    "daily_schedule_moved_earlier": "rule 4: a period was left out",
+    "daily_schedule_moved_to_another_zone": "rule 4: a period was left out",
+    "schedule_moved_to_another_namespace": "rule 4: a period ran twice",
+}
+"""By saved plan, the violation that only a warning excuses."""
 
 SAMPLE = [
     *VERSION_4_DEFECTS,
@@ -112,6 +136,8 @@ SAMPLE = [
     ("scheduled, rewound", "cancel all"),
     ("stranded", "rename and edit"),
     ("skipped", "rerun", "backfill"),
+    ("failed", "edit", "rerun --current"),
+    ("attested, but complete", "backfill the dependant --force", REPORT, "backfill the dependant --force"),
 ]
 
 
@@ -166,6 +192,38 @@ def test_oracle_detects_defect_of_version_4(case):
     assert "\n".join(run(pair_plan(*case, version=4)).violations).startswith(VERSION_4_DEFECTS[case])
 
 
+def saved_plan(name):
+    return Plan.from_json((REGRESSIONS / f"{name}.json").read_text())
+
+
+@pytest.mark.parametrize("name", VERSION_5_DEFECTS)
+@pytest.mark.slow
+def test_oracle_detects_defect_of_version_5(name):
+    assert VERSION_5_DEFECTS[name] in "\n".join(run(replace(saved_plan(name), version=5)).violations)
+
+
+@pytest.mark.parametrize("name", WARNED_OF)
+@pytest.mark.slow
+def test_oracle_detects_a_missing_warning(name, monkeypatch):
+    monkeypatch.setattr(Outcome, "has_warned", False)
+    assert WARNED_OF[name] in "\n".join(run(saved_plan(name)).violations)
+
+
+@pytest.mark.slow
+def test_oracle_detects_a_change_that_nobody_asked_for(monkeypatch):
+    monkeypatch.setitem(ACTIONS, "pause", lambda operator: operator._command("disable shop/report"))
+    assert run(pair_plan("succeeded today", "pause")).violations == ["rule 4: changed without being asked: report"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("interface", INTERFACES)
+def test_routine_deployments_give_no_warning_that_would_excuse_them(interface):
+    def warnings(*actions):
+        return run(pair_plan("succeeded today", *actions, interface=interface)).interfaces.warnings
+
+    assert warnings("edit", "rename and edit", "roll back", "deploy others", "prune", "apply") == warnings()
+
+
 def test_oracle_detects_a_lost_hold(monkeypatch):
     monkeypatch.setattr(pause, "_SET_ENABLED", pause._SET_ENABLED.replace("held_ms = ?", "held_ms = ? + NULL"))
     violations = run(pair_plan("awaiting a retry", "pause --hold")).violations
@@ -182,11 +240,20 @@ def test_saved_plan_replays_exactly():
 
 
 def test_oracle_uses_no_product_code():
-    assert "fencepost" not in Path(oracle.__file__).read_text()
+    for module in (oracle, quiet_commands, timetable):
+        assert "fencepost" not in Path(module.__file__).read_text()
+
+
+def test_the_samples_together_have_every_pair_once():
+    samples = [every_pair.second_actions(("failed", "rerun"), (), each) for each in range(every_pair.SLICES)]
+    assert sorted(action for sample in samples for action in sample) == sorted(ACTIONS)
 
 
 @pytest.mark.extended
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("part", range(EXTENDED_PARTS))
 def test_every_pair(part):
-    assert every_pair.main([str(part), str(EXTENDED_PARTS), "--jobs=1"]) == 0
+    """The sample rotates daily; set PAIR_SLICE to an earlier one, or to `all`."""
+    sample = os.environ.get("PAIR_SLICE") or int(time.time() // 86_400) % every_pair.SLICES
+    options = [] if sample == "all" else [f"--sample={sample}"]
+    assert every_pair.main([str(part), str(EXTENDED_PARTS), "--jobs=1", *options]) == 0, f"PAIR_SLICE={sample}"

@@ -281,7 +281,7 @@ class Oracle:
         }
         for rule in filter(broken.get, broken):
             self._violation(rule, name, occurrence)
-        launch.backfilled &= not earlier or earlier[-1].outcome == "succeeded"  # a rerun overlaps as an ordinary run
+        launch.backfilled &= not earlier or earlier[-1].outcome == "succeeded"  # pair plans check a rerun's queueing
         return launch
 
     def _ran_under_another_name(self, launch):

@@ -11,6 +11,7 @@ from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.pairs import interfaces
 from tests.explore.simulate.pairs.oracle import (
     ALIVE,
+    DEPENDANT,
     RESTORED,
     SCHEDULE,
     SUCCEEDED,
@@ -18,13 +19,15 @@ from tests.explore.simulate.pairs.oracle import (
     UNKNOWN,
     work_of,
 )
-from tests.explore.simulate.pairs.project import ALERTS, NAMESPACE, PERIOD_S, Release, file_table
+from tests.explore.simulate.pairs.project import ALERTS, NAMESPACE, WEBHOOK, WEBHOOK_NAMESPACE, Release, file_table
+from tests.explore.simulate.pairs.timetable import PERIOD_S
 from tests.explore.simulate.pairs.world import list_runs
 
 JOB = "order-1"
 POSTPONE_S = 100
 _STATEMENT = [word for option, text in STATEMENT.items() for word in (f"--{option}", text)]
-_OVERRIDES = {"succeeded": {SUCCEEDED, RESTORED}, "force": {RESTORED}}
+_OVERRIDES = {"succeeded": {SUCCEEDED, RESTORED}, "force": {RESTORED}, "current": set()}
+_DEPENDANT = f"{NAMESPACE}/{DEPENDANT}"
 
 
 def _full_name(entry):
@@ -37,12 +40,14 @@ class Operator:
     Attributes:
         uses_python: declare schedules in code, and use the client wherever it has a method.
         listing: taken just before the current action.
+        named: the schedules that the current action has named or pruned; None if it may change any.
     """
 
     def __init__(self, scenario, project, *, uses_python):
         self._scenario, self._oracle, self._cluster = scenario, scenario.oracle, scenario.cluster
         self._command, self._call = scenario.interfaces.command, scenario.interfaces.call
         self.project, self.uses_python, self.listing, self._jobs = project, uses_python, None, 1
+        self.named = set()
 
     @property
     def _schedule(self):
@@ -50,6 +55,7 @@ class Operator:
 
     async def _change(self, command, method, subject, **options):
         """Run a command or the equivalent method. `options` are switches, which both spell alike."""
+        self.named.add(subject)
         if self.uses_python:
             return await self._call(method, subject, **options)
         return await self._command(command, subject, *(f"--{each.replace('_', '-')}" for each in options))
@@ -73,6 +79,7 @@ class Operator:
         self._oracle.ask(kept=frozenset(kept))
 
     async def _apply(self, command, declarations, other_tables):
+        self.named.update(declarations)
         if not self.uses_python:
             tables = other_tables | {"schedule": [file_table(*each) for each in declarations.items()]}
             return await self._preview_and_apply(command, "-f", self.project.write_file(tables))
@@ -96,20 +103,26 @@ class Operator:
     async def _deploy(self, release, command="apply --prune --yes"):
         """Deploy a release. A new name states the old one unless nothing else changes, or the cluster had it before."""
         intent = self._oracle.intent
-        is_only_renamed = intent.is_defined and intent.call == release.call and not intent.is_made_at_run_time
+        is_same_work = (intent.call, intent.timetable) == (release.call, release.timetable)
+        is_only_renamed = intent.is_defined and is_same_work and not intent.is_made_at_run_time
         if release.name not in {None, *intent.names} and not is_only_renamed:
             release = replace(release, renamed_from=intent.name)
-        if (await self._apply(command, self.project.declarations(release), ALERTS)).succeeded:
+        self.named.update((self._schedule, _DEPENDANT))
+        if (await self._apply(self._with_set(command), self.project.declarations(release), ALERTS)).succeeded:
             self.project.deployed(release)
             self._oracle.ask(has_dependant=self.project.has_dependant and release.name is not None)
             if release.name is not None:
                 self._defined(release, is_made_at_run_time=False)
-            elif not (intent.is_made_at_run_time and self.uses_python):
+            elif not (intent.is_made_at_run_time and (self.uses_python or self.project.set_name)):
                 await self._stop_planning(is_defined=False)
+
+    def _with_set(self, command):
+        return f"{command} --set {self.project.set_name}" if self.project.set_name else command
 
     def _defined(self, release, **changes):
         names = self._oracle.intent.names | {release.name}
-        self._oracle.ask(name=release.name, names=names, call=release.call, is_defined=True, **changes)
+        self._oracle.ask(name=release.name, names=names, is_defined=True, **changes)
+        self._oracle.ask(call=release.call, timetable=release.timetable)
 
     async def apply(self):
         """Deploy the schedule unchanged, which brings it back if it was removed."""
@@ -123,6 +136,38 @@ class Operator:
 
     async def rename_and_edit(self):
         await self._deploy(replace(self.project.renamed(), call=self.project.edited().call))
+
+    async def retime(self, minutes):
+        """Move the schedule's time to the start of the first of these minutes, counted from now, that is a change."""
+        latest = self.project.latest
+        moved = (latest.timetable.moved_to(self._cluster.now_s() + 60 * each) for each in minutes)
+        await self._deploy(replace(latest, timetable=next(each for each in moved if each != latest.timetable)))
+
+    async def change_zone(self):
+        latest = self.project.latest
+        await self._deploy(replace(latest, timetable=latest.timetable.in_other_zone()))
+
+    async def change_namespace(self):
+        """Deploy the schedule in another namespace. Warned that it would run in both, delete the new one."""
+        intent = self._oracle.intent
+        if not intent.is_defined or intent.is_made_at_run_time:
+            return  # the deployment would be its only source
+        release, moved = Release(intent.name, intent.call, timetable=intent.timetable), f"store/{intent.name}"
+        declarations = {moved: self.project.declarations(release)[self._schedule]}
+        if (await self._apply(self._with_set("apply --prune --yes"), declarations, {})).has_warned:
+            await self._command("delete", moved)
+
+    async def reuse_name(self):
+        """Apply an unrelated schedule from another file or module under a former name, and delete it if it is new."""
+        intent = self._oracle.intent
+        if former := sorted(intent.names - {intent.name}):
+            name = f"{NAMESPACE}/{former[0]}"
+            outcome = await self._apply("apply", {name: self.project.settings("cleanup") | {"manual": True}}, {})
+            if outcome.succeeded and outcome.value["schedules"][0]["outcome"] == "created":
+                await self._command("delete", name)
+
+    async def deploy_webhook(self):
+        await self._command("apply -f", self.project.write_file(WEBHOOK))
 
     async def prune(self):
         await self._deploy(Release(None))
@@ -141,6 +186,7 @@ class Operator:
         """Edit the schedule at run time."""
         release = replace(self.project.edited(), name=self._oracle.intent.name, renamed_from=None)
         settings = self.project.declarations(release)[self._schedule]
+        self.named.add(self._schedule)
         if (await self._call("put_schedule", self._schedule, **settings)).succeeded:
             self._defined(release, is_made_at_run_time=True)
 
@@ -158,18 +204,31 @@ class Operator:
         if (await self._change("enable", "resume", self._schedule, **options)).succeeded:
             self._oracle.ask(pause=None)
 
+    async def pause_dependant(self):
+        if (await self._change("disable", "pause", _DEPENDANT)).succeeded:
+            self._oracle.ask(is_dependant_paused=True)
+
+    async def resume_dependant(self):
+        if (await self._change("enable", "resume", _DEPENDANT)).succeeded:
+            self._oracle.ask(is_dependant_paused=False)
+
     async def trigger(self):
         outcome = await self._change("trigger", "trigger", self._schedule)
         if outcome.succeeded and (run := interfaces.as_json(outcome.value))["state"] != "Skipped":
             self._oracle.requested("trigger", f"{SCHEDULE} {run['run_id']}")
 
-    async def backfill(self, override=None):
-        """Backfill the plan's occurrences, or the last few if the clock has jumped."""
+    def _span(self):
+        """Return the options that select the plan's occurrences, or the last few if the clock has jumped."""
         now_s = self._cluster.now_s()
-        span = ("--from", timestamp(max(self._scenario.began_s, now_s - 3 * PERIOD_S)), "--to", timestamp(now_s))
+        return "--from", timestamp(max(self._scenario.began_s, now_s - 3 * PERIOD_S)), "--to", timestamp(now_s)
+
+    async def backfill_webhook(self):
+        await self._command("backfill", f"{WEBHOOK_NAMESPACE}/sync", *self._span())
+
+    async def backfill(self, override=None, schedule=None):
         options = [f"--{override}"] if override else []
         alive = {each.work for each in self._oracle.launches() if each.known == ALIVE}
-        outcome = await self._command("backfill --include-skipped", self._schedule, *span, *options)
+        outcome = await self._command("backfill --include-skipped", schedule or self._schedule, *self._span(), *options)
         runs = {each["run_id"]: each for each in await list_runs(self._cluster)}
         for run_id in outcome.value["runs"] if outcome.succeeded else ():
             work = work_of(runs[run_id])
@@ -236,6 +295,8 @@ class Operator:
         for row in self.listing.runs:
             if (await self._change("rerun", "rerun", row["run_id"], **options)).succeeded:
                 self._oracle.requested("rerun", work_of(row), overrides)
+                if "current" in options:
+                    self._oracle.requested_current(work_of(row))
 
     async def _bulk(self, action, words, options):
         """Return whether a bulk action reported success, and the works that it changed."""
@@ -266,6 +327,7 @@ class Operator:
         succeeded, changed = await self._bulk("rerun", f"--ended-since 30d {words}", options | {"ended_since": since})
         for work in changed:
             self._oracle.requested("rerun --namespace", work, {UNKNOWN} if state else ())
+        self._oracle.requested_together(changed)
         last = {each.work: each.execution.behaviour for each in self._oracle.launches()}
         for work in map(work_of, self.listing.in_state(state or "Failed")):
             is_permanent = last.get(work) == "fails permanently" and not state
@@ -305,6 +367,7 @@ class Operator:
             self._oracle.ask(is_frozen=command == "freeze")
 
     async def restore(self, backup):
+        self.named = None
         await self._scenario.restore(backup)
 
     async def accept_clock(self):
@@ -314,6 +377,7 @@ class Operator:
 
     async def rewind_clock(self):
         """Rewind. Unless the clock is or was wrong, the voter first runs briefly with one that is."""
+        self.named = None
         if not await self._scenario.is_clock_behind():
             await self._scenario.correct_clock()
         if (await self._command("clock rewind")).succeeded:
@@ -328,6 +392,12 @@ ACTIONS = {
     "edit": Operator.edit,
     "rename": Operator.rename,
     "rename and edit": Operator.rename_and_edit,
+    "retime later": partial(Operator.retime, minutes=(1, 2)),
+    "retime earlier": partial(Operator.retime, minutes=(0, -1)),
+    "change the zone": Operator.change_zone,
+    "change the namespace": Operator.change_namespace,
+    "reuse a name": Operator.reuse_name,
+    "deploy a webhook": Operator.deploy_webhook,
     "deploy others": Operator.deploy_others,
     "put_schedule": Operator.put_schedule,
     "prune": Operator.prune,
@@ -337,10 +407,14 @@ ACTIONS = {
     "pause --hold": partial(Operator.pause, hold=True),
     "resume": Operator.resume,
     "resume --catch-up": partial(Operator.resume, catch_up=True),
+    "pause the dependant": Operator.pause_dependant,
+    "resume the dependant": Operator.resume_dependant,
     "trigger": Operator.trigger,
     "backfill": Operator.backfill,
     "backfill --force": partial(Operator.backfill, override="force"),
     "backfill --succeeded": partial(Operator.backfill, override="succeeded"),
+    "backfill the dependant --force": partial(Operator.backfill, override="force", schedule=_DEPENDANT),
+    "backfill the webhook": Operator.backfill_webhook,
     "submit": Operator.submit,
     "submit again": partial(Operator.submit, job_id=JOB),
     "submit_many": Operator.submit_many,
@@ -352,6 +426,7 @@ ACTIONS = {
     "rerun": Operator.rerun,
     "rerun --succeeded": partial(Operator.rerun, succeeded=True),
     "rerun --force": partial(Operator.rerun, force=True),
+    "rerun --current": partial(Operator.rerun, current=True),
     "rerun all": Operator.rerun_all,
     "rerun all --state Quiesced": partial(Operator.rerun_all, state="Quiesced"),
     "attest": Operator.attest,

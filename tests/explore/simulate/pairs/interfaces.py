@@ -42,6 +42,13 @@ class Outcome:
     succeeded: bool
     value: object = None
 
+    @property
+    def has_warned(self):
+        """Whether it succeeded with a warning about the change, as opposed to a report of progress."""
+        if isinstance(self.value, dict):
+            return self.succeeded and bool(self.value.get("warnings"))
+        return self.succeeded and bool(getattr(self.value, "warnings", None))
+
 
 @contextmanager
 def declared(tables):
@@ -79,11 +86,13 @@ class Interfaces:
 
     Attributes:
         used: each command, method and route that has made a successful change.
+        warnings: how many changes have succeeded with a warning.
     """
 
     def __init__(self, cluster, context, note):
         self._cluster, self._context, self._note = cluster, context, note
         self._keys, self.used = {}, set()
+        self.warnings = 0
         self._client = _Client(lambda each: self._send(each.method, each.target, each.body, each.headers), self._sleep)
 
     async def command(self, line, *words):
@@ -103,7 +112,9 @@ class Interfaces:
         outcome = await self._in_thread(lambda: arguments.do(arguments, shell), (Failure, Uncertain))
         if outcome.value is Exit.DONE:
             self.used.add(" ".join(("fencepost", *argv[: 2 if "action" in arguments else 1])))
-        return Outcome(outcome.value is Exit.DONE, values[-1])
+        outcome = Outcome(outcome.value is Exit.DONE, values[-1])
+        self.warnings += outcome.has_warned and "--dry-run" not in argv
+        return outcome
 
     async def call(self, method, *args, job=None, **options):
         """Call a method of the client, or of the handle of `job`, which is `NAMESPACE/ID`."""
@@ -117,6 +128,7 @@ class Interfaces:
         if outcome.succeeded:
             self._print(repr(outcome.value))
             self.used.add(name)
+            self.warnings += outcome.has_warned
         return outcome
 
     async def _in_thread(self, function, errors):

@@ -1,4 +1,4 @@
-"""Checks the three rules of pair plans against the effects of the work. It imports no product code.
+"""Checks rules 1 to 3 of pair plans against the effects of the work. It imports no product code.
 
 A *work* is a one-off job, an occurrence or a manual run. Its name survives a rename of its schedule.
 """
@@ -6,6 +6,8 @@ A *work* is a one-off job, an occurrence or a manual run. Its name survives a re
 from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
+
+from tests.explore.simulate.pairs.timetable import Timetable
 
 # What the cluster knows about a launch. Each but FAILED is also the override that allows repeating it.
 FAILED = "a reported failure"
@@ -38,6 +40,8 @@ class Launch:
         is_listed: a poll of its worker, which is still connected, has shown it to the current owner.
         holds_slot: no attestation or restore has let the schedule's next run start beside it.
         is_lost: a restore left the cluster without a run for it.
+        is_requested: a command asked for it.
+        is_awaited: the dependant was enabled when its result arrived, and no restore has cast doubt on its time.
         waived: the overrides under which it has been repeated.
     """
 
@@ -49,6 +53,8 @@ class Launch:
     is_listed: bool = False
     holds_slot: bool = True
     is_lost: bool = False
+    is_requested: bool = False
+    is_awaited: bool = False
     waived: set = field(default_factory=set)
 
     @property
@@ -89,7 +95,9 @@ class Intent:
     is_defined: bool = False
     is_made_at_run_time: bool = False
     has_dependant: bool = False
+    is_dependant_paused: bool = False
     call: Call = FIRST_CALL
+    timetable: Timetable = field(default_factory=Timetable)
     pause: str | None = None
     kept: frozenset = frozenset()
     cancelled: frozenset = frozenset()
@@ -113,6 +121,9 @@ class Oracle:
         self.owed, self.due_s, self.holds = {}, {}, {}
         self._launches, self._overrides, self._tries, self._slots = [], {}, Counter(), set()
         self._known_at_permit, self._repeats = {}, []
+        self._restored_s = 0
+        self._rerun_together = set()
+        self._promised_versions = {}
 
     def launches(self):
         return self._launches
@@ -137,6 +148,8 @@ class Oracle:
         """Record a report. `result` is "succeeded" or "failed" if the work gave one."""
         self.holds.pop(run_id, None)
         for launch in self._launches_of(run_id, attempt):
+            if launch.reported == UNKNOWN:
+                launch.is_awaited = self._is_dependant_enabled() and launch.due_s > self._restored_s
             if result == "succeeded" or (result == "failed" and launch.reported != RESTORED):
                 launch.reported = SUCCEEDED if result == "succeeded" else FAILED
                 self._excuse_rerun(launch)
@@ -163,6 +176,17 @@ class Oracle:
         """Record a command that promises one more launch."""
         self.owed[work], self._overrides[work] = command, set(overrides)
         self.ask(cancelled=self.intent.cancelled - {work})
+        self._rerun_together.discard(work)
+        self._promised_versions.pop(work, None)
+
+    def requested_together(self, works):
+        """Record that one command reran these works, so that the schedule's occurrences must launch oldest first."""
+        self._rerun_together = {each for each in works if each.startswith(SCHEDULE) and each.endswith("Z")}
+
+    def requested_current(self, work):
+        """Record that a rerun promised the schedule's present call."""
+        if work.startswith(SCHEDULE) and self.intent.call.task == TASK:
+            self._promised_versions[work] = self.intent.call.version
 
     def waive_pruned_successes(self, work):
         """Record a forced backfill. It may repeat a success that was pruned, but none that is reported without a run."""
@@ -195,9 +219,11 @@ class Oracle:
         self.intent, due_s, reported, unfinished = snapshot
         self.due_s, self.owed, self.holds, self._overrides, self._slots = dict(due_s), {}, {}, {}, set()
         now_s = self._clock.wall_ms() / 1000
+        self._restored_s = max(self._restored_s, now_s)
         self._launches = [each for each in self._launches if each in reported or each.due_s <= now_s]
         for launch in self._launches:
             launch.reported = reported.get(launch, UNKNOWN)
+            launch.is_awaited = False
             launch.holds_slot &= launch.work in unfinished
             launch.is_lost |= launch not in reported and launch.work not in unfinished
             if launch.reported != SUCCEEDED:
@@ -209,7 +235,9 @@ class Oracle:
         work, run_id = launch.work, launch.execution.run_id
         overrides = self._overrides.pop(work, None)
         self._check_repeat(launch, overrides, self._known_at_permit[run_id])
-        self._check_restraints(launch, is_requested=overrides is not None)
+        launch.is_requested = overrides is not None
+        self._check_restraints(launch)
+        self._check_promises(launch)
         self.owed.pop(work, None)
         self._launches.append(launch)
 
@@ -228,7 +256,19 @@ class Oracle:
                 each.waived.add(what)
                 self.counts[f"repeats of {what}"] += 1
 
-    def _check_restraints(self, launch, *, is_requested):
+    def _check_promises(self, launch):
+        work = launch.work
+        if work in self._rerun_together and launch.is_requested:
+            oldest = min(self._rerun_together & {work, *self.owed})
+            self.require(work == oldest, f"rule 3: a rerun overtook an older one: {work}, before {oldest}")
+        version = self._promised_versions.pop(work, launch.version)
+        self.require(launch.version == version, f"rule 3: `rerun --current` ran another definition: {work}")
+        if work.startswith(DEPENDANT):
+            upstream = [each.execution for each in self._launches if each.work == work.replace(DEPENDANT, SCHEDULE)]
+            has_succeeded = any(each.completed and each.end != "failed" for each in upstream)
+            self.require(has_succeeded, f"rule 2: the dependant of failed or unfinished work ran: {work}")
+
+    def _check_restraints(self, launch):
         intent, work, run_id = self.intent, launch.work, launch.execution.run_id
         self.require(not intent.is_frozen, f"rule 3: launched during a freeze: {work}")
         self.require(work not in intent.cancelled, f"rule 3: launched after a successful cancel: {work}")
@@ -240,7 +280,7 @@ class Oracle:
             self.require(not self._held(DEPENDANT), f"rule 2: launched despite an Unknown hold: {work}")
         if not work.startswith(SCHEDULE):
             return
-        is_new = not is_requested and work not in intent.planned
+        is_new = not launch.is_requested and work not in intent.planned
         self.require(not (intent.pause == "held" or (intent.pause and is_new)), f"rule 2: a pause was lost: {work}")
         self.require(intent.is_defined or not is_new, f"rule 3: a removed schedule ran: {work}")
         self.require(not self._held(), f"rule 2: launched despite an Unknown hold: {work}, held by {self._held()}")
@@ -282,7 +322,10 @@ class Oracle:
         return self.intent.is_defined and self.intent.call.task == TASK and not (self.intent.pause or self._held())
 
     def expects_dependant(self):
-        return self.intent.has_dependant and not self._held(DEPENDANT)
+        return self._is_dependant_enabled() and not self._held(DEPENDANT)
+
+    def _is_dependant_enabled(self):
+        return self.intent.has_dependant and not self.intent.is_dependant_paused
 
     def _held(self, name=SCHEDULE):
         return [each for each in self.holds.values() if each.startswith(name)]

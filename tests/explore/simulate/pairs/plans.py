@@ -3,6 +3,7 @@
 from random import Random
 
 from tests.explore.simulate.pairs.actions import ACTIONS
+from tests.explore.simulate.pairs.timetable import DAY_S
 from tests.explore.simulate.plan import Action, Plan
 
 INTERFACES = ("cli", "python")
@@ -17,6 +18,7 @@ _CANCEL = (*_LAUNCH, ("operator", "cancel"))
 _BACK_UP, _RESTORE = (("backup", "recent"),), (("operator", "restore"), (REPORT,))
 _BEHIND = (("correct_clock",),)
 _REWIND = (*_BEHIND, ("operator", "clock rewind"))
+_DAILY = {"period_s": DAY_S, "set_name": "payments"}
 
 _BASIC = {
     "scheduled": ({"delay_s": 45}, _START),
@@ -34,11 +36,11 @@ _BASIC = {
     "failed": ({"script": ["fails late"]}, _FINISH),
     "failed outside retry_on": ({"script": ["fails unlisted"], "attempts": 2}, _FINISH),
     "failed permanently": ({"script": ["fails permanently"], "attempts": 2}, _FINISH),
-    "timed out, but complete": ({"script": ["hands off"], "timeout_s": 5}, _FINISH),
+    "timed out, but complete": ({"script": ["hands off"], "timeout_s": 5, "has_dependant": True}, _FINISH),
     "unknown, but complete": ({"script": ["finishes"]}, _LOSE),
     "unknown, but running": ({"script": ["overruns"]}, _LOSE),
     "unknown after a crash": ({"script": ["overruns"]}, (*_LAUNCH, ("kill", "w1"), ("wait", 35))),
-    "attested, but complete": ({"script": ["finishes"]}, (*_LOSE, ("operator", "attest"))),
+    "attested, but complete": ({"script": ["finishes"], "has_dependant": True}, (*_LOSE, ("operator", "attest"))),
     "attested, but running": ({"script": ["overruns"]}, (*_LOSE, ("operator", "attest"))),
     "restored while running": ({"script": ["overruns"]}, (*_WAIT, *_BACK_UP, *_START, *_RESTORE)),
     "restored without its success": ({}, (*_WAIT, *_BACK_UP, *_LAUNCH, *_RESTORE)),
@@ -46,6 +48,17 @@ _BASIC = {
         {"script": ["fails late"]},
         (*_FINISH, *_BACK_UP, ("operator", "rerun"), *_WAIT, *_RESTORE),
     ),
+    "restored without its webhook": (
+        {},
+        (("operator", "deploy a webhook"), *_LAUNCH, ("operator", "restore an old backup"), (REPORT,)),
+    ),
+    # The next occurrence falls due during the first rerun, and the dependant is slower than the schedule.
+    "failed twice, with a dependant": (
+        {"script": ["fails", "finishes"], "scripted": 2, "has_dependant": True, "dependant_script": ["overruns"]},
+        (*_LAUNCH, ("wait", 230)),
+    ),
+    "due later today": (_DAILY, _START),
+    "succeeded today": (_DAILY, (*_LAUNCH, ("wait", 1))),
 }
 
 
@@ -78,6 +91,7 @@ _THEMES = (
     ("rerun", "restore", "attest", "clock rewind", "backfill --force", "freeze"),
     ("rerun", "restore", "clock", "cancel all", "reschedule", "backfill"),
     ("apply", "rename", "prune", "roll back", "delete", "put_schedule", "pause", "resume", "backfill", "clock rewind"),
+    ("retime", "change", "reuse", "rename", "roll back", "prune", "pause", "resume", "backfill", "rerun"),
 )
 """The prefixes of the actions that a sequence favours."""
 _POLICIES = ({}, {}, {"overlap": "queue_all"}, {"overlap": "queue_one"}, {"keep": 1}, {"catch_up": {"policy": "none"}})

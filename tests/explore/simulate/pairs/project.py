@@ -1,16 +1,23 @@
 """The application that pair plans deploy: its releases, as Python declarations and as schedule files."""
 
 import json
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from tests.explore.simulate.pairs.oracle import DEPENDANT, FIRST_CALL, SCHEDULE, TASK, Call
+from tests.explore.simulate.pairs.timetable import Timetable
 
 NAMESPACE = "shop"
-PERIOD_S = 120
+WEBHOOK_NAMESPACE = "partners"
 BACKOFF_S = 20
 ALERTS = {
     "endpoint": [{"namespace": NAMESPACE, "name": "chat", "url": "https://chat.test/", "sign_with": []}],
     "notify": [{"namespace": NAMESPACE, "name": "pager", "on": ["failed"], "schedules": "other", "endpoint": "chat"}],
+}
+WEBHOOK = {
+    "endpoint": [{"namespace": WEBHOOK_NAMESPACE, "name": "bank", "url": "https://bank.test/", "sign_with": []}],
+    "schedule": [
+        {"namespace": WEBHOOK_NAMESPACE, "name": "sync", "webhook": {"endpoint": "bank"}, **Timetable().keys()}
+    ],
 }
 
 
@@ -25,6 +32,7 @@ class Release:
     name: str | None = SCHEDULE
     call: Call = FIRST_CALL
     renamed_from: str | None = None
+    timetable: Timetable = field(default_factory=Timetable)
 
 
 class Project:
@@ -33,12 +41,24 @@ class Project:
     Args:
         task: the schedule's task until the first edit.
         policies: further keys of the schedule.
+        set_name: for `apply --set`.
     """
 
-    def __init__(self, folder, *, attempts=1, timeout_s=None, has_dependant=False, task=TASK, policies=None):
+    def __init__(
+        self,
+        folder,
+        timetable,
+        *,
+        attempts=1,
+        timeout_s=None,
+        has_dependant=False,
+        task=TASK,
+        policies=None,
+        set_name=None,
+    ):
         self._folder, self.attempts, self._timeout_s, self.has_dependant = folder, attempts, timeout_s, has_dependant
-        self._policies = {"cron": f"*/{PERIOD_S // 60} * * * *"} | (policies or {})
-        self._releases, self._changes, self.first_task = [Release(call=Call(task, 1))], 1, task
+        self.policies, self.set_name = policies or {}, set_name
+        self._releases, self._changes, self.first_task = [Release(call=Call(task, 1), timetable=timetable)], 1, task
 
     @property
     def latest(self):
@@ -72,7 +92,9 @@ class Project:
         found = {"report": self.settings("report") | {"manual": True}}
         if release.name is not None:
             former = {"renamed_from": release.renamed_from} if release.renamed_from else {}
-            found[release.name] = self.settings(SCHEDULE, release.call) | self._policies | former
+            found[release.name] = (
+                self.settings(SCHEDULE, release.call) | release.timetable.keys() | self.policies | former
+            )
             if self.has_dependant:
                 found[DEPENDANT] = self.settings(DEPENDANT) | {"after": release.name}
         return {f"{NAMESPACE}/{name}": settings for name, settings in found.items()}

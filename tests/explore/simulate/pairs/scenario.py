@@ -9,8 +9,10 @@ from tests.explore.simulate.loop import INCARNATION
 from tests.explore.simulate.pairs.actions import ACTIONS, JOB, POSTPONE_S, Operator
 from tests.explore.simulate.pairs.interfaces import Interfaces
 from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, TASK, UNFINISHED, Launch, Oracle
-from tests.explore.simulate.pairs.project import PERIOD_S, Project
-from tests.explore.simulate.pairs.world import Listing, PartitionedCluster, Shop
+from tests.explore.simulate.pairs.project import Project
+from tests.explore.simulate.pairs.quiet_commands import QuietCommands
+from tests.explore.simulate.pairs.timetable import PERIOD_S, Timetable
+from tests.explore.simulate.pairs.world import Listing, PartitionedCluster, Shop, list_schedules
 
 FIRST_DUE_S = 3
 WRONG_BY_S = 2 * 86_400
@@ -61,6 +63,9 @@ class PairScenario(Deployment):
 
     def launched(self, execution):
         self.note(f"launch {execution.token}, attempt {execution.attempt}: {execution.behaviour}")
+        if execution.body is not None:
+            self._quiet_commands.delivered(execution.run_id, execution.key)
+            return
         self.oracle.launched(Launch(execution, INCARNATION.get().name, *self.application.calls[execution.run_id]))
 
     def ended(self, execution):
@@ -80,9 +85,13 @@ class PairScenario(Deployment):
             await asyncio.sleep(0.02)  # work that has its permit starts first
             self.operator.listing, before = await self._inspect(), self._last_change()
             for self._tried, action in enumerate(actions, start=1):
+                self.operator.named, warnings = set(), self.interfaces.warnings
                 await action(self.operator)
                 self._has_changed = self._last_change() != before
                 if self._has_changed:
+                    schedules = self.operator.listing.schedules.values(), await list_schedules(self.cluster)
+                    has_warned = self.interfaces.warnings > warnings
+                    self._quiet_commands.acted(*schedules, self.operator.named, has_warned=has_warned)
                     break
         await self.do_wait(0)
 
@@ -97,13 +106,28 @@ class PairScenario(Deployment):
     # Events.
 
     async def do_set_up(self, interface, settings):
-        """Deploy, submit the job, and take the old backup. `script` is the behaviour of the first launches of both."""
+        """Deploy, submit the job, and take the old backup.
+
+        `script` is the behaviour of the launches of the job, and of the schedule's first `scripted` runs.
+        """
         settings = {"script": [], "delay_s": FIRST_DUE_S} | settings
-        self.application.scripts = dict.fromkeys((SCHEDULE, f"job:{JOB}"), settings.pop("script"))
+        script = settings.pop("script")
+        self.application.scripts = {
+            SCHEDULE: [script] * settings.pop("scripted", 1),
+            DEPENDANT: [settings.pop("dependant_script", [])],
+            f"job:{JOB}": [script],
+        }
         self.began_s, delay_s = self.cluster.now_s(), settings.pop("delay_s")
-        self.operator = Operator(self, Project(self.home, **settings), uses_python=interface == "python")
+        timetable = Timetable(settings.pop("period_s", PERIOD_S))
+        if timetable.is_daily:
+            timetable = timetable.moved_to(self.began_s + FIRST_DUE_S)
+        project = Project(self.home, timetable, **settings)
+        self.operator = Operator(self, project, uses_python=interface == "python")
         self.oracle.attempts = self.operator.project.attempts
         await self.operator.set_up()
+        self._quiet_commands = QuietCommands(
+            self.oracle, self.cluster.now_s, keeps_history="keep" not in project.policies
+        )
         await self.operator.submit(JOB, delay_s)
         await self.do_backup("old")
 
@@ -244,6 +268,8 @@ class PairScenario(Deployment):
             await self._wait_until(lambda: not oracle.owed, POSTPONE_S + PERIOD_S)
         await self._wait_until(lambda: not self._running(), PERIOD_S)
         oracle.check_effects()
+        await self.do_wait(0)
+        self._quiet_commands.check(await Listing.read(self.cluster))
 
     async def _attest_all(self):
         """Attest, and retry once as a refusal advises: each new owner first waits for the workers to poll."""
@@ -263,7 +289,10 @@ class PairScenario(Deployment):
         await asyncio.sleep(SETTLE_S)
         await self._inspect()
         since_s = self.cluster.now_s()
-        await asyncio.sleep(-since_s % PERIOD_S + 3)
+        until_next_s = oracle.intent.timetable.until_next_s(since_s)
+        if until_next_s > PERIOD_S:  # a daily schedule
+            return
+        await asyncio.sleep(until_next_s + 3)
         if oracle.expects_occurrences() and not await self._wait_until(has_run, PERIOD_S + 4):
             await self._inspect()
             oracle.require(

@@ -7,6 +7,7 @@ from tests.explore.simulate.jobs.work import Application
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.timetable import seconds, timestamp
 from tests.explore.simulate.pairs.oracle import TASK
+from tests.explore.simulate.pairs.project import NAMESPACE
 
 
 class PartitionedCluster(Cluster):
@@ -69,7 +70,7 @@ class Shop(Application):
     """One task, which names its work as the oracle does.
 
     Attributes:
-        scripts: by name, the script of that schedule's or job's next new work. Any other work is quick.
+        scripts: by name, the scripts of that schedule's or job's next new works. Any other work is quick.
         calls: by run ID, the `version` argument and the scheduled time of its latest call.
     """
 
@@ -85,7 +86,8 @@ class Shop(Application):
         occurrence = run.id if due_s % 60 else timestamp(due_s)  # no plan triggers on the minute
         work = name if name.startswith("job:") else f"{name} {occurrence}"
         if work not in self._script_of:
-            self._script_of[work] = [*self.scripts.pop(name, ()), "quick"]
+            scripts = self.scripts.get(name)
+            self._script_of[work] = [*(scripts.pop(0) if scripts else ()), "quick"]
         self.calls[run.id] = version, due_s
         await self.awaited(run, work, self._script_of[work])
 
@@ -96,10 +98,18 @@ async def _get(cluster, path, **query):
     return body
 
 
+async def _list_history(cluster):
+    """Return the project's runs and skip ranges, oldest first, including those from a time that was rewound."""
+    rows = await _get(cluster, "/v1/runs", namespace=NAMESPACE, until="2100-01-01T00:00:00Z", limit="1000")
+    return rows[::-1]
+
+
 async def list_runs(cluster):
-    """Return all runs, oldest first, including those from a time that was rewound."""
-    rows = await _get(cluster, "/v1/runs", until="2100-01-01T00:00:00Z", limit="1000")
-    return [each for each in reversed(rows) if each["run_id"]]
+    return [each for each in await _list_history(cluster) if each["run_id"]]
+
+
+async def list_schedules(cluster):
+    return await _get(cluster, "/v1/schedules")
 
 
 @dataclass(frozen=True)
@@ -107,6 +117,7 @@ class Listing:
     """The cluster as its API shows it.
 
     Attributes:
+        skips: the ranges of skipped occurrences.
         schedules: by name.
         names: of schedules and notification rules.
         holders: the details of unfinished runs that hold an overlap slot.
@@ -114,6 +125,7 @@ class Listing:
     """
 
     runs: list
+    skips: list
     jobs: list
     schedules: dict
     names: frozenset
@@ -122,14 +134,16 @@ class Listing:
 
     @classmethod
     async def read(cls, cluster):
-        runs = await list_runs(cluster)
+        history = await _list_history(cluster)
+        runs = [each for each in history if each["run_id"]]
+        skips = [each for each in history if not each["run_id"]]
         jobs, schedules, rules = [await _get(cluster, f"/v1/{each}") for each in ("jobs", "schedules", "notify")]
         waiting = [each for each in runs if each["state"] in {"Pending", "Unknown", "Cancelling"}]
         shown = [await _get(cluster, f"/v1/runs/{each['run_id']}") for each in waiting if not each["beside"]]
         holders = [each | {"not_before_s": seconds(each["not_before"])} for each in shown if each["holds_slot"]]
         names = frozenset(each["name"] for each in (*schedules, *rules))
         now_s = max(cluster.now_s(), cluster.log.db.execute("SELECT now_ms FROM head").fetchone()[0] / 1000)
-        return cls(runs, jobs, {each["name"]: each for each in schedules}, names, holders, now_s)
+        return cls(runs, skips, jobs, {each["name"]: each for each in schedules}, names, holders, now_s)
 
     def in_state(self, *states):
         """Return the runs, and the jobs without one, that are in these states."""

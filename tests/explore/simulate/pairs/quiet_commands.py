@@ -1,0 +1,130 @@
+"""Checks rule 4 of pair plans. It imports no product code.
+
+A command that exits with 0 and no warning changes nothing that it was not asked to, and repeats or drops no period.
+"""
+
+from collections import defaultdict
+
+from tests.explore.simulate.operations.timetable import seconds, timestamp
+from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, SUCCEEDED
+
+_DEFINITION = ("namespace", "name", "cron", "timezone", "task", "enabled", "held", "source", "set")
+_PLANNING_S = 2
+"""How long after its time an occurrence must be on record."""
+
+
+def _definition(schedule):
+    return {key: schedule.get(key) for key in _DEFINITION}
+
+
+def _occurrences(listing, name):
+    """Return the runs and skip ranges of a schedule, without its manual runs."""
+    rows = (*listing.runs, *listing.skips)
+    return [each for each in rows if each["schedule"].startswith(name) and each["scheduled_for"]]
+
+
+def _span_s(row):
+    return seconds(row["scheduled_for"]), seconds(row.get("scheduled_until") or row["scheduled_for"])
+
+
+class QuietCommands:
+    """Compares definitions before and after each action, and accounts for each period of the schedule.
+
+    Args:
+        keeps_history: retention deletes no record during the plan, so a missing one shows a loss.
+    """
+
+    def __init__(self, oracle, now_s, *, keeps_history):
+        self._oracle, self._now_s, self._keeps_history = oracle, now_s, keeps_history
+        self._first_period = self._period_of(now_s() + oracle.intent.timetable.until_next_s(now_s()))
+        self._stopped_since = None  # the period in which an operator stopped the schedule
+        self._stopped_periods, self._excused_periods = set(), set()
+        self._webhook_keys = {}
+
+    def _period_of(self, at_s):
+        return self._oracle.intent.timetable.period_of(at_s)
+
+    def _excuse(self):
+        """Record a warning, a restore or a rewind, which may concern any period up to the next."""
+        self._excused_periods.update(range(self._first_period - 1, self._period_of(self._now_s()) + 2))
+
+    def acted(self, before, after, named, *, has_warned):
+        """Check the lists of schedules around an action.
+
+        Args:
+            named: the names that its commands gave or pruned; None if it may change any.
+        """
+        self._track_stops()
+        if has_warned or named is None:
+            self._excuse()
+            return
+        definitions = {each["schedule_id"]: _definition(each) for each in after}
+        for schedule in before:
+            is_asked = f"{schedule['namespace']}/{schedule['name']}" in named
+            is_unchanged = definitions.get(schedule["schedule_id"]) == _definition(schedule)
+            self._oracle.require(is_asked or is_unchanged, f"rule 4: changed without being asked: {schedule['name']}")
+
+    def _track_stops(self):
+        intent, period = self._oracle.intent, self._period_of(self._now_s())
+        if self._stopped_since is not None:
+            self._stopped_periods.update(range(self._stopped_since, period + 1))
+        self._stopped_since = period if intent.pause or not intent.is_defined else None
+
+    def delivered(self, run_id, key):
+        """Check a webhook as a receiver that deduplicates by key sees it."""
+        due_s = int(run_id.replace("-", "")[:12], 16) / 1000  # a run's ID starts with its time
+        is_same = self._webhook_keys.setdefault(due_s, key) == key
+        self._oracle.require(is_same, f"rule 4: a webhook arrived under a second key: {timestamp(due_s)}")
+
+    def check(self, listing):
+        """Check the `Listing` at the end of a plan."""
+        self._track_stops()
+        launches = [each for each in self._oracle.launches() if each.work.startswith(SCHEDULE)]
+        scheduled = [each for each in launches if each.work.endswith(timestamp(each.due_s))]
+        self._check_repeated_periods(scheduled)
+        self._check_live_occurrences(listing, scheduled)
+        if self._keeps_history:
+            self._check_dropped_periods(listing)
+            self._check_dependant(listing, scheduled)
+
+    def _check_repeated_periods(self, launches):
+        """Rule 1 covers launches under one idempotency key. A second key for a period repeats it too."""
+        keys = defaultdict(set)
+        for launch in launches:
+            if launch.execution.completed:
+                keys[self._period_of(launch.due_s)].add(launch.execution.key)
+        for period in sorted(keys.keys() - self._excused_periods):
+            self._oracle.require(len(keys[period]) == 1, f"rule 4: a period ran twice: {self._describe(period)}")
+
+    def _check_dropped_periods(self, listing):
+        """Require a run or a skip for each period. Rule 3 checks that runs launch."""
+        accounted = self._excused_periods | self._stopped_periods
+        for first_s, last_s in map(_span_s, _occurrences(listing, SCHEDULE)):
+            accounted.update(range(self._period_of(first_s), self._period_of(last_s) + 1))
+        for period in range(self._first_period, self._period_of(self._now_s()) + 1):
+            is_to_come = self._oracle.intent.timetable.due_s(period) > self._now_s() - _PLANNING_S
+            violation = f"rule 4: a period was left out: {self._describe(period)}"
+            self._oracle.require(period in accounted or is_to_come, violation)
+
+    def _describe(self, period):
+        return f"from {timestamp(period * self._oracle.intent.timetable.period_s)}"
+
+    def _check_live_occurrences(self, listing, launches):
+        requested = [each.execution for each in launches if each.is_requested]
+        for row in _occurrences(listing, SCHEDULE):
+            blockers = [each for each in requested if each.run_id == row.get("blocked_by")]
+            is_displaced = any(each.started_s < _span_s(row)[0] < each.ended_s for each in blockers)
+            violation = f"rule 4: a rerun or backfill displaced a live occurrence: {row['scheduled_for']}"
+            self._oracle.require(not is_displaced, violation)
+
+    def _check_dependant(self, listing, launches):
+        """Require a run of the dependant after each success. Only after a live one may its overlap policy skip it."""
+        rows = {each["scheduled_for"]: each for each in _occurrences(listing, DEPENDANT)}
+        succeeded = {each["run_id"] for each in listing.in_state("Succeeded")}
+        last_launches = {each.execution.run_id: each for each in launches}
+        for run_id, launch in last_launches.items():
+            if run_id in succeeded and launch.reported == SUCCEEDED and launch.is_awaited:
+                row = rows.get(timestamp(launch.due_s), {})
+                may_skip = row.get("reason") == "overlap" and not launch.is_requested
+                violation = f"rule 4: the dependant did not follow: {launch.work}"
+                self._oracle.require(row.get("run_id") or may_skip, violation)
