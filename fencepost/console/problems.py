@@ -8,6 +8,7 @@ from urllib.parse import urlencode
 
 from fencepost.conditions import summarize, voters, workers
 from fencepost.conditions.definition import Condition
+from fencepost.console.command_links import Part, link_commands
 from fencepost.models.conditions import ConditionKey
 
 MAX_ROWS_PER_TYPE: Final = 10
@@ -39,15 +40,15 @@ class Problem:
         return any(each.type.severity == "critical" for each in (*self.causes, *self.symptoms))
 
     @property
-    def message(self) -> str:
+    def message(self) -> list[Part]:
         first, *others = self.causes
         if self.name == "unhealthy_schedules" and first.finding.run_id and not others:
-            return first.finding.detail
-        return " ".join(message for _, message in summarize(self.causes))
+            return list(link_commands(first.finding.detail))
+        return list(link_commands(" ".join(message for _, message in summarize(self.causes))))
 
     @property
-    def symptom_messages(self) -> list[str]:
-        return [message for _, message in summarize(self.symptoms, MAX_SYMPTOMS_PER_TYPE)]
+    def symptom_messages(self) -> list[list[Part]]:
+        return [list(link_commands(message)) for _, message in summarize(self.symptoms, MAX_SYMPTOMS_PER_TYPE)]
 
     @property
     def stalled_pools(self) -> set[str]:
@@ -55,13 +56,16 @@ class Problem:
 
     @property
     def links(self) -> list[tuple[str, str]]:
-        """The path and label of each page that shows the cause."""
+        """The path and label of each page that shows the cause, unless the message links to it."""
         first = self.causes[0].finding
         links = [(f"runs/{first.run_id}", "Show the run")] if first.run_id and len(self.causes) == 1 else []
         if state := _JOB_STATES.get(self.name):
             task = {"namespace": first.namespace, "task": first.subject} if len(self.causes) == 1 else {}
-            links.append(("jobs?" + urlencode({"state": state, **task}), "Show these jobs"))
-        return [*links, _PAGES[self.name]] if self.name in _PAGES else links
+            links.append(("jobs?" + urlencode({**task, "state": state}), "Show these jobs"))
+        if self.name in _PAGES:
+            links.append(_PAGES[self.name])
+        linked = {part.path for part in self.message}
+        return [(path, label) for path, label in links if path not in linked]
 
 
 def fold_conditions(conditions: Sequence[Condition]) -> list[Problem]:

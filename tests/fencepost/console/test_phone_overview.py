@@ -1,0 +1,83 @@
+"""The overview and a run's output during an incident with six problems."""
+
+import re
+
+import pytest
+
+from fencepost.console.command_links import link_commands
+from fencepost.worker.protocol import Interruption, Quiet, TaskTarget
+from tests.fencepost.console.test_incident_overview import section
+from tests.fencepost.console.test_pages_in_browser import signed_in
+from tests.support import incident
+from tests.support.browser import SIZES, accessibility_violations, browser, page
+from tests.support.console import console
+from tests.support.jobs import submit
+
+RUN = "01a281de-ec00-8c3f-bc95-ce15cba6619d"
+
+
+def six_problems():
+    driver = incident.build_incident()
+    for n in range(14):
+        task = "shop.send-receipt" if n < 12 else "shop.export"
+        run_id = submit(driver, f"order-{n}", call=TaskTarget(task)).detail["run_id"]
+        driver.launch(run_id)
+        driver.runs[task] = run_id
+        if n < 12:
+            error = "smtplib.SMTPServerDisconnected: Connection unexpectedly closed"
+            driver.finish(run_id, succeeded=False, reason="raised", exit_code=None, tail=error)
+        else:
+            driver.report(Quiet, run_id, interrupted=Interruption("unknown", driver.now_ms))
+    return driver
+
+
+def test_only_commands_that_have_a_page_become_links():
+    parts = link_commands(f"It hangs. `fencepost show {RUN}` has the line. Run `fencepost doctor`.")
+    assert list(parts) == [
+        ("It hangs. ", None),
+        ("The run", f"runs/{RUN}"),
+        (" has the line. Run `fencepost doctor`.", None),
+    ]
+
+
+@pytest.mark.slow
+async def test_problems_have_working_links_instead_of_commands_and_run_ids():
+    async with console(incident.voters(six_problems().db)) as site:
+        overview = await (await site.sign_in()).text()
+        assert not re.search(r"fencepost |[0-9a-f]{8}-", section(overview, "verdict") + section(overview, "needs"))
+        for label, listed, other in (
+            ("rerun these jobs", "order-11", "order-13"),
+            ("the others", "order-13", "order-11"),
+        ):
+            path = re.search(rf'href="[./]*([^"]+)">{label}<', overview)[1].replace("&amp;", "&")
+            jobs = await site.get(path)
+            assert (listed in jobs, other in jobs) == (True, False)
+
+
+@pytest.mark.host
+@pytest.mark.timeout(240)
+async def test_a_phone_shows_every_tab_and_six_problems_in_two_screens():
+    voters = incident.voters(six_problems().db)
+    async with console(voters) as site, browser() as chromium, page(chromium, site.url, width=390) as window:
+        await signed_in(window, site.url)
+        assert await window.locator(".problem:visible").count() == 6
+        assert await window.evaluate("document.documentElement.scrollHeight") <= 2 * SIZES[390]
+        assert await accessibility_violations(window) == []
+        await window.click("text=Show everything")
+        assert await window.locator("#causes").is_visible()
+        for width in (320, 390, 700, 844, 1024):
+            await window.set_viewport_size({"width": width, "height": 600})
+            assert await window.locator("nav").evaluate("(nav) => nav.scrollWidth <= nav.clientWidth"), width
+
+
+@pytest.mark.host
+@pytest.mark.timeout(240)
+async def test_a_task_without_output_has_one_note_and_no_panels():
+    driver = six_problems()
+    async with console(incident.voters(driver.db)) as site, browser() as chromium, page(chromium, site.url) as window:
+        await signed_in(window, site.url)
+        await window.goto(f"{site.url}runs/{driver.runs['shop.send-receipt']}")
+        await window.locator(".out .note").nth(1).wait_for(state="attached")
+        text = await window.inner_text("#main")
+    assert "Standard" not in text
+    assert text.count("writes to its application's log") == 1
