@@ -8,7 +8,14 @@ from typing import Final
 
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Table, Verbatim, state
 from fencepost.client.formatting import cell, format_duration, plural
-from fencepost.client.lost_hosts import attested_rows, format_row, has_exited, is_proved_stopped, runs_elsewhere
+from fencepost.client.lost_hosts import (
+    attested_rows,
+    format_row,
+    has_exited,
+    is_proved_stopped,
+    recovery_advice,
+    runs_elsewhere,
+)
 from fencepost.client.records import (
     AnyRun,
     blocking_run,
@@ -28,15 +35,13 @@ from fencepost.client.records import (
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.definitions import RetryBody
+from fencepost.models.recovery_advice import RecoveryAdvice
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
+from fencepost.models.wording import abbreviate
 
 MAX_COMMANDS: Final = 20
 RUN_HEADINGS: Final = ("SCHEDULE", "PLANNED FOR", "STATE", "TOOK", "RUN", "WHY")
 _INCARNATION_LOST: Final = frozenset({"worker_out_of_contact", "incarnation_replaced"})
-_ADVICE_BY_KIND: Final = {
-    "pod": "A pod does not stop with its worker. Delete it so that it cannot start later, and check its node (HOST).",
-    "remote": "A remote job does not stop with its worker. Ask the service that received it whether it is running.",
-}
 
 
 def runs(rows: Sequence[AnyRun], *, is_filtered: bool = True) -> Page:
@@ -121,14 +126,25 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
         page += list(_proved_commands(proved, recovery_config))[:MAX_COMMANDS]
     if not (rows := [row for row in rows if not is_proved_stopped(row)]):
         return page
-    page.append("")
-    if any(row.reason == "worker_out_of_contact" for row in rows):
-        page.append("First restart any worker that is down: its report usually resolves its attempts.")
-    if any(row.reason == "worker_out_of_contact" and "/" in (row.worker or "") for row in rows):
-        page.append("One process on the same data_dir reports for all instances (NAME/ID) that are down.")
-    page += [advice for kind, advice in _ADVICE_BY_KIND.items() if any(row.kind == kind for row in rows)]
+    page += ["", *_advice_by_engine(rows)]
     page.append("See `fencepost show RUN` for the evidence. After verifying that the work has stopped, attest it:")
     return [*page, *list(_attest_commands(rows, recovery_config, status))[:MAX_COMMANDS]]
+
+
+def _advice_by_engine(rows: Sequence[UnknownForm]) -> Iterator[str]:
+    """Yield a paragraph for each engine. If there are several, each begins with the work that it applies to."""
+    groups: dict[RecoveryAdvice, list[UnknownForm]] = {}
+    for row in rows:
+        groups.setdefault(recovery_advice(row), []).append(row)
+    for advice, group in groups.items():
+        names = abbreviate(sorted({f"{row.namespace}/{row.schedule}" for row in group}))
+        sentences = [f"{cell(names)}: {advice.fate}" if len(groups) > 1 else advice.fate]
+        silent = [row for row in group if row.reason == "worker_out_of_contact" and not row.restored]
+        if silent and advice.restart_resolves:
+            sentences.append("First restart any worker that is down: its report usually resolves its attempts.")
+            if any("/" in (row.worker or "") for row in silent):
+                sentences.append("One process on the same data_dir reports for all instances (NAME/ID) that are down.")
+        yield " ".join([*sentences, f"Before you attest, {advice.verification}"])
 
 
 def _proved_commands(rows: Sequence[UnknownForm], recovery_config: str | None) -> Iterator[ShellCommand]:

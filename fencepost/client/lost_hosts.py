@@ -10,6 +10,7 @@ from fencepost.conditions import health
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.recovery import AttestedBody, HostAttested
+from fencepost.models.recovery_advice import RecoveryAdvice, advice_for
 from fencepost.models.runs import UnknownForm
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
@@ -31,6 +32,10 @@ class HostPreview:
 def runs_elsewhere(row: UnknownForm) -> bool:
     """Return whether the attempt is a pod or a remote job, which does not stop with its worker's host."""
     return row.kind in _RUN_ELSEWHERE
+
+
+def recovery_advice(row: UnknownForm) -> RecoveryAdvice:
+    return advice_for(row.engine or row.kind, is_restored=row.restored)
 
 
 def is_proved_stopped(row: UnknownForm) -> bool:

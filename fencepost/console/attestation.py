@@ -11,6 +11,7 @@ from fencepost.conditions import health
 from fencepost.console.context import PageContext
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.recovery import AttestBody, Attested, AttestedBody, AttestHostBody, HostAttested
+from fencepost.models.recovery_advice import IN_PROCESS
 
 STATEMENT: Final = "this run has stopped"
 HOST_STATEMENT: Final = "these runs have stopped"
@@ -23,6 +24,11 @@ GROUNDS: Final = (
 )
 """Sufficient grounds for an attestation, from docs/recovery.md."""
 GROUNDS_BY_KIND: Final[Mapping[str | None, tuple[str, ...]]] = {
+    IN_PROCESS: (
+        "its worker's container has exited",
+        "its worker's process has exited, and so has everything that it started",
+        *GROUNDS[:2],
+    ),
     "pod": (
         "the kubelet confirmed that the pod has stopped",
         "the pod is deleted, and had no node",
@@ -31,7 +37,7 @@ GROUNDS_BY_KIND: Final[Mapping[str | None, tuple[str, ...]]] = {
     ),
     "remote": ("the service that received the job confirms that it has stopped and cannot start",),
 }
-"""The grounds for work that does not stop with its worker's host."""
+"""The grounds for work that a search for the run's processes cannot find, by `UnknownForm.engine`."""
 HOST_GROUNDS: Final = (
     "the host is destroyed, or off and fenced",
     "the host has rebooted since",

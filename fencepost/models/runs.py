@@ -183,6 +183,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         host: where the work runs: the worker's host, or a pod's node. Null for a remote job, and if it is not recorded.
         kind: of the target: `command`, `task`, `pod` or `remote`. The last two do not stop with their worker's host.
         restored: it predates a restore, so a later attempt of the run may be running on any host.
+        engine: as `kind`, but a task whose start was reported is `in_process` or, if it is isolated, `command`.
     """
 
     namespace: str
@@ -207,6 +208,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     host: str | None = None
     kind: str | None = None
     restored: bool = False
+    engine: str | None = None
 
 
 class WaitingForm(Struct, frozen=True):

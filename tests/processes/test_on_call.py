@@ -3,6 +3,8 @@
 import json
 import re
 import shlex
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count
 
 import pytest
 
@@ -54,9 +56,9 @@ command.argv = ["sh", "-c", "while test -e FOLDER/ran -a ! -e FOLDER/fixed; do s
 
 
 @pytest.fixture
-def shop(tmp_path):
+def shop(tmp_path, request):
     """Yield a cluster whose second worker is not started, and a function that waits for a line of the chat."""
-    made = Cluster(tmp_path, voters=1, workers=2).set_timing("worker2", drain_s=1)
+    made = Cluster(tmp_path, voters=getattr(request, "param", 1), workers=2).set_timing("worker2", drain_s=1)
     networks = 'networks = ["127.0.0.0/8"]'
     for name, line in (
         ("worker", networks),
@@ -119,3 +121,30 @@ def test_pages_and_their_commands(shop, tmp_path):
     ):
         page_with(each)
     assert sorted(map(int, (tmp_path / "refunds").read_text().split())) == list(range(12))
+
+
+@pytest.mark.parametrize("shop", [3], indirect=True)
+def test_a_killed_worker_pages_while_another_task_keeps_failing(shop, tmp_path):
+    cluster, page_with = shop
+    cluster.cli("disable", "shop/sync")
+    cluster.apply(
+        '[[notify]]\nnamespace = "*"\nname = "on-call"\non = ["condition", "failed"]\nendpoint = "shop/chat"\n'
+        '[[schedule]]\nnamespace = "shop"\nname = "invoices"\nmanual = true\ncall.task = "export"'
+    )
+    cluster.start("worker2", options=("--tasks", "shop"))
+    cluster.cli("trigger", "shop/invoices")
+    wait_for("the export", (tmp_path / "exporting").exists)
+    cluster.kill("worker2")
+    cluster.start("worker2", options=("--tasks", "shop"))
+    with fencepost.Client.from_config(cluster.dir / "operator.toml") as client, ThreadPoolExecutor() as pool:
+        page, numbers = pool.submit(page_with, "1 run with an unknown outcome"), count()
+
+        def fail_another():
+            client.submit("refund", namespace="shop", id=f"r{next(numbers)}", args={"n": 0}, retry={"attempts": 1})
+            return page.done()
+
+        wait_for("the page", fail_another, 300)
+    (lost,) = cluster.json("unknown")
+    assert all(name in page.result() for name in ("shop/invoices", lost["run_id"], "worker2"))
+    assert "(raised AssertionError)" in page_with("times for jobs of refund")
+    assert "(raised AssertionError)" in page_with("jobs of task refund in shop failed")

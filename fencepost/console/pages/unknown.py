@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.lost_hosts import runs_elsewhere
+from fencepost.client.lost_hosts import recovery_advice, runs_elsewhere
 from fencepost.client.records import schedule_of
 from fencepost.conditions import health
 from fencepost.conditions.health import RESTORE_WARNING
@@ -38,6 +38,7 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
         "lost_hosts": _lost_hosts(rows),
         "chosen": chosen,
         "is_elsewhere": chosen is not None and runs_elsewhere(chosen),
+        "advice": chosen and recovery_advice(chosen),
         "details": details,
         "steps": timeline(details) if details else [],
         "is_alive": status and chosen and _is_in_contact(chosen.worker, status),

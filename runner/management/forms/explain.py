@@ -4,6 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, advice_for
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
@@ -168,21 +169,25 @@ def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
         later = (
             f"Set `on_unknown` in {'new jobs' if run.is_job else 'the schedule'} to release future runs automatically."
         )
-        verify = "Verify that any external work started by the task has stopped."
+        verify = "Verify that every process and any external work started by the task has stopped."
         return f"{later} {verify}" if run.on_unknown == "hold" else verify
     if all(map(_is_proved_stopped, uncertain)):
         if run.kind != "pod":
             return "Its host proved that the job has stopped. Check its effects and any external work that it started."
         return "The kubelet confirmed the stop, so cancelling the run resolves it. Otherwise, check the job's effects."
-    verification = "verify on the worker's host that the job has stopped."
-    if run.kind == "pod":
-        verification = "delete the pod so that it cannot start later, and verify on its node that the job has stopped."
-    elif run.kind == "remote":
-        verification = "verify with the service that received the job that it has stopped."
+    return _advise_verification(run, uncertain)
+
+
+def _advise_verification(run: Run, uncertain: Sequence[Attempt]) -> str:
+    """Return the next step for attempts that may still be running."""
+    advice = advice_for(engine_of(run, uncertain[-1]), is_restored=uncertain[-1].reason == RESTORED)
+    verification = advice.verification
     if all(attempt.reason == RESTORED for attempt in uncertain):
         return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {verification}"
     if all(_may_be_recovered(run, attempt) for attempt in uncertain):
         return f"If its worker is down, restart it first: its report usually resolves this. Otherwise, {verification}"
+    if not advice.restart_resolves:
+        return f"{advice.fate} A worker that is still running can report the result. Otherwise, {verification}"
     return f"A report from its worker can still resolve this. Otherwise, {verification}"
 
 
@@ -208,6 +213,13 @@ def _may_be_recovered(run: Run, attempt: Attempt) -> bool:
     """
     outlives_worker = TARGET_KINDS[run.kind].outlives_worker or has_keeper(attempt)
     return outlives_worker and attempt.reason == "worker_out_of_contact" and attempt.last_word is None
+
+
+def engine_of(run: Run, attempt: Attempt) -> str:
+    """Return an `UnknownForm.engine`. Only the receipt of a task shows whether it is isolated."""
+    if run.kind != "task" or attempt.execution_id is None:
+        return run.kind
+    return COMMAND if has_keeper(attempt) else IN_PROCESS
 
 
 def has_keeper(attempt: Attempt) -> bool:

@@ -26,7 +26,13 @@ from fencepost.runner.checkpoint.records import Attempt, Event, Run, RunState, S
 from fencepost.runner.checkpoint.states.completion import may_be_complete
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import format_timestamp, idempotency_key
-from fencepost.runner.management.forms.explain import explain_uncertainty, unknown_because, waiting_text, why_uncertain
+from fencepost.runner.management.forms.explain import (
+    engine_of,
+    explain_uncertainty,
+    unknown_because,
+    waiting_text,
+    why_uncertain,
+)
 from fencepost.runner.management.forms.fact_text import describe_event, describe_reports, evidence_lines
 from fencepost.runner.management.forms.schedules import retry_body
 from fencepost.runner.schedule_spec import Retry
@@ -136,6 +142,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         host=attempt.host,
         kind=run.kind,
         restored=attempt.generation < generation,
+        engine=engine_of(run, attempt),
     )
 
 

@@ -11,9 +11,11 @@ import pytest
 from fencepost.console.attestation import STATEMENT
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.registry import WorkerContact
+from fencepost.worker.protocol import Accept
 from tests.support import incident
 from tests.support.browser import accessibility_violations, browser, page
 from tests.support.console import Console, console
+from tests.support.jobs import submit
 from tests.support.management import OPERATOR, RECOVERY, TOKENS
 
 ROOT = Path(__file__).parents[3]
@@ -255,3 +257,24 @@ async def test_a_restored_cluster_warns_about_unlisted_jobs(scenario, generation
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
         assert ("between the backup and the restore are not listed" in await site.get("unknown")) is warns
+
+
+@pytest.mark.parametrize(
+    ("execution_id", "is_isolated"),
+    [("process 7", False), (None, False), ("3b0c5a52-6f0e-4c1d-9a57-0e2f6d1c8b44/71/905", True)],
+)
+async def test_only_an_isolated_task_gets_the_advice_for_commands(execution_id, is_isolated):
+    driver = incident.IncidentDriver()
+    run_id = submit(driver).detail["run_id"]
+    driver.claim(run_id)
+    driver.admit(run_id)
+    if execution_id:
+        driver.report(Accept, run_id, execution_id=execution_id, started_ms=driver.now_ms)
+    driver.lose(run_id)
+    async with console(incident.voters(driver.db)) as site:
+        await site.sign_in()
+        text = await site.get("unknown")
+        form = await site.get(re.search(r'act/attest\?[^"]+', text)[0].replace("&amp;", "&"))
+    assert ("usually resolves" in text, "/proc/" in text) == (is_isolated, is_isolated)
+    assert ("container has exited, or its process and everything that it started" in text) is not is_isolated
+    assert ("container has exited" in form) is (execution_id == "process 7")

@@ -119,8 +119,8 @@ def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
     assert "it needs an attestation or, outside a container, a reboot of its host. " in proving
     released = unknown_because(replace(call, on_unknown="release"), [replace(dead, released=True)]) or ""
     assert "no report will come. " in released
-    for other in (unknown_because(call, [replace(dead, last_word=None)]), unknown_because(run, [dead])):
-        assert "A report from its worker can still resolve this" in (other or "")
+    assert "A report from its worker can still resolve this" in unknown_because(run, [dead])
+    assert "A worker that is still running can report" in unknown_because(call, [replace(dead, last_word=None)])
 
 
 def test_a_pod_must_be_deleted_before_it_is_attested() -> None:

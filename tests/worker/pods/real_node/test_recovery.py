@@ -173,6 +173,7 @@ def test_a_lost_node_leaves_its_pods_unknown_until_the_kubelet_returns(pods):
             pods.wait_for_state(run_id, "Unknown")
             assert all(text in pods.shown(run_id) for text in (why, SEEN))
         pod_statuses.record("node-lost", pods.versions[finishes])
+        assert "delete the pod so that it cannot start later" in pods.cluster.cli("unknown").stdout
         run_step_10_1(pods, deleted)
         assert all(running_tasks(pods, pods.name_of(each)) for each in (deleted, forced))
         pods.release(finishes)
