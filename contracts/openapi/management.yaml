@@ -9487,6 +9487,7 @@ components:
       - host
       - kind
       - restored
+      - engine
       properties:
         namespace:
           type: string
@@ -9563,6 +9564,11 @@ components:
         restored:
           description: it predates a restore, so a later attempt of the run may be running on any host.
           type: boolean
+        engine:
+          description: as `kind`, but a task whose start was reported is `in_process` or, if it is isolated, `command`.
+          type:
+          - string
+          - 'null'
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.
