@@ -180,7 +180,8 @@ def test_twenty_deployments_repeat_no_effect_and_lose_no_safeguard(history):
     history.restart_worker("shop")
     history.deploy({}, "billing")
     history.deploy({}, namespace=STAGING)
-    history.deploy(V2)
+    # With the task's new name, these are no targets that the schedules ever had, so the rollback has to name them.
+    history.deploy({name: V2[name] | {"renamed_from": current} for name, current in zip(V2, V4, strict=True)})
     history.deploy(BILLING_2, "billing")
     history.deploy(V4)
     history.wait_for_runs("tick", "payout", "invoice", "customer")

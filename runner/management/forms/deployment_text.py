@@ -118,6 +118,11 @@ def _explain_name_conflict(reason: str, new: str, old: str, detail: Mapping[str,
             f"if it is that schedule, {_add_renamed_from(old)} (with Fencepost 0.5 or later); otherwise choose another"
             f" name, or apply it once together with the definition of {old}",
         )
+    state = _RESTRAINTS.get(detail.get("restraint"))
+    if reason == "other_set" and state:
+        summary = f"another set has pruned {old}, which had another target and still {state}"
+        fix = "to keep that state, first apply it with its old target; otherwise choose another name, or run {}"
+        return Advice(summary, fix, f"fencepost delete {old}")
     if reason == "other_set":
         named = f" ({detail['set']})" if "set" in detail else ""
         return Advice(
@@ -126,7 +131,7 @@ def _explain_name_conflict(reason: str, new: str, old: str, detail: Mapping[str,
             " to move it to this set, first apply it with the target that {} prints",
             f"fencepost show {old}",
         )
-    if state := _RESTRAINTS.get(detail.get("restraint")):
+    if state:
         summary = f"renaming {old} would merge two schedules: the removed {new} {state}"
         return Advice(summary, "choose another name, or let its runs finish and run {}", f"fencepost delete {new}")
     return Advice(

@@ -100,6 +100,21 @@ def test_another_sets_schedule_moves_only_with_its_target(upgrading):
     assert run_hour(site, 1) == ["ours"]
 
 
+@pytest.mark.parametrize(("keeps_count", "expected"), [(True, []), (False, ["ours"])])
+def test_other_work_does_not_inherit_the_count_of_another_sets_pruned_schedule(site, keeps_count, expected):
+    theirs, ours = (hourly("migrate", program, max_runs=1) for program in ("theirs", "ours"))
+    site.deploy(file=[theirs], options="--set other")
+    run_hour(site, 1)
+    site.deploy(file=[], options="--set other --prune --yes --namespace demo")
+    refusal = site.refused(file=[ours], options=SHOP)
+    if keeps_count:
+        site.deploy(file=[theirs], options=SHOP)
+    else:
+        site.follow(refusal, "delete")
+    site.deploy(file=[ours], options=SHOP)
+    assert run_hour(site, 2) == expected
+
+
 def test_an_apply_without_a_set_warns_when_it_overwrites_a_sets_target(site):
     site.deploy(file=[hourly("cleanup")], options=SHOP)
     assert "apply with --set shop" in site.refused(file=[hourly("cleanup", "fix")], options="--strict")

@@ -22,7 +22,7 @@ def plan_deployment(op: Apply, stored: Inventory, now_ms: int) -> Deployment | O
     plan = Deployment({name: stored.named[name] for name in declared if name in stored.named})
     refusal = (
         renames.add_explicit_renames(op, stored, plan)
-        or _check_sets(op, plan)
+        or _check_sets(op, stored, plan)
         or _refuse_uncompared(op, stored, plan)
         or renames.add_inferred_renames(op, stored, plan, now_ms)
         or renames.refuse_unclear_rollback(op, stored, plan)
@@ -34,18 +34,23 @@ def plan_deployment(op: Apply, stored: Inventory, now_ms: int) -> Deployment | O
     return refusal or plan
 
 
-def _check_sets(op: Apply, plan: Deployment) -> OpResult | None:
+def _check_sets(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | None:
     """Refuse to give another set's schedule a different target, as when two services have chosen one name."""
     if not op.origin:
         return None
     for spec in op.schedules:
-        row = plan.live_row(spec)
-        if row is None or row.set_name is None or row.set_name == op.origin.set_name or row.digest in digests_of(spec):
+        row = plan.rows.get(spec.full_name)
+        if row is None or row.set_name in {None, op.origin.set_name} or row.last_digest in digests_of(spec):
             continue
-        if op.origin.set_name is not None:
-            return name_refusal(spec, row.spec.name, OTHER_SET, set=row.set_name)
-        # `put_schedule`, `dev` and an operator's urgent fix have no set, and must be able to edit any schedule.
-        plan.cautions.append(Caution("overwritten", spec.qualified_name, set=row.set_name))
+        is_live = row.deleted_ms is None
+        if op.origin.set_name is None:
+            # `put_schedule`, `dev` and an operator's urgent fix have no set, and must be able to edit any schedule.
+            if is_live:
+                plan.cautions.append(Caution("overwritten", spec.qualified_name, set=row.set_name))
+        elif is_live:
+            return name_refusal(spec, row.spec.name, OTHER_SET, set=str(row.set_name))
+        elif row.was_pruned and (restraint := stored.restraint_of(row)):  # which the new work would inherit
+            return name_refusal(spec, row.spec.name, OTHER_SET, restraint=restraint)
     return None
 
 
