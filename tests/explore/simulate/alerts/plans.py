@@ -84,7 +84,7 @@ def _flood(_random, name):
     for each, behaviour in ((f"{name}host", "is lost"), (f"{name}daily", "fails")):
         yield 0, "schedule", each, DAILY_S
         yield 10, "run", each, behaviour
-    yield 15, "jobs", f"{name}task", 1, "fails"
+    yield 2, "jobs", f"{name}task", 1, "fails"  # neither the first nor the last of its batch
     yield 330, "attest", f"{name}host"
 
 
