@@ -4,7 +4,6 @@ from typing import Final
 
 from fencepost.duration import format_duration
 from fencepost.models.facts import Fact, ValueChange
-from fencepost.runner.checkpoint.apply.value_changes import hide_login
 from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
@@ -19,8 +18,9 @@ def describe_changes(fact: Fact, *, with_targets: bool) -> tuple[ValueChange, ..
     """Spell a fact's changes as in a schedule file, and redact them unless `with_targets`."""
     if fact.changes is None:
         return None
-    redact = hide_login if with_targets else redact_change  # cluster version 5 stored logins
-    return tuple(dict.fromkeys(_in_file_spelling(redact(each)) for each in fact.changes))
+    return tuple(
+        dict.fromkeys(_in_file_spelling(each if with_targets else redact_change(each)) for each in fact.changes)
+    )
 
 
 def redact_change(change: ValueChange) -> ValueChange:

@@ -12,6 +12,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.queries import LIST_EVENTS, MAX_ROWS, EventsQuery
 from fencepost.models.runs import EventForm
+from fencepost.runner.checkpoint.apply.value_changes import hide_login
 from fencepost.runner.checkpoint.ops.management_ops import REFUSED
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries
@@ -101,6 +102,8 @@ def _visible_event(principal: Principal, event: Event, schedule: tuple[str, str]
     form = event_form(event, schedule, with_evidence=may_read_output(principal))
     if event.run_id is not None or form.fact is None or (stored := fact_of(event)) is None:
         return form
+    if stored.changes is not None:  # cluster version 5 stored logins
+        stored = replace(stored, changes=tuple(map(hide_login, stored.changes)))
     changes = describe_changes(stored, with_targets=may_read_every_target(principal))
     return replace(form, fact=replace(form.fact, changes=changes))
 
