@@ -5,6 +5,8 @@ from typing import Final
 
 TIMEOUTS_S: Final = (2.0, 2.0, 4.0, 8.0)
 """By the number of recent timeouts. One is expected when a voter's host fails. Voters allow a handshake 10 s."""
+STARTUP_TIMEOUT_S: Final = 1.5
+"""Until the first timeout of a starting worker, which cannot know yet which voter hangs."""
 RECENT_S: Final = 300.0
 
 
@@ -18,7 +20,9 @@ class ConnectTimeout:
     def __init__(self) -> None:
         self._count, self._last_mono_s = 0, -inf
 
-    def seconds(self, mono_s: float) -> float:
+    def seconds(self, mono_s: float, *, is_starting: bool) -> float:
+        if is_starting and self._last_mono_s == -inf:
+            return STARTUP_TIMEOUT_S
         return TIMEOUTS_S[min(self._recent_count(mono_s), len(TIMEOUTS_S) - 1)]
 
     def record_timeout(self, mono_s: float) -> None:

@@ -246,10 +246,12 @@ class HttpAdmission:
         session = self._unpooled_session if is_probe and len(self._finder.selector.urls) == 1 else self._session
         assert session is not None, "entered as a context manager"
         loop = asyncio.get_running_loop()
-        connect_s = self._connect_timeout.seconds(loop.time())
-        extra_s = connect_s - TIMEOUTS_S[0]  # only for connecting: a hung owner must not be awaited any longer
+        connect_s = self._connect_timeout.seconds(loop.time(), is_starting=self._finder.is_starting)
+        extra_s = max(connect_s - TIMEOUTS_S[0], 0.0)  # only for connecting: a hung owner is not awaited any longer
         limits = aiohttp.ClientTimeout(
-            total=timeout_s + extra_s, sock_connect=connect_s, sock_read=timeout_s if extra_s else None
+            total=timeout_s + extra_s,
+            sock_connect=TIMEOUTS_S[-1] if is_probe else connect_s,
+            sock_read=timeout_s if extra_s else None,
         )
         token = self._token
         sender = {"Authorization": f"Bearer {token.decode('ascii')}"}

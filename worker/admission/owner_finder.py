@@ -1,7 +1,7 @@
 """Gives the voter selector a worker's evidence about the owner.
 
-A client probes all voters whenever a request is slow. A worker does so only at startup: its polls are slow by design,
-and a fleet's probes would add to any overload. Instead, it keeps one probe open at a follower, the *watch*.
+A client probes all voters whenever a request is slow. A worker does not: its polls are slow by design, and the TLS
+handshakes of a fleet's probes would prolong any overload. It keeps one probe open at a follower instead, the *watch*.
 """
 
 import asyncio
@@ -12,16 +12,21 @@ from typing import Final, NoReturn
 
 from fencepost.failover.aio import watching
 from fencepost.failover.probe import OWNER_PATH, OwnerView
-from fencepost.failover.selector import PROBE_TIMEOUT_S, VoterSelector
+from fencepost.failover.selector import VoterSelector
 from fencepost.log import get_logger
 from fencepost.worker.admission.addresses import UrlOrder
 from fencepost.worker.protocol import NotOwner, PollReply
 
 STARTUP_QUIET_S: Final = 0.7
+PROBE_TIMEOUT_S: Final = 10.0
+"""Nothing waits for a probe, and giving up would waste its handshake."""
 WATCH_S: Final = 50.0
 """How long a follower holds the watch; less than the usual idle timeout of a proxy."""
 MIN_WATCH_PAUSE_S: Final = 0.5
 MAX_WATCH_PAUSE_S: Final = 16.0
+SETTLE_FACTOR: Final = 4
+"""Optional connections wait this many times as long as finding the owner took, up to `MAX_SETTLE_S`."""
+MAX_SETTLE_S: Final = 10.0  # idle connections close after 15 s
 SKIP_REPLACED_S: Final = 3.0
 """How long a replaced owner is not even a last resort. It may hang, while its successor is almost ready."""
 SEARCH_EVERY_S: Final = 10.0
@@ -39,13 +44,16 @@ class OwnerFinder:
     def __init__(self, urls: UrlOrder, ask: Ask) -> None:
         self.urls = urls
         self.selector = VoterSelector(urls.order(), lambda: asyncio.get_running_loop().time())
-        self._is_starting = True
+        self.is_starting = True  # until a poll is answered
         self._ask = ask
         self._term = 0
         self._polled_url: str | None = None  # where the last poll was answered, unless it has failed since
         self._polled_owner = ""
         self._skip_until_s: dict[str, float] = {}
         self._rechecks: dict[Callable[[], None], None] = {}  # of the requests in progress, in order
+        self._last_follower: str | None = None  # its connection is probably still open
+        self._searching_since_s: float | None = None
+        self._settled_s = -math.inf
         self._has_followers = asyncio.Event()
         self._is_forwarded = asyncio.Event()
 
@@ -61,7 +69,11 @@ class OwnerFinder:
     @asynccontextmanager
     async def attempt(self, url: str) -> AsyncIterator[None]:
         """Run a block that sends one request to `url`; raise `Abandoned` on evidence that no answer will come."""
-        quiet_s = STARTUP_QUIET_S if self._is_starting and len(self.selector.urls) > 1 else None
+        if self._polled_url is None and self._searching_since_s is None:
+            self._searching_since_s = self.selector.mono_s()
+        # Before there is a watch, only probes expose a hung voter without TLS. With TLS, its handshake times out.
+        needs_probes = self.is_starting and not url.startswith("https:") and len(self.selector.urls) > 1
+        quiet_s = STARTUP_QUIET_S if needs_probes else None
         async with watching(self.selector, url, self._probe, quiet_s) as recheck:
             self._rechecks[recheck] = None
             try:
@@ -70,7 +82,11 @@ class OwnerFinder:
                 del self._rechecks[recheck]
 
     def record_poll_reply(self, url: str, reply: PollReply, *, is_forwarded: bool) -> None:
-        self._is_starting = False
+        self.is_starting = False
+        if self._searching_since_s is not None:
+            now_s = self.selector.mono_s()
+            self._settled_s = now_s + min(SETTLE_FACTOR * (now_s - self._searching_since_s), MAX_SETTLE_S)
+            self._searching_since_s = None
         self._polled_url = url
         self._polled_owner = reply.owner
         self.urls.apply_owner_list(url, reply.urls)
@@ -85,6 +101,7 @@ class OwnerFinder:
 
     def record_redirect(self, url: str, hint: NotOwner) -> None:
         self._forget_owner_at(url)
+        self._last_follower = url
         self.urls.apply_owner_hint(url, hint.urls)
         self.selector.set_urls(self.urls.order())
         self.selector.record_follower(url)
@@ -107,14 +124,20 @@ class OwnerFinder:
     async def _probe(self, url: str) -> OwnerView | None:
         return await self._ask(url, OWNER_PATH, PROBE_TIMEOUT_S)
 
+    async def _wait_until_settled(self) -> None:
+        """Wait until polls work. If that took long, a fleet may be reconnecting, whose handshakes come first."""
+        while self._polled_url is None or self.selector.mono_s() < self._settled_s:  # noqa: ASYNC110 - rare and brief
+            await asyncio.sleep(MIN_WATCH_PAUSE_S)
+
     async def _watch(self) -> NoReturn:
         pause_s = MIN_WATCH_PAUSE_S
         while True:
-            in_use, *others = self.candidates()
-            url = others[0] if others else in_use  # a load balancer may pass the watch to another voter
+            await self._wait_until_settled()
+            url = self._url_to_watch()
             sent_s = self.selector.mono_s()
             target = f"{OWNER_PATH}?after_term={self._term}&wait_s={WATCH_S:g}"
             view = await self._ask(url, target, WATCH_S + PROBE_TIMEOUT_S)
+            self._last_follower = None if view is None or view.owner is None else url
             if view is not None and view.owner is not None and view.term > self._term:
                 self._record_new_term(url, view)
                 pause_s = MIN_WATCH_PAUSE_S
@@ -124,6 +147,12 @@ class OwnerFinder:
                 pause_s = MIN_WATCH_PAUSE_S
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, MAX_WATCH_PAUSE_S)  # older and overloaded voters answer at once
+
+    def _url_to_watch(self) -> str:
+        in_use, *others = self.candidates()
+        if self._last_follower in others:
+            return self._last_follower
+        return others[0] if others else in_use  # a load balancer may pass the watch to another voter
 
     def _record_new_term(self, source: str, view: OwnerView) -> None:
         """Abandon the requests that wait for an earlier owner."""
@@ -146,9 +175,10 @@ class OwnerFinder:
         has_warned = False
         while True:
             await self._is_forwarded.wait()
+            await self._wait_until_settled()
             in_use, *others = self.candidates()
-            if others:
-                is_found = any(await asyncio.gather(*map(self._check_for_owner, [in_use, *others])))
+            if others and self._is_forwarded.is_set():
+                is_found = any(await asyncio.gather(*map(self._check_for_owner, others)))
                 if not is_found and not has_warned:
                     _log.warning("cannot reach the owner; another voter forwards requests", through=in_use)
                 has_warned = not is_found

@@ -274,8 +274,8 @@ def hung_voter():
         yield f"https://127.0.0.1:{listening.getsockname()[1]}"
 
 
-async def virtual_seconds_to_fail(admission):
-    admission._finder._is_starting = False  # at startup, probes end the wait sooner
+async def virtual_seconds_to_fail(admission, *, is_starting=False):
+    admission._finder.is_starting = is_starting
     loop = asyncio.get_running_loop()
     started_s = loop.time()
     with pytest.raises(Unreachable):
@@ -310,6 +310,15 @@ def test_the_connect_timeout_does_not_grow_during_an_election(owner, expected_s)
             HttpAdmission([hung, follower], TOKEN) as admission,
         ):
             assert [await virtual_seconds_to_fail(admission) for _ in expected_s] == expected_s
+
+    with hung_voter() as hung:
+        simulate(scenario)
+
+
+def test_a_starting_worker_skips_a_hung_voter_sooner_but_only_once():
+    async def scenario():
+        async with HttpAdmission([hung], TOKEN) as admission:
+            assert [await virtual_seconds_to_fail(admission, is_starting=True) for _ in range(2)] == [1.5, 2]
 
     with hung_voter() as hung:
         simulate(scenario)

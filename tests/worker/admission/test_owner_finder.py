@@ -125,7 +125,7 @@ def test_a_worker_is_forwarded_only_until_the_owner_is_reachable_again():
             await asyncio.sleep(11)
             assert voters.polled[-1] != "a"
             voters.silent = set()
-            await asyncio.sleep(20)
+            await asyncio.sleep(25)
             assert voters.polled[-1] == "a"
 
     simulate(scenario)
