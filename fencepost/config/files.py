@@ -41,7 +41,7 @@ from fencepost.config.tls import (
 )
 from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
-from fencepost.config.values import parse_url, parse_urls, resolve_path
+from fencepost.config.values import parse_balancer, parse_url, parse_urls, resolve_path
 from fencepost.config.worker_slots import SlotsForm, parse_slots
 from fencepost.errors import InputError
 from fencepost.models.scope import RateLimit
@@ -112,6 +112,7 @@ class NodeConfig:
     console_url: str | None = None
     job_quotas: Mapping[str, JobQuotaForm] = field(default_factory=dict)
     remote_access: RemoteAccess | None = None
+    balancer_url: str | None = None
 
     @property
     def link_url(self) -> str | None:
@@ -192,6 +193,7 @@ class _ListenForm(Struct, forbid_unknown_fields=True):
 
 class _AdmissionForm(Struct, forbid_unknown_fields=True):
     urls: list[str]
+    balancer: str | None = None
 
 
 class _CredentialsForm(Struct, forbid_unknown_fields=True):
@@ -302,6 +304,7 @@ def load_node(path: Path) -> NodeConfig:
         console_url=form.console_url,
         job_quotas=form.job_quota,
         remote_access=load_remote_access(file, form.remote_access),
+        balancer_url=parse_balancer(file, form.admission.balancer, admission_urls),
     )
 
 

@@ -25,6 +25,18 @@ def parse_url(file: TomlFile, keys: Keys, text: str) -> str:
         raise file.error_at(keys, f"{'.'.join(str(key) for key in keys)}: {error}") from None
 
 
+def parse_balancer(file: TomlFile, text: str | None, admission_urls: tuple[str, ...]) -> str | None:
+    """Return the URL of the workers' load balancer, if any. It passes TCP through, so it has the voters' scheme."""
+    if text is None:
+        return None
+    keys = ("admission", "balancer")
+    url = parse_url(file, keys, text)
+    scheme = admission_urls[0].partition(":")[0]
+    if not url.startswith(f"{scheme}://"):
+        raise file.error_at(keys, f"admission.balancer must begin with {scheme}://, like admission.urls")
+    return url
+
+
 def parse_urls(file: TomlFile, keys: Keys, texts: list[str]) -> tuple[str, ...]:
     """Validate a list of base URLs. Raises InputError if it is empty or one is invalid."""
     if not texts:

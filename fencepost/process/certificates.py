@@ -37,7 +37,7 @@ async def load_voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> "Vote
     from fencepost.tls.authority import CertificateError  # noqa: PLC0415 - costs each start a tenth of a second
     from fencepost.tls.voter import VoterTls  # noqa: PLC0415 - the same
 
-    urls = (config.voters[config.name], *config.admission_urls)
+    urls = (config.voters[config.name], *config.admission_urls, config.balancer_url or "")
     hosts = [host for url in urls if (host := urlsplit(url).hostname)]
     try:
         tls = VoterTls(config.tls.ca, config.tls.key, name=config.name, hosts=hosts, now_ms=now_ms)

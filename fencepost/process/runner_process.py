@@ -45,7 +45,6 @@ from fencepost.process.voter_invitations import VoterInvitations
 from fencepost.process.worker_api import WorkerApi, build_worker_api
 from fencepost.provisioning.requirements import require_sqlite
 from fencepost.runner.admission.certificates import certificate_route
-from fencepost.runner.admission.credential_scope import scope_route
 from fencepost.runner.admission.owner_watch import OwnerWatch
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES
 from fencepost.runner.admission.service import Admission
@@ -167,7 +166,7 @@ async def _serve(
         management = _build_management(
             config, node, machine, runner, to_leader, credentials, addresses, tls, consoles, clock
         )
-        workers = build_worker_api(config, node, runner, management, credentials, pool)
+        workers = build_worker_api(config, node, runner, management, credentials, pool, addresses.admission_urls)
         refusals = RefusalAuditor(name=config.name, owner=runner, send_summary=relay.send_refusals)
         invitations = _open_invitations(config, config_file, node, addresses, credentials, management, refusals)
         served = _served_routes(node, peers, management, workers, invitations, credentials, refusals, tls)
@@ -281,6 +280,8 @@ def _open_invitations(
 
 def _join_terms(config: NodeConfig, admission_urls: Sequence[str], tls: "VoterTls | None") -> JoinConfig:
     """Return the admission URLs, CA and certificate issuer for joining hosts; only URLs without admission TLS."""
+    if config.balancer_url is not None:
+        admission_urls = [config.balancer_url]
     if tls is None or config.tls is None or not config.tls.admission:
         return JoinConfig(admission_urls)
     return JoinConfig(admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)
@@ -298,7 +299,6 @@ def _served_routes(
 ) -> _Served:
     relayed = relay_handler(management, credentials.callers, refusals.note)
     renewal_route = certificate_route(tls)
-    scope = scope_route(management.join_config.admission_urls, node.read)
     for_voters = cluster_routes(
         node=node,
         peers=peers,
@@ -319,7 +319,7 @@ def _served_routes(
             [
                 *workers.forwarding.admission_routes(),  # a retired voter knows no owner, so these only redirect
                 join_route(management),
-                *guarded(renewal_route, scope, workers.watch.route(), *invitations.admission_routes()),
+                *guarded(renewal_route, workers.scope, workers.watch.route(), *invitations.admission_routes()),
             ],
             MAX_ADMISSION_BODY_BYTES,
         ),

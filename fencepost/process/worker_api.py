@@ -1,12 +1,15 @@
 """Assembles the parts of a voter that answer workers."""
 
 import dataclasses
+from collections.abc import Sequence
 
 from fencepost.cluster.http.connection_pool import ConnectionPool
+from fencepost.cluster.http.listener import Route
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
 from fencepost.cluster.node import Node
 from fencepost.config.files import NodeConfig
 from fencepost.process.file_credentials import FileCredentials
+from fencepost.runner.admission.credential_scope import scope_route
 from fencepost.runner.admission.forwarding import Forwarding
 from fencepost.runner.admission.owner_watch import OwnerWatch
 from fencepost.runner.admission.routes import admission_routes
@@ -22,6 +25,7 @@ class WorkerApi:
     admission: Admission
     forwarding: Forwarding
     watch: OwnerWatch
+    scope: Route
 
 
 def build_worker_api(
@@ -31,6 +35,7 @@ def build_worker_api(
     management: Management,
     credentials: FileCredentials,
     pool: ConnectionPool,
+    urls: Sequence[str],
 ) -> WorkerApi:
     connections = min(pool.per_listener, DEFAULT_LIMITS.connections)
     terminates_tls = config.tls is not None and config.tls.admission
@@ -39,7 +44,7 @@ def build_worker_api(
         node=node,
         memory=management.memory,
         clock=management.clock,
-        urls=management.join_config.admission_urls,
+        urls=urls,
         timing=config.timing,
         keys=lambda: credentials.cluster_tokens,
         connections=connections,
@@ -49,10 +54,11 @@ def build_worker_api(
         runner=runner,
         node=node,
         relay=management.relay,
-        urls=management.join_config.admission_urls,
+        urls=urls,
         bearers=credentials.callers,
         mono_s=management.clock.mono_s,
         pool=pool,
         requires_certificates=terminates_tls,
     )
-    return WorkerApi(admission, forwarding, OwnerWatch(node, connections, may_be_proxied=not terminates_tls))
+    watch = OwnerWatch(node, connections, may_be_proxied=not terminates_tls)
+    return WorkerApi(admission, forwarding, watch, scope_route(urls, node.read))
