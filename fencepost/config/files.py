@@ -6,7 +6,6 @@ Paths are relative to the file that contains them. Credentials are read here, an
 import hashlib
 import os
 import socket
-import uuid
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network, IPv6Network, ip_network
@@ -41,7 +40,7 @@ from fencepost.config.tls import (
 )
 from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
-from fencepost.config.values import parse_balancer, parse_url, parse_urls, resolve_path
+from fencepost.config.values import check_cluster_id, parse_balancer, parse_url, parse_urls, resolve_path
 from fencepost.config.worker_slots import SlotsForm, parse_slots
 from fencepost.errors import InputError
 from fencepost.models.scope import RateLimit
@@ -263,7 +262,7 @@ def load_node(path: Path) -> NodeConfig:
     file = TomlFile.read(path)
     form = file.convert(_NodeForm)
     _check_name(file, ("name",), form.name)
-    _check_cluster_id(file, form.cluster_id)
+    check_cluster_id(file, form.cluster_id)
     if form.name not in form.voters:
         raise file.error_at(
             ("name",), f"name = {quoted(form.name)} is not listed in [voters]: {', '.join(sorted(form.voters))}"
@@ -407,16 +406,6 @@ def _check_name(file: TomlFile, keys: Keys, name: str) -> None:
     """Raise InputError, pointing at the line of `keys`, unless `name` matches `NAME`."""
     if NAME.fullmatch(name) is None:
         raise file.error_at(keys, f"{quoted(name)} is not a valid name: {NAME_FORM}")
-
-
-def _check_cluster_id(file: TomlFile, text: str) -> None:
-    """Raise a configuration error unless `text` is a UUID in canonical lower-case form."""
-    try:
-        is_valid = str(uuid.UUID(text)) == text
-    except ValueError:
-        is_valid = False
-    if not is_valid:
-        raise file.error_at(("cluster_id",), f"cluster_id = {quoted(text)} is not a UUID in lower case")
 
 
 def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:

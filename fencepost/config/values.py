@@ -1,10 +1,22 @@
-"""Validates the paths and URLs in configuration files."""
+"""Validates the IDs, paths and URLs in configuration files."""
 
+import uuid
 from pathlib import Path
 
 from fencepost.config.address import BadAddress, parse_base_url
+from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.toml_lines import Keys
+
+
+def check_cluster_id(file: TomlFile, text: str) -> None:
+    """Raise a configuration error unless `text` is a UUID in canonical lower-case form."""
+    try:
+        is_valid = str(uuid.UUID(text)) == text
+    except ValueError:
+        is_valid = False
+    if not is_valid:
+        raise file.error_at(("cluster_id",), f"cluster_id = {quoted(text)} is not a UUID in lower case")
 
 
 def resolve_path(file: TomlFile, keys: Keys, text: str) -> Path:

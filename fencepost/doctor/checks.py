@@ -424,7 +424,7 @@ def _check_admission(voters: Mapping[str, Probe], *, is_secret: bool) -> Iterato
         scope.urls for url, each in voters.items() if (scope := each.decode(CredentialScope)) and url in scope.urls
     ]
     for url in sorted({url for urls in lists for url in urls} - voters.keys()):
-        cause = "the worker cannot learn it without TLS, and is cut off while that voter is the owner"
+        cause = "the worker cannot learn it without TLS, and needs forwarding while that voter is the owner"
         yield "voters", "wrong", f"a voter is at {url}, but {cause}: add it to admission_urls"
     if accepting:
         yield from _check_clocks(accepting, Timing().clock_step_s)

@@ -95,7 +95,7 @@ def test_a_replacement_at_a_new_address_is_found_and_becomes_the_owner(tmp_path)
 
 
 @pytest.mark.extended
-def test_status_and_doctor_explain_a_worker_that_cannot_reach_the_owner(tmp_path):
+def test_a_worker_that_cannot_reach_the_owner_says_so_and_doctor_explains(tmp_path):
     cluster = Cluster(tmp_path)
     blocked = f"127.0.0.1:{cluster.base + 101}"
     for name in (*cluster.voters, "worker"):  # node1 is advertised at an address on which it does not listen
@@ -105,9 +105,9 @@ def test_status_and_doctor_explain_a_worker_that_cannot_reach_the_owner(tmp_path
     client.write_text(client.read_text().replace(f":{cluster.base + 201}", ":1"))
     with running_cluster(tmp_path, made=cluster):
         make_owner(cluster, "node1")
-        expected = "Running, but cannot reach the owner, node1: worker1."
-        status = wait_for("the diagnosis", lambda: expected in (text := cluster.cli("status").stdout) and text)
-        assert "revoke" not in status
+        warning = "cannot reach the owner; another voter forwards requests"
+        wait_for("the warning", lambda: events(cluster, "worker", warning))
+        assert "revoke" not in cluster.cli("status").stdout
         doctor = cluster.cli("doctor", "--config", str(cluster.dir / "worker.toml")).stdout
         assert f"connection refused at http://127.0.0.4:{cluster.base + 101}" in doctor
 

@@ -74,7 +74,11 @@ def test_timing_keys_reach_their_components(folder: Path) -> None:
         ('"http://127.0.0.1:7102"', '"http://user:marker@h:1"', ":12: voters.node2: expected http"),
         ("[voters]\n", '[voters]\n"Node 4" = "http://h:1"\n', ':11: "Node 4" is not a valid name'),
         ('urls = ["http', 'urls = []\n#["http', ":16: urls is empty"),
-        ('urls = ["http', 'balancer = "https://lb:1"\nurls = ["http', ":16: admission.balancer must begin with http://"),
+        (
+            'urls = ["http',
+            'balancer = "https://lb:1"\nurls = ["http',
+            ":16: admission.balancer must begin with http://",
+        ),
         (
             'role = "operator"',
             'role = "cluster"',
