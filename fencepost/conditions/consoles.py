@@ -8,6 +8,7 @@ from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.manual import cite
 from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import ConditionKey
+from fencepost.models.consoles import ConsoleForm
 
 catalog: Final = Catalog()
 
@@ -23,7 +24,8 @@ catalog: Final = Catalog()
 def _no_console(status: StatusForm) -> Iterator[Finding]:
     if status.owner is not None and status.consoles and all(each.is_serving is False for each in status.consoles):
         first = status.consoles[0]
-        yield Finding(f"No console is serving, so applications cannot submit jobs ({first.url}: {first.problem}).")
+        example = f"{_address(first)}: {first.problem}"
+        yield Finding(f"No console is serving, so applications cannot submit jobs ({example}).")
 
 
 @catalog.define(
@@ -40,7 +42,7 @@ def _console_down(status: StatusForm) -> Iterator[Finding]:
     for each in status.consoles:
         if each.is_serving is False:
             causes = [ConditionKey("voter_unreachable", "", each.voter), ConditionKey("no_console")]
-            cause = f"The console of {each.voter} is not serving at {each.url} ({each.problem})."
+            cause = f"The console of {each.voter} is not serving at {_address(each)} ({each.problem})."
             yield Finding(cause, each.voter, explained_by=causes)
 
 
@@ -55,10 +57,15 @@ def _console_certificate(status: StatusForm) -> Iterator[Finding]:
     for each in status.consoles:
         if not each.is_expiring or each.certificate_days is None:
             continue
-        cause = f"The certificate of the console at {each.url} {health.describe_expiry(each.certificate_days)}."
+        cause = f"The certificate of the console at {_address(each)} {health.describe_expiry(each.certificate_days)}."
         if each.uses_cluster_ca:
             next_step = f"Check the logs of {each.voter} and its console for renewal errors."
             causes = health.expiring_authority(each.certificate_days, status)
             yield Finding(cause, each.voter, next_step=next_step, explained_by=causes)
         else:
             yield Finding(cause, each.voter)
+
+
+def _address(console: ConsoleForm) -> str:
+    """Omit the scheme: chat notifications break up a URL with an invisible character, which would be copied too."""
+    return console.url.removeprefix("https://")

@@ -148,7 +148,7 @@ def test_healthy_states(fields):
             "task_failing",
             "2,000 jobs of endpoint shop in a failed, the latest with: run 'rm -rf'.",
         ),
-        ({"consoles": [NOT_SERVING, {"is_serving": True}]}, "console_down", "https://a:7501 (connection refused)"),
+        ({"consoles": [NOT_SERVING, {"is_serving": True}]}, "console_down", "at a:7501 (connection refused)"),
         ({"consoles": [NOT_SERVING, {"is_serving": None}]}, "console_down", "The console of node1"),
         ({"consoles": [NOT_SERVING]}, "no_console console_down", "applications cannot submit jobs"),
         ({"consoles": [{"certificate_days": 9, "is_expiring": True}]}, "console_certificate", "expires in 9 days"),
