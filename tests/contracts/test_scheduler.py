@@ -19,7 +19,7 @@ from tests.support.receiver import delivery_claim, receiver, run_delivery, webho
 HERE = Path(__file__).parent
 YAML = HERE.parents[1] / "contracts" / "openapi" / "scheduler.yaml"
 VECTORS: dict[str, Any] = json.loads((HERE / "webhook_vectors.json").read_text())
-FROZEN = "cebea85916cc4ed2281f9ac0e838e72d23144d8fa830785b7c952b4b982b91a7"
+FROZEN = "5466375963062305a37e9d8a8147c154d94a4143b369299d8c6ec9f5424ed462"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}
 
 
