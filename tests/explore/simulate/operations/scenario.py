@@ -9,6 +9,7 @@ from itertools import count
 from unittest.mock import patch
 
 from fencepost.runner.calendar import zones
+from fencepost.runner.management.api import restore_wait
 from fencepost.runner.workers import liveness
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.runner.workers.liveness import why_lost_attempt_may_be_running
@@ -49,6 +50,7 @@ class Scenario:
         with (
             patch.object(zones, "zone", zone),
             patch.object(liveness, "why_lost_attempt_may_be_running", _wait_briefly_for_workers),
+            patch.object(restore_wait, "first_deferred_run", return_value=None),
             asyncio.Runner(loop_factory=Loop) as runner,
         ):
             runner.get_loop().now_s = 0.0
