@@ -20,8 +20,10 @@ from fencepost.worker.protocol import NotOwner, PollReply
 STARTUP_QUIET_S: Final = 0.7
 PROBE_TIMEOUT_S: Final = 10.0
 """Nothing waits for a probe, and giving up would waste its handshake."""
-WATCH_S: Final = 50.0
-"""How long a follower holds the watch; less than the usual idle timeout of a proxy."""
+WATCH_S: Final = 150.0
+"""How long a follower holds the watch; less than the usual idle timeout of a NAT gateway."""
+BALANCED_WATCH_S: Final = 50.0
+"""The same through a load balancer, whose idle timeout is often 60 s."""
 MIN_WATCH_PAUSE_S: Final = 0.5
 MAX_WATCH_PAUSE_S: Final = 16.0
 SETTLE_FACTOR: Final = 4
@@ -135,8 +137,9 @@ class OwnerFinder:
             await self._wait_until_settled()
             url = self._url_to_watch()
             sent_s = self.selector.mono_s()
-            target = f"{OWNER_PATH}?after_term={self._term}&wait_s={WATCH_S:g}"
-            view = await self._ask(url, target, WATCH_S + PROBE_TIMEOUT_S)
+            wait_s = WATCH_S if len(self.selector.urls) > 1 else BALANCED_WATCH_S
+            target = f"{OWNER_PATH}?after_term={self._term}&wait_s={wait_s:g}"
+            view = await self._ask(url, target, wait_s + PROBE_TIMEOUT_S)
             self._last_follower = None if view is None or view.owner is None else url
             if view is not None and view.owner is not None and view.term > self._term:
                 self._record_new_term(url, view)

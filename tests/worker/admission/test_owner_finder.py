@@ -131,13 +131,13 @@ def test_a_worker_is_forwarded_only_until_the_owner_is_reachable_again():
     simulate(scenario)
 
 
-@pytest.mark.parametrize(("has_probe", "most"), [(True, 2), (False, 7)])
+@pytest.mark.parametrize(("has_probe", "most"), [(True, 1), (False, 10)])
 def test_an_idle_worker_rarely_probes_and_never_the_owner(has_probe, most):
     async def scenario():
         async with polling(has_probe=has_probe) as voters:
             await asyncio.sleep(30)
             voters.sent.clear()
-            await asyncio.sleep(100)
+            await asyncio.sleep(150)
             probed = [url for url, path in voters.sent if path == "/v1/owner"]
             assert 0 < len(probed) <= most
             assert "a" not in probed
