@@ -8,9 +8,14 @@ from typing import Final
 
 from fencepost.client.messages import Request, Response, Steps
 
-_UNKNOWN_CALL_FIELD: Final = re.compile(rb"Object contains unknown field `(?:unset|defaults)`(?= - at `[^`]*\.call`)")
+_UNKNOWN_CALL_FIELD: Final = re.compile(rb"Object contains unknown field `(\w+)`(?= - at `[^`]*\.call`)")
 """The wording of released voters, which give this refusal no code."""
-_UPGRADE_ADVICE: Final = b"this release cannot keep a model's fields unset; upgrade the voters, or pass a dictionary"
+_UNSET_ADVICE: Final = b"this release cannot keep a model's fields unset; upgrade the voters, or pass a dictionary"
+_UPGRADE_ADVICE: Final = {
+    b"unset": _UNSET_ADVICE,
+    b"defaults": _UNSET_ADVICE,
+    b"base64_args": b"this release cannot ensure that bytes arrive unchanged; upgrade the voters, or import the task",
+}
 
 
 def exchange(request: Request) -> Steps[Response | None]:
@@ -24,7 +29,8 @@ def exchange(request: Request) -> Steps[Response | None]:
     if response is None or not request.body:
         return response
     # Whatever the status: a batch succeeds, and lists the refusal of each job.
-    return replace(response, body=_UNKNOWN_CALL_FIELD.sub(_UPGRADE_ADVICE, response.body))
+    advised = _UNKNOWN_CALL_FIELD.sub(lambda found: _UPGRADE_ADVICE.get(found[1], found[0]), response.body)
+    return replace(response, body=advised)
 
 
 def _without_checked_tasks(body: bytes) -> bytes | None:

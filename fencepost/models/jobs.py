@@ -17,14 +17,15 @@ DEFAULT_JOB_RETENTION_S: Final = 7 * 86_400
 ALL_JOBS: Final = "*/job:*"
 """Stands for every one-off job among the schedules that a list of runs excludes."""
 BASE64_NOT_DECODED: Final = "base64_not_decoded"
-"""The code of a submission that is refused because of `queries.SubmitQuery.base64_args`."""
+"""The code of a submission that is refused because of the `base64_args` of its call or query."""
 
 
-def describe_unchecked_bytes(base64_args: Collection[str], why: str) -> str:
+def describe_unchecked_bytes(base64_args: Collection[str]) -> str:
     """Return the warning for Base64 arguments that nothing could check against the task's parameters."""
     return (
-        f"the bytes in argument {', '.join(map(repr, sorted(base64_args)))} were not checked, because {why}; a parameter"
-        " that pydantic validates would get their Base64 text, so import the task where you submit or apply it"
+        f"the bytes in argument {', '.join(map(repr, sorted(base64_args)))} were not checked, because no connected"
+        " worker has the task; a parameter that pydantic validates would get their Base64 text,"
+        " so import the task where you submit or apply it"
     )
 
 

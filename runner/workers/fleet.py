@@ -107,7 +107,7 @@ class Fleet:
         """Yield everything about a target on which its diagnosis depends."""
         yield from (kind_of(target), user_of(target), extensions_of(target))
         if isinstance(target, TaskTarget):
-            yield target.task
+            yield from (target.task, target.base64_args)
             with_choices = self._parameters_with_choices(target.task)
             yield from (
                 (name, repr(each) if name in with_choices else type(each)) for name, each in target.args.items()

@@ -18,6 +18,7 @@ from fencepost.worker.protocol.task_form import Parameter, TaskForm
 _MAX_LISTED: Final = 5
 _NAME: Final = re.compile(r"\w{1,64}", re.ASCII)
 _CHOICE: Final = re.compile(r"[\w-]{1,64}", re.ASCII)
+_NOT_DECODED: Final = "pydantic does not decode its Base64 (cancel the run, and submit it with the task imported)"
 _decoder = msgspec.json.Decoder(TaskTarget)
 
 
@@ -107,6 +108,8 @@ def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
             yield f"it has no parameter {given}; it takes {expected}"
         elif (error := _value_error(value, known[name])) is not None:
             yield f"args.{_plain_words([name], _NAME)}: {error}"
+        elif known[name].text_bytes is True and name in (call.base64_args or ()):
+            yield f"args.{_plain_words([name], _NAME)}: {_NOT_DECODED}"
     for name, parameter in known.items():
         if parameter.required and name not in call.args:
             yield f"args.{_plain_words([name], _NAME)} is missing"

@@ -121,6 +121,9 @@ def test_an_older_voter_refuses_what_it_cannot_store(tmp_path, voter, stored):
         assert refusals.keys() == ALL - stored
         assert all("upgrade the voters" in each for each in refusals.values()), refusals
         assert_exactly_these_arrive_equal(cluster, stored)
+        client = fencepost.Client.from_config(cluster.dir / "operator.toml")
+        with client, pytest.raises(fencepost.Refused, match="upgrade the voters, or import the task"):
+            client.submit("upload", args={"content": b"hi"}, namespace="shop", id="bytes")
 
 
 @pytest.mark.parametrize(

@@ -102,6 +102,7 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
         retry_on: replaces the task's list of exceptions to retry, such as `OSError` or `requests.Timeout`.
         unset: written by the Python client: the fields of pydantic models in `args` that the task receives as unset.
         defaults: written by the Python client instead of `unset`: the unset fields that `args` omits, by argument.
+        base64_args: the arguments that hold bytes as Base64. No worker that would take that text for the bytes gets the run.
     """
 
     task: Name
@@ -110,6 +111,7 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
     retry_on: Annotated[tuple[ClassName, ...], Meta(max_length=64)] | UnsetType = UNSET
     unset: dict[str, Any] | UnsetType = UNSET
     defaults: dict[str, SharedDefaults] | UnsetType = UNSET
+    base64_args: tuple[str, ...] | UnsetType = UNSET
 
 
 class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="remote"):

@@ -91,6 +91,9 @@ def equivalent_digests(target: Target) -> list[str]:
 
 
 def _earlier_forms(call: TaskTarget) -> Iterator[TaskTarget]:
+    if call.base64_args is not UNSET:
+        call = replace(call, base64_args=UNSET)
+        yield call
     if call.unset is not UNSET:
         yield replace(call, unset=UNSET)
         yield replace(call, args=without_fields(call.args, call.unset, lambda *_: True), unset=UNSET)

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final, TypeAlias
 
-from fencepost.client.application.task_arguments import encode_arguments
+from fencepost.client.application.task_arguments import base64_arguments, encode_arguments
 from fencepost.client.application.task_call import TaskCall, check_current, warn_about_task
 from fencepost.client.application.unset_fields import with_unset_fields
 from fencepost.client.application.values import to_json
@@ -58,6 +58,8 @@ def _convert_member(key: str, value: object, *, allow_null: bool = False) -> obj
         return f"{to_whole_units(key, value, per_second=per_second)}{'s' if per_second == 1 else 'ms'}"
     if key == "call" and isinstance(value, Mapping) and isinstance(value.get("args"), Mapping):
         call = {**value, "args": encode_arguments(str(value.get("task")), value["args"])}
+        if names := base64_arguments(call["args"]):
+            call["base64_args"] = sorted(names)
         value = with_unset_fields(call, allow_null=allow_null)
     if key in _TABLES and isinstance(value, list | tuple):
         return [_convert_member(key, each) for each in value]

@@ -49,7 +49,6 @@ from fencepost.client.application.submissions import (
     refuse_oversized,
     task_job,
 )
-from fencepost.client.application.task_arguments import base64_arguments
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import equals_json, to_json
 from fencepost.client.bulk import BulkResult
@@ -69,7 +68,6 @@ from fencepost.models.jobs import (
     JobName,
     JobOrder,
     RescheduleBody,
-    describe_unchecked_bytes,
     key_in_batch,
 )
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved, ShowForm
@@ -125,9 +123,7 @@ class Operations:
         return self._submit_call(task_job(task, options, CallOptions(run_timeout, retry_on, on_unknown), args))
 
     def _submit_call(self, job: TaskJob, *, is_new: bool = False) -> Steps[JobChanged]:
-        return self._accept_equal_job(
-            self._submit(job.body, job.options.key, job.base64_args, is_new=is_new), job.call, job.options
-        )
+        return self._accept_equal_job(self._submit(job.body, job.options.key, is_new=is_new), job.call, job.options)
 
     def submit_many(
         self, jobs: Mapping[str, TaskCall | NewJob], shared: JobOptions, call_options: CallOptions
@@ -165,7 +161,7 @@ class Operations:
         Voters up to 0.4 lack the route, and get one request per job.
         """
         body = batch_body(batch)
-        call = Change(SUBMIT_JOBS.path, JobBatchResult, {"base64_args": ",".join(batch[0].base64_args) or None}, body)
+        call = Change(SUBMIT_JOBS.path, JobBatchResult, body=body)
         try:
             decided = (yield from self.retrier.change(call, key, is_new=is_new)).results
             results.update((each.job.id, each.job) for each in decided if each.job)  # before a further request can fail
@@ -214,8 +210,9 @@ class Operations:
                 raise
             if job.call is not None and call["timeout_ms"] is None and policy_of(call["task"]).timeout:
                 call = {**call, "timeout_ms": job.call.timeout_ms}  # the task's default may have changed since
+            without_marks = dict.fromkeys(("unset", "defaults", "base64_args"), msgspec.UNSET)
             if job.call is None or not equals_json(
-                call, _set_fields(msgspec.structs.replace(job.call, unset=msgspec.UNSET, defaults=msgspec.UNSET))
+                call, _set_fields(msgspec.structs.replace(job.call, **without_marks))
             ):
                 raise
         found = {name: getattr(job, name) for name in ("namespace", "id", "state", "run_id", "at")}
@@ -227,31 +224,18 @@ class Operations:
         webhook = {"endpoint": endpoint, "body": to_webhook_body(body), "method": method}
         return self._submit(job_body({"webhook": without_none(webhook)}, options), options.key)
 
-    def _submit(
-        self, body: bytes, key: str | None, base64_args: Sequence[str] = (), *, is_new: bool = False
-    ) -> Steps[JobChanged]:
+    def _submit(self, body: bytes, key: str | None, *, is_new: bool = False) -> Steps[JobChanged]:
         call = Change(SUBMIT_JOB.path, JobChanged, body=body)
-        return _logging_warnings(self._change_checking_bytes(call, base64_args, key, is_new=is_new))
+        return _logging_warnings(self._change_checking_bytes(call, key, is_new=is_new))
 
-    def _change_checking_bytes(
-        self, call: Change[T], base64_args: Sequence[str], key: str | None, *, is_new: bool = False
-    ) -> Steps[T]:
-        """Have the owner check that workers decode these arguments, or warn if it cannot. Raises TypeError if they do not."""
-        if not base64_args:
-            return (yield from self.retrier.change(call, key, is_new=is_new))
+    def _change_checking_bytes(self, call: Change[T], key: str | None, *, is_new: bool = False) -> Steps[T]:
+        """Send a change. Raises TypeError if a connected worker would not decode the bytes in its arguments."""
         try:
-            return (
-                yield from self.retrier.change(call.with_query(base64_args=",".join(base64_args)), key, is_new=is_new)
-            )
-        except (Refused, OutcomeUnknown) as fault:
-            if isinstance(fault, Refused) and fault.code == BASE64_NOT_DECODED:
+            return (yield from self.retrier.change(call, key, is_new=is_new))
+        except Refused as fault:
+            if fault.code == BASE64_NOT_DECODED:
                 raise TypeError(str(fault)) from None
-            if fault.status != HTTPStatus.BAD_REQUEST:  # how voters up to 0.3 reject the parameter
-                raise
-            key, is_new = (fault.key, False) if isinstance(fault, OutcomeUnknown) else (key, is_new)
-        changed = yield from self.retrier.change(call, key, is_new=is_new)
-        _log_once("%s", describe_unchecked_bytes(base64_args, "the owner runs an earlier release"))
-        return changed
+            raise
 
     def job_status(self, namespace: str, job_id: str) -> Steps[JobForm]:
         return (yield from self.retrier.read(api.job(namespace=namespace, id=job_id))).value
@@ -307,20 +291,17 @@ class Operations:
             definitions = {**definitions, "schedules": [with_task_defaults(each) for each in schedules]}
         converted = with_durations(definitions)
         call = api.apply(msgspec.Raw(to_json(converted)))
-        return self._apply_as_client(call, _base64_arguments_of(converted.get("schedules")), key)
+        return self._apply_as_client(call, key)
 
-    def _apply_as_client(self, call: Change[Applied], base64_args: Sequence[str], key: str | None) -> Steps[Applied]:
+    def _apply_as_client(self, call: Change[Applied], key: str | None) -> Steps[Applied]:
         """Record that the definitions were made at run time, unless the voters are too old to."""
-        options = {"source": "client", "base64_args": ",".join(base64_args) or None}
         try:
-            return (yield from self.retrier.change(call.with_query(**options), key))
+            return (yield from self._change_checking_bytes(call.with_query(source="client"), key))
         except (Refused, OutcomeUnknown) as fault:
-            if isinstance(fault, Refused) and fault.code == BASE64_NOT_DECODED:
-                raise TypeError(str(fault)) from None
             if fault.status != HTTPStatus.BAD_REQUEST:  # how voters up to 0.4 reject `source`
                 raise
             key = fault.key if isinstance(fault, OutcomeUnknown) else key
-        return (yield from self._change_checking_bytes(call, base64_args, key))
+        return (yield from self._change_checking_bytes(call, key))
 
     def pause(
         self, schedule: str, *, until: datetime | None = None, hold: bool = False, key: str | None = None
@@ -472,9 +453,3 @@ def _logging_rerun_warnings(rerun: Steps[RunMoved]) -> Steps[RunMoved]:
 @lru_cache(maxsize=128)  # a batch of jobs has the same warning for each
 def _log_once(template: str, *values: str) -> None:
     logging.getLogger("fencepost.client").warning(template, *values)
-
-
-def _base64_arguments_of(schedules: object) -> list[str]:
-    """Return `base64_arguments` of all calls in a list of schedules, which is not validated yet."""
-    calls = (each.get("call") for each in schedules if isinstance(each, Mapping)) if isinstance(schedules, list) else ()
-    return sorted({name for call in calls if isinstance(call, Mapping) for name in base64_arguments(call.get("args"))})

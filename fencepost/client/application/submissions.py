@@ -18,7 +18,6 @@ from fencepost.client.application.arguments import (
 )
 from fencepost.client.application.errors import BatchError, OutcomeUnknown
 from fencepost.client.application.retries import refusal_of
-from fencepost.client.application.task_arguments import base64_arguments
 from fencepost.client.application.task_call import TaskCall
 from fencepost.client.application.values import to_json
 from fencepost.client.messages import Steps
@@ -73,7 +72,6 @@ class TaskJob(NamedTuple):
     options: JobOptions
     call: Mapping[str, object]
     body: bytes
-    base64_args: tuple[str, ...]
 
 
 def task_job(
@@ -82,7 +80,7 @@ def task_job(
     timeout_ms = to_whole_units("run_timeout", call_options.run_timeout, per_second=1_000)
     call = to_call(task, args) | {"timeout_ms": timeout_ms} | to_retry_on(call_options.retry_on)
     body = job_body({"call": call, "on_unknown": call_options.on_unknown}, options)
-    return TaskJob(options, call, body, tuple(base64_arguments(call["args"])))
+    return TaskJob(options, call, body)
 
 
 def job_body(target: Mapping[str, object], options: JobOptions) -> bytes:
@@ -127,18 +125,15 @@ def refuse_oversized(jobs: Iterable[TaskJob]) -> dict[str, Exception]:
 
 
 def batches_of(jobs: Iterable[TaskJob]) -> Iterator[list[TaskJob]]:
-    """Divide jobs among requests. `base64_args` is an option of the request, so a batch's jobs have the same."""
-    groups: dict[tuple[str, ...], list[TaskJob]] = {}
+    """Divide jobs among requests."""
+    batch, size = list[TaskJob](), 0
     for job in jobs:
-        groups.setdefault(job.base64_args, []).append(job)
-    for group in groups.values():
-        batch, size = list[TaskJob](), 0
-        for job in group:
-            if batch and (len(batch) == MAX_SUBMITTED or size + len(job.body) > MAX_BATCH_BYTES):
-                yield batch
-                batch, size = [], 0
-            batch.append(job)
-            size += len(job.body)
+        if batch and (len(batch) == MAX_SUBMITTED or size + len(job.body) > MAX_BATCH_BYTES):
+            yield batch
+            batch, size = [], 0
+        batch.append(job)
+        size += len(job.body)
+    if batch:
         yield batch
 
 

@@ -177,6 +177,8 @@ class Feature(Enum):
     """Adopted work that fails after a cancellation is Cancelled, whichever of its workers reports first."""
     SHARED_DEFAULTS = 6
     """A call can store the defaults of its pydantic models once per class, outside the limit on its arguments."""
+    BASE64_ARGUMENTS = 6
+    """A call can name the arguments that hold bytes as Base64, and waits for a worker that would not misread them."""
     QUEUED_RERUNS = 6
     """A schedule's reruns queue as backfills do, and can take its current definition."""
     DEPENDANTS_FOLLOW = 6

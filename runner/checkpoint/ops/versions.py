@@ -118,6 +118,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (TaskTarget, "unset"): Feature.UNSET_FIELDS,
     (ClaimOp, "without_unset"): Feature.UNSET_FIELDS,
     (TaskTarget, "defaults"): Feature.SHARED_DEFAULTS,
+    (TaskTarget, "base64_args"): Feature.BASE64_ARGUMENTS,
     SharedDefaults: Feature.SHARED_DEFAULTS,
     (Retry, "jitter_ms"): Feature.TASK_RETRIES,
     (ConfirmStopped, "in_flight"): Feature.WORK_IN_FLIGHT,

@@ -109,12 +109,13 @@ def check_request(body: ApplyBody, principal: Principal, *, may_be_empty: bool =
 def check_base64(fleet: Fleet, call: TaskTarget, pool: str, namespace: str, base64_args: Collection[str]) -> str | None:
     """Raise a 422 if a connected worker would pass one of these Base64 arguments to the task as the bytes themselves.
 
-    Returns a warning if no connected worker has the task, so that this is not known.
+    `base64_args` is the query parameter, which is not stored. Unless the call itself names its Base64 arguments, nothing
+    checks them later, so this returns a warning if no connected worker has the task.
     """
-    if not (encoded := call.args.keys() & base64_args):
+    if not (encoded := call.args.keys() & (call.base64_args or base64_args)):
         return None
     if (read_as_text := fleet.text_bytes_parameters(call.task, pool, namespace)) is None:
-        return describe_unchecked_bytes(encoded, "no connected worker has the task")
+        return None if call.base64_args else describe_unchecked_bytes(encoded)
     if misread := read_as_text & encoded:
         detail = (
             f"Task {call.task} reads the bytes in argument {min(misread)!r} with pydantic, which does not decode Base64;"
@@ -193,21 +194,25 @@ def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:
     edited = {(each["namespace"], each["name"]) for each in outcomes if each["outcome"] != "unchanged"}
 
     def repeat(_: sqlite3.Connection, fleet: Fleet) -> Read:
-        query = partial(_repeat_warnings, specs=op.schedules, edited=edited, warnings=_check_calls(body, fleet))
+        query = partial(_repeat_warnings, specs=op.schedules, edited=edited, warnings=_check_calls(body, fleet, None))
         return Read(query, needs_diagnosis=True)
 
     return Read(repeat, needs_fleet=True)
 
 
-def _check_calls(body: ApplyBody, fleet: Fleet, base64_args: Collection[str] = ()) -> list[str]:
-    """Return the warnings of `check_base64`, and those about schedules that lack their task's `retry` or `timeout`."""
+def _check_calls(body: ApplyBody, fleet: Fleet, base64_args: Collection[str] | None) -> list[str]:
+    """Return the warnings of `check_base64`, and those about schedules that lack their task's `retry` or `timeout`.
+
+    Args:
+        base64_args: None for a request that was already applied, which `check_base64` must not refuse.
+    """
     affected = defaultdict[str, list[str]](list)
     for each in body.schedules:
         if each.call is not None:
-            missed = fleet.describe_missed_defaults(each.call, each.retry, each.pool, each.namespace)
-            for message in filter(
-                None, (missed, check_base64(fleet, each.call, each.pool, each.namespace, base64_args))
-            ):
+            messages = [fleet.describe_missed_defaults(each.call, each.retry, each.pool, each.namespace)]
+            if base64_args is not None:
+                messages.append(check_base64(fleet, each.call, each.pool, each.namespace, base64_args))
+            for message in filter(None, messages):
                 affected[message].append(f"{each.namespace}/{each.name}")
     return _grouped_warnings(affected)
 

@@ -274,8 +274,45 @@ def send_upload(client, method, name):
 
 
 @pytest.mark.parametrize("method", ["submit", "put_schedule", "apply"])
-def test_bytes_that_no_worker_can_check_get_a_warning(client, method):
-    assert "argument 'content' were not checked" in " ".join(send_upload(client, method, "content").warnings)
+def test_bytes_sent_without_a_worker_wait_for_one_that_decodes_them(client, method):
+    received = []
+
+    def deploy(kind):
+        @fencepost.task("upload")
+        def upload(content: kind):
+            received.append(content)
+
+        client.advance(1)
+
+    sent = send_upload(client, method, "content")
+    if method != "submit":
+        client.trigger("shop/content")
+    deploy(Annotated[bytes, pydantic.Field(max_length=100)])
+    assert received == []
+    if method == "submit":
+        assert "pydantic does not decode" in sent.status().cannot_start
+    deploy(bytes)
+    assert received == [b"hello"]
+
+
+@pytest.mark.parametrize("contents", [("aGk=", b"hi"), (b"hi", "aGk=")])
+def test_bytes_are_the_same_job_as_the_base64_of_an_earlier_release(client, contents):
+    jobs = [client.submit("upload", args={"content": each}, namespace="shop", id="a") for each in contents]
+    assert [each.created for each in jobs] == [True, False]
+
+
+def test_a_one_shot_of_an_earlier_release_does_not_run_again_once_its_bytes_are_marked(client, monkeypatch):
+    @fencepost.task("upload")
+    def upload(content: bytes):
+        pass
+
+    monkeypatch.setattr(task_arguments, "registered", dict)
+    once = {"task": "upload", "at": client.now + timedelta(minutes=1)}
+    client.put_schedule("shop/old", args={"content": "aGk="}, **once)
+    client.advance(120)
+    with pytest.raises(fencepost.Conflict) as raised:
+        client.put_schedule("shop/new", args={"content": b"hi"}, **once)
+    assert raised.value.code == "already_ran"
 
 
 @pytest.mark.parametrize("method", ["submit", "put_schedule", "apply"])

@@ -131,7 +131,9 @@ def _decide_known(db: sqlite3.Connection, valid: Sequence[_Job], base64_args: Co
         spec = job.spec
         if (stored := queries.stored_result(db, job.operation.key)) is not None:
             job.outcome = _result_of_repeat(db, job, *stored)
-        elif base64_args and isinstance(spec.target, TaskTarget) and not jobs.by_name(db, spec.namespace, spec.name):
+        elif isinstance(spec.target, TaskTarget) and (base64_args or spec.target.base64_args):
+            if jobs.by_name(db, spec.namespace, spec.name) is not None:
+                continue
             try:
                 job.warning = check_base64(fleet, spec.target, spec.pool, spec.namespace, base64_args)
             except Problem as problem:

@@ -67,9 +67,10 @@ def post_job(request: Request) -> ParsedRequest:
         warnings=partial(submission_warnings, spec, body),
         review_refusal=partial(review_conflict, spec),
     )
-    if options.base64_args is None:
+    base64_args = options.base64_args.split(",") if options.base64_args else ()
+    if body.call is None or not (base64_args or body.call.base64_args):
         return change
-    check = partial(_unless_misread, change=change, spec=spec, base64_args=options.base64_args.split(","))
+    check = partial(_unless_misread, change=change, spec=spec, base64_args=base64_args)
     return DeferredChange(lambda _: Read(check, needs_fleet=True), retry=lambda _: change)
 
 

@@ -23,7 +23,7 @@ from fencepost import (
     detached,
     new_key,
 )
-from fencepost.client.application.operations import JobOptions, Operations, _log_once
+from fencepost.client.application.operations import JobOptions, Operations
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.submissions import CallOptions, NewJob
 from fencepost.client.messages import Response, ResponseLost
@@ -378,15 +378,3 @@ def test_a_stop_request_interrupts_a_tasks_wait_but_not_its_cleanup():
         return finishes()
 
     assert call_blocking(work, run, ()).evidence == "returned 'Cancelled'"
-
-
-@pytest.mark.parametrize("first", [[], [LOST]])
-def test_bytes_are_submitted_with_a_warning_to_a_voter_that_cannot_check_them(first, caplog):
-    _log_once.cache_clear()
-    script = Script(*first, error(400), ok(created=True))
-    assert script.run(script.operations.submit("upload", JobOptions("shop", "1"), args={"content": b"hi"})).created
-    checked, plain = script.sent[-2:]
-    assert (checked.target, plain.target) == ("/v1/jobs?base64_args=content", "/v1/jobs")
-    assert json.loads(plain.body)["call"]["args"] == {"content": "aGk="}
-    assert not first or plain.headers == checked.headers, "a try that may have taken effect keeps its key"
-    assert "argument 'content' were not checked, because the owner runs an earlier release" in caplog.text
