@@ -8,8 +8,9 @@ from typing import Any
 
 import msgspec
 
+from fencepost.worker.protocol.shared_defaults import COMPUTED
 from fencepost.worker.protocol.task_form import Parameter, ValueType
-from fencepost.worker.protocol.unset_fields import Path, Tree, without_fields
+from fencepost.worker.protocol.unset_fields import OMIT, Path, Tree, without_fields
 
 # ruff: noqa: ANN401 - pydantic is optional, so its types cannot be named
 
@@ -37,12 +38,29 @@ def convert_with_unset(convert: Callable[[object], object], value: object, unset
         models = list(_by_comparison(converted, convert(without_fields(value, unset, lambda *_: True))))
     except Exception:  # noqa: BLE001 - validators are user code
         models = list(_by_position(converted, accepted, unset))
+    if (outermost := _with_computed_as_leaves(unset)) != unset:
+        # Here the comparison comes second, because it calls the default factories again.
+        try:
+            models += list(_by_position(converted, accepted, unset))
+        except _Untraceable:
+            reference = convert(without_fields(value, outermost, lambda *_: True))
+            models += _by_comparison(converted, reference, enters_unset=False)
     for model, names in models:
         model.model_fields_set.intersection_update(names)
         # pydantic dumps an extra field even with `exclude_unset`, so an undeclared one cannot be kept as unset.
         for name in (model.__pydantic_extra__ or {}).keys() - names:
             del model.__pydantic_extra__[name]
     return converted
+
+
+def _is_unset(mark: object) -> bool:
+    return isinstance(mark, str) or (isinstance(mark, Mapping) and COMPUTED in mark)
+
+
+def _with_computed_as_leaves(unset: Any) -> Any:
+    if not isinstance(unset, Mapping):
+        return unset
+    return OMIT if COMPUTED in unset else {key: _with_computed_as_leaves(each) for key, each in unset.items()}
 
 
 def _is_refused(types: Sequence[Sequence[ValueType]], index: int | None, path: Path) -> bool:
@@ -81,7 +99,7 @@ def _has_models(value: object) -> bool:
     return _is_model(value) or any(map(_has_models, _members(value).values()))
 
 
-def _by_comparison(value: Any, reference: Any) -> _SetFields:
+def _by_comparison(value: Any, reference: Any, *, enters_unset: bool = True) -> _SetFields:
     """Take the set fields from `reference`, the same argument as converted without its unset fields."""
     if not _has_models(value):
         return
@@ -91,11 +109,14 @@ def _by_comparison(value: Any, reference: Any) -> _SetFields:
     if _is_model(value):
         yield value, {*reference.model_fields_set, *(reference.__pydantic_extra__ or ())}
     for key, member in members.items():
+        is_set = not _is_model(value) or key in reference.model_fields_set
+        if not (is_set or enters_unset):
+            continue
         try:
-            yield from _by_comparison(member, others.get(key))
+            yield from _by_comparison(member, others.get(key), enters_unset=enters_unset)
         except _Untraceable:
             # In an unset field, `reference` has the worker's default, which need not resemble the submitter's.
-            if not _is_model(value) or key in reference.model_fields_set:
+            if is_set:
                 raise
 
 
@@ -111,7 +132,7 @@ def _by_position(value: Any, source: Any, unset: object) -> _SetFields:
     if _is_model(value):
         if not value.model_fields_set <= keys.keys():
             raise _Untraceable(value)
-        yield value, [name for name, key in keys.items() if not isinstance(unset.get(key), str)]
+        yield value, [name for name, key in keys.items() if not _is_unset(unset.get(key))]
     for name, key in keys.items():
         member, given = members[name], inputs[key]
         if type(member) is type(given) and isinstance(given, str | int | float) and member != given:

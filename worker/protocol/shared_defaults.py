@@ -14,6 +14,8 @@ from fencepost.worker.protocol.targets import SharedDefaults, Target, TaskTarget
 
 MAX_EXPANDED_BYTES: Final = 32 << 20
 """Bounds a worker's memory: a long default in thousands of models is small only while it is shared."""
+COMPUTED: Final = "\0computed"
+"""In a result of `unset_tree`, a key below an unset field whose value is in `args`, and may have unset fields itself."""
 
 
 def defaults_bytes(target: Target) -> int:
@@ -30,7 +32,7 @@ def expanded_bytes(call: TaskTarget) -> int:
         sizes = [_class_bytes(each) for each in defaults.classes]
         if name not in call.args or len(defaults.objects) != _count_objects(call.args[name]):
             raise ValueError("they do not match the objects in `args`")
-        if max(defaults.objects, default=0) >= len(sizes):
+        if max(defaults.objects, default=0) >= len(sizes) or len(defaults.computed) not in {0, len(sizes)}:
             raise ValueError("a class is missing")
         total += sum(sizes[index] for index in defaults.objects)
     return total
@@ -51,30 +53,36 @@ def _count_objects(value: object) -> int:
     return sum(map(_count_objects, value)) if isinstance(value, list) else 0
 
 
-def unset_tree(call: TaskTarget) -> dict[str, Any]:
+def unset_tree(call: TaskTarget, *, with_computed: bool = True) -> dict[str, Any]:
     """Return a call's unset fields in the form of `TaskTarget.unset`, whichever way it stores them."""
     if call.defaults is UNSET:
         return call.unset or {}
-    return {name: _argument_tree(call.args[name], each) for name, each in call.defaults.items()}
+    return {
+        name: _argument_tree(call.args[name], each if with_computed else replace(each, computed=[]))
+        for name, each in call.defaults.items()
+    }
 
 
-def _argument_tree(value: object, defaults: SharedDefaults) -> dict[str, object]:
-    return _missing_fields(value, (defaults.classes[index] for index in defaults.objects))
+def _argument_tree(value: object, defaults: SharedDefaults) -> dict[str, Any]:
+    computed = [set(each) for each in defaults.computed or [[]] * len(defaults.classes)]
+    return _unset_fields(value, ((defaults.classes[index], computed[index]) for index in defaults.objects))
 
 
-def _missing_fields(value: object, classes: Iterator[Mapping[str, str]]) -> dict[str, object]:
-    """Return the tree of the defaults that a value lacks. Each object in it takes the next of `classes`."""
-    tree: dict[str, object] = {}
+def _unset_fields(value: object, classes: Iterator[tuple[Mapping[str, str], set[str]]]) -> dict[str, Any]:
+    """Return the tree of a value's unset fields. Each object in it takes the next defaults and computed fields."""
+    tree: dict[str, Any] = {}
     if isinstance(value, dict):
-        tree.update((key, text) for key, text in next(classes).items() if key not in value)
+        defaults, computed = next(classes)
+        tree.update((key, text) for key, text in defaults.items() if key not in value)
+        tree.update((key, {COMPUTED: {}}) for key in value if key in computed)
         members = [(key, value[key]) for key in sorted(value)]
     elif isinstance(value, list):
         members = [(str(index), each) for index, each in enumerate(value)]
     else:
         return tree
     for key, member in members:
-        if below := _missing_fields(member, classes):
-            tree[key] = below
+        if below := _unset_fields(member, classes):
+            tree[key] = tree.get(key, {}) | below
     return tree
 
 

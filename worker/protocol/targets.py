@@ -86,10 +86,12 @@ class SharedDefaults(Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         classes: for each class of model, the JSON text of its defaults by field.
         objects: an index into `classes` for each JSON object in the argument, depth first and by sorted key.
+        computed: for each of `classes`, the unset fields whose values are in the argument, because a factory made them.
     """
 
     classes: list[dict[str, str]]
     objects: list[Annotated[int, Meta(ge=0, le=LARGEST)]]
+    computed: list[list[str]] = []
 
 
 class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="task"):

@@ -104,7 +104,8 @@ def _earlier_forms(call: TaskTarget) -> Iterator[TaskTarget]:
 
 
 def _forms_with_defaults_in_args(call: TaskTarget) -> Iterator[TaskTarget]:
-    tree = unset_tree(call)
+    tree = unset_tree(call, with_computed=False)
+    tree = {name: marks for name, marks in tree.items() if marks}
     whole = with_all_fields(call.args, tree)
     args = without_fields(whole, _with_leaf(tree, OMIT), lambda _, leaf: leaf != OMIT)
     for unset in (UNSET, _with_leaf(tree, OMIT), _with_leaf(tree, SEND)):

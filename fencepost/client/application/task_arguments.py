@@ -12,7 +12,7 @@ from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, fields, is_dataclass, replace
 from enum import Enum, auto
-from functools import lru_cache, partial
+from functools import lru_cache, partial, reduce
 from itertools import product
 from typing import TYPE_CHECKING, Any, Final, Literal, get_args, get_origin
 
@@ -24,6 +24,7 @@ from fencepost.client.application.values import (
     encode,
     flatten,
     is_model,
+    mark_computed,
     mark_unset,
     without_unset,
     would_change,
@@ -196,18 +197,41 @@ def _flatten_dump(decoder: "Decoder", value: Any, mode: str, *, by_alias: bool) 
 def _flatten_marked(value: object, dump: Callable[[object], object], defaults: _Defaults, also: _Fields) -> object:
     """Dump a value with the unset fields that `defaults` or `also` selects, and mark those that the task gets as unset."""
     models = filter(is_model, _parts(value))
-    if not also and defaults is not _Defaults.ALL and not any(_fields_sent_as_set(each, defaults) for each in models):
+    if not also and defaults is not _Defaults.ALL and not any(_fields_always_sent(each, defaults) for each in models):
         return dump(value)
-    # Both dumps are of one copy, so its sets have the same order in each.
+    # All dumps are of one copy, so its sets have the same order in each.
     copied = _copy_models(value)
     copies = [each for each in _parts(copied) if is_model(each)]
+    computed = _computed_fields(copies)
     for model in copies:
-        model.model_fields_set.update(_fields_sent_as_set(model, defaults))
+        model.model_fields_set.update(_fields_always_sent(model, defaults))
     set_fields = dump(copied)
+    # One dump for each, since a computed value may hold a model with another.
+    without_computed = []
+    for (_, name), holders in computed.items():
+        for model in holders:
+            model.model_fields_set.discard(name)
+        without_computed.append(dump(copied))
+        for model in holders:
+            model.model_fields_set.add(name)
     for model in copies:
         selected = [name for name in _unset_fields(model) if defaults is _Defaults.ALL or (type(model), name) in also]
         model.model_fields_set.update(selected)
-    return mark_unset(dump(copied), set_fields)
+    return reduce(mark_computed, without_computed, mark_unset(dump(copied), set_fields))
+
+
+def _computed_fields(models: Collection[Any]) -> dict[tuple[type, str], list[Any]]:
+    """Return, by class and field, the models in which that field is unset and holds the result of its factory."""
+    holders: dict[tuple[type, str], list[Any]] = {}
+    for model in models:
+        for name, field in _unset_fields(model).items():
+            if field.default_factory is None or field.default_factory in _EMPTY_FACTORIES:
+                continue
+            value: Any = getattr(model, name, None)
+            is_changed_in_place = type(value) is field.default_factory and is_model(value) and value.model_fields_set
+            if not is_changed_in_place:
+                holders.setdefault((type(model), name), []).append(model)
+    return holders
 
 
 def _copy_models(value: object) -> object:
@@ -223,7 +247,7 @@ def _unset_fields(model: Any) -> dict[str, Any]:
     return {name: field for name, field in type(model).model_fields.items() if name not in set_fields}
 
 
-def _fields_sent_as_set(model: Any, defaults: _Defaults) -> list[str]:
+def _fields_always_sent(model: Any, defaults: _Defaults) -> list[str]:
     """Return the unset fields that are computed or were changed in place, and the tags if `defaults` has them."""
 
     def is_sent(name: str, field: Any) -> bool:

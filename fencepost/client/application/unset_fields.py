@@ -26,7 +26,8 @@ def with_unset_fields(call: Mapping[str, Any], *, allow_null: bool) -> dict[str,
     partly_set = {name: each for name, each in call["args"].items() if _has_unset_fields(each)}
     if not partly_set:
         return dict(call)
-    if not any(each.is_misread_by_0_5 for each in partly_set.values()):
+    has_computed = any(key.is_computed for each in partly_set.values() for key in _keys(each))
+    if not has_computed and not any(each.is_misread_by_0_5 for each in partly_set.values()):
         marked = _with_marks(call, partly_set, allow_null=allow_null)
         if _fits(marked):
             return marked
@@ -36,7 +37,11 @@ def with_unset_fields(call: Mapping[str, Any], *, allow_null: bool) -> dict[str,
 
 
 def _has_unset_fields(argument: object) -> bool:
-    return isinstance(argument, Encoded) and any(key.is_unset for each in _objects(argument.flat) for key in each)
+    return isinstance(argument, Encoded) and any(key.is_unset or key.is_computed for key in _keys(argument))
+
+
+def _keys(argument: Encoded) -> Iterator[Key]:
+    return (key for each in _objects(argument.flat) for key in each)
 
 
 def _fits(call: Mapping[str, object]) -> bool:
@@ -86,10 +91,13 @@ class _Class:
     """Objects with the same keys and no conflicting defaults. Whatever key one of them lacks is thus an unset field."""
 
     keys: set[str]
+    computed: list[str]
     defaults: dict[str, str] = field(default_factory=dict)
 
-    def accepts(self, keys: set[str], defaults: Mapping[str, str]) -> bool:
-        return keys == self.keys and all(self.defaults.get(key, text) == text for key, text in defaults.items())
+    def accepts(self, keys: set[str], computed: list[str], defaults: Mapping[str, str]) -> bool:
+        if keys != self.keys or computed != self.computed:
+            return False
+        return all(self.defaults.get(key, text) == text for key, text in defaults.items())
 
 
 def _share_defaults(flat: object) -> dict[str, object]:
@@ -99,12 +107,17 @@ def _share_defaults(flat: object) -> dict[str, object]:
     for fields in _objects(flat):
         defaults = {key.text: encode(each) for key, each in fields.items() if key.is_unset}
         keys = {key.text for key in fields} if defaults else set()  # all complete objects share one empty class
-        index = next((n for n, each in enumerate(classes) if each.accepts(keys, defaults)), len(classes))
+        computed = sorted(key.text for key in fields if key.is_computed)
+        index = next((n for n, each in enumerate(classes) if each.accepts(keys, computed, defaults)), len(classes))
         if index == len(classes):
-            classes.append(_Class(keys))
+            classes.append(_Class(keys, computed))
         classes[index].defaults.update(defaults)
         indexes.append(index)
-    return {"classes": [each.defaults for each in classes], "objects": indexes}
+    return {
+        "classes": [each.defaults for each in classes],
+        "objects": indexes,
+        "computed": [each.computed for each in classes],
+    }
 
 
 def _objects(flat: object) -> Iterator[dict[Key, object]]:

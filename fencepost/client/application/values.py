@@ -33,11 +33,17 @@ _BASE_CLASSES: Final[tuple[tuple[type, Callable[[Any], object]], ...]] = (
 
 
 class Key(NamedTuple):
-    """A dictionary key, with the text that JSON has for it. `is_unset` marks a model's field that holds its default."""
+    """A dictionary key, with the text that JSON has for it.
+
+    Attributes:
+        is_unset: it is a model's field that holds its constant default.
+        is_computed: it is an unset field whose value a factory made. That value is stored and compared as if it were set.
+    """
 
     text: str
     value: object
     is_unset: bool = False
+    is_computed: bool = False
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -152,6 +158,22 @@ def mark_unset(whole: object, set_fields: object) -> object:
         key._replace(is_unset=key not in set_fields): mark_unset(each, set_fields.get(key))
         for key, each in whole.items()
     }
+
+
+def mark_computed(whole: object, others: object) -> object:
+    """Return a result of `mark_unset` with the further keys marked that the dump `others` lacks."""
+    if isinstance(whole, list) and isinstance(others, list) and len(whole) == len(others):
+        return list(map(mark_computed, whole, others))
+    if not (isinstance(whole, dict) and isinstance(others, dict)):
+        return whole
+    by_text = {key.text: each for key, each in others.items()}
+    marked = {}
+    for key, each in whole.items():
+        if key.is_unset or key.text in by_text:
+            marked[key] = mark_computed(each, by_text.get(key.text))
+        else:
+            marked[key._replace(is_computed=True)] = each
+    return marked
 
 
 def without_unset(flat: object) -> object:

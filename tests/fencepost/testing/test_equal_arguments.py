@@ -4,6 +4,7 @@ import json
 import random
 from itertools import product
 from typing import Annotated
+from uuid import UUID, uuid4
 
 import pydantic
 import pytest
@@ -93,6 +94,44 @@ def test_a_validator_that_reorders_models_never_mixes_up_their_set_fields(worker
     value = [SUBMITTER.patch(id=1, name="x"), SUBMITTER.patch(id=2, email=None)]
     reversing = Annotated[list[WORKERS[worker].patch], pydantic.AfterValidator(lambda rows: rows[::-1])]
     assert describe(deliver(value, reversing)) == describe([value[::-1]] * calls)
+
+
+class Profile(pydantic.BaseModel, frozen=True):
+    city: str | None = None
+    token: UUID = pydantic.Field(default_factory=uuid4, alias="apiToken")
+
+
+class User(pydantic.BaseModel):
+    name: str = ""
+    roles: list[str] = pydantic.Field(default_factory=lambda: ["guest"])
+    home: Profile = pydantic.Field(default_factory=Profile)
+    work: Profile = pydantic.Field(default_factory=lambda: Profile(city="Bonn"))
+
+
+@pytest.mark.parametrize("is_imported", [False, True])
+@pytest.mark.parametrize("as_schedule", [False, True])
+def test_computed_defaults_arrive_unset_with_the_values_of_the_submitter(as_schedule, is_imported):
+    kind = tuple[list[User], frozenset[Profile]]
+    users = [User(name="x"), User(roles=["guest"], home=Profile(apiToken=UUID(int=1)))]
+    value = (users, frozenset([Profile(), Profile(city="Ulm")]))
+    received = deliver(value, kind, kind if is_imported else None, as_schedule=as_schedule)
+    assert describe(received) == describe([value])
+
+
+def test_computed_defaults_stay_unset_if_a_validator_changes_another_field():
+    class Shouting(User):
+        name: Annotated[str, pydantic.AfterValidator(str.upper)]
+
+    sent = User(name="x")
+    (received,) = deliver(sent, Shouting)
+    assert (received.model_dump(exclude_unset=True), received.home) == ({"name": "X"}, sent.home)
+
+
+def test_submissions_with_other_computed_values_are_not_the_same_job():
+    client = fencepost.testing.Client()
+    client.submit("patch", namespace="shop", id="1", args={"rows": Profile()})
+    with pytest.raises(fencepost.Conflict):
+        client.submit("patch", namespace="shop", id="1", args={"rows": Profile()})
 
 
 def test_an_unset_field_does_not_arrive_as_an_extra_field_of_an_earlier_model():
