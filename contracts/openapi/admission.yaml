@@ -2124,6 +2124,15 @@ components:
             type: integer
             minimum: 0
             maximum: 9007199254740991
+        computed:
+          description: for each of `classes`, the unset fields whose values are in the argument, because a factory
+            made them.
+          type: array
+          items:
+            type: array
+            items:
+              type: string
+          default: []
     Sighting:
       description: The work of another ledger's attempt, which this worker can see.
       type: object
@@ -2274,6 +2283,12 @@ components:
           type: object
           additionalProperties:
             $ref: '#/components/schemas/SharedDefaults'
+        base64_args:
+          description: the arguments that hold bytes as Base64. No worker that would take that text for the bytes
+            gets the run.
+          type: array
+          items:
+            type: string
     ValueType:
       description: One alternative of a type. Each index refers to `Parameter.types`, and None accepts anything.
       type: object

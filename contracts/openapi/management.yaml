@@ -8560,6 +8560,15 @@ components:
             type: integer
             minimum: 0
             maximum: 9007199254740991
+        computed:
+          description: for each of `classes`, the unset fields whose values are in the argument, because a factory
+            made them.
+          type: array
+          items:
+            type: array
+            items:
+              type: string
+          default: []
     ShowForm:
       description: A run with its attempts and audit log.
       type: object
@@ -9299,6 +9308,12 @@ components:
           type: object
           additionalProperties:
             $ref: '#/components/schemas/SharedDefaults'
+        base64_args:
+          description: the arguments that hold bytes as Base64. No worker that would take that text for the bytes
+            gets the run.
+          type: array
+          items:
+            type: string
     TriggerBody:
       description: A trigger; set exactly one field.
       type: object

@@ -266,11 +266,11 @@ def test_examples_round_trip(kind, value, has_task):
 
 
 @pytest.mark.parametrize("has_task", [True, False])
-def test_unset_fields_stay_unset_unless_they_are_computed_or_changed(has_task):
+def test_unset_fields_stay_unset_unless_they_are_changed_in_place(has_task):
     value = [Patch(a=2)]
     value[0].tags.append("x")
     (received,) = assert_round_trip(list[Patch], value, has_task=has_task)
-    assert received.model_fields_set == {"a", "id", "tags"}
+    assert received.model_fields_set == {"a", "tags"}
 
 
 @pytest.mark.parametrize(
