@@ -40,7 +40,7 @@ def check_preview(arguments: Namespace, wanted: ApplyBody, preview: PreviewForm,
                 raise _refusal("former_name", schedule=name, conflicts_with=old_name)
             if schedule.max_runs is not None and (old.planned_runs or 0) >= schedule.max_runs:
                 raise _refusal("never_runs", schedule=name, same_target_as=old_name)
-        if "target" in changed and arguments.set and old_set and old_set != arguments.set:
+        if "target" in changed and old_set and old_set != arguments.set:
             raise _refusal("other_set", schedule=name, conflicts_with=old_name, set=old_set)
     if not arguments.prune:
         return

@@ -413,7 +413,7 @@ async def cautions():
     """Apply definitions that provoke every field of a caution; return the rig."""
     site = occurrences.ScheduleDriver()
     before = [hourly("later"), hourly("earlier", cron="59 * * * *"), hourly("old", "pay")]
-    after = [hourly("later", cron="45 * * * *"), hourly("earlier"), hourly("new", "pay"), hourly("theirs", "ours")]
+    after = [hourly("later", cron="45 * * * *"), hourly("earlier"), hourly("new", "pay")]
     await site.apply(*before, source="file")
     await site.apply(hourly("theirs"), source="file", set="other")
     site.advance(1.5)
@@ -421,6 +421,9 @@ async def cautions():
     async with serving(site.owner) as at:
         for status, query in ((409, "&strict=true"), (200, "&dry_run=true"), (200, "")):
             await at.ask(status, deploy + query, {"schedules": after}, key=site.key())
+        for query in ("&dry_run=true", ""):
+            edit = {"schedules": [hourly("theirs", "ours")]}
+            await at.ask(200, f"POST /v1/apply?source=client{query}", edit, key=site.key())
     return at
 
 

@@ -41,21 +41,33 @@ class Pruning(Struct, frozen=True):
     limit: int | None = None
 
 
+class Finding(Struct, frozen=True):
+    """A caution, and the commit times for which it holds: an occurrence may fall due after the owner's check.
+
+    Attributes:
+        left_out_ms: see `Schedule.left_out_ms`.
+    """
+
+    caution: Caution
+    from_ms: int = 0
+    until_ms: int | None = None
+    left_out_ms: int | None = None
+
+    def holds_at(self, now_ms: int) -> bool:
+        return self.from_ms <= now_ms and (self.until_ms is None or now_ms < self.until_ms)
+
+
 class Review(Struct, frozen=True):
     """What the owner found in an apply by evaluating calendars and the caller's scope.
 
     Attributes:
         revision: of the state that it read.
-        until_ms: an occurrence at this time outdates its findings.
-        is_strict: refuse the apply if it has any caution, or if the findings are outdated.
-        left_out_ms: see `Schedule.left_out_ms`; by NAMESPACE/NAME.
+        is_strict: refuse the apply if it has any caution, or if another apply has outdated the findings.
     """
 
     revision: int
-    until_ms: int | None = None
     is_strict: bool = False
-    cautions: tuple[Caution, ...] = ()
-    left_out_ms: dict[str, int] = {}
+    findings: tuple[Finding, ...] = ()
 
 
 class Apply(Struct, frozen=True, tag="apply"):

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, ScopeCh
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Finding, Review
 from fencepost.runner.checkpoint.records import Head, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -144,8 +144,8 @@ def prepare(_: sqlite3.Connection, body: ApplyBody, principal: Principal, option
             *source_warnings(matched, plan, commit.now_ms),
             *reused_name_warnings(db, matched, plan),
         ]
-        cautions = tuple(find_other_namespaces(db, matched, plan, principal))
-        review = Review(commit.revision, is_strict=options.strict, cautions=cautions)
+        findings = tuple(map(Finding, find_other_namespaces(db, matched, plan, principal)))
+        review = Review(commit.revision, is_strict=options.strict, findings=findings)
         finish = partial(preview, principal) if options.dry_run else _change
         checks = _Checks(matched, plan, frozenset(body.checked_tasks or ()), finish, warnings, review)
         return _check_later_steps(principal, [row.schedule_id for row in plan.remaining], _slice_read(checks, 0))
@@ -323,7 +323,7 @@ def _check_slice(
                 review = with_retiming(review, retiming, commit.head)
             yield
         done = checks._replace(op=op, warnings=found, review=review)
-        return _slice_read(done, start + SLICE) if op.schedules[start + SLICE :] else _conclude(done, commit.version)
+        return _slice_read(done, start + SLICE) if op.schedules[start + SLICE :] else _conclude(done, commit)
 
     return steps()
 
@@ -338,15 +338,16 @@ def _row_under_new_name(spec: ScheduleSpec, plan: Deployment) -> Schedule | None
     return None if row is None else replace(row, spec=replace(row.spec, name=spec.name))
 
 
-def _conclude(checks: _Checks, version: int) -> Change | Read:
+def _conclude(checks: _Checks, commit: Commit) -> Change | Read:
     """Return the change or preview of a checked apply; raise the refusal of a strict one that has cautions."""
     op = checks.op
-    cautions = [*checks.plan.cautions, *checks.review.cautions]
+    reviewed = [each.caution for each in checks.review.findings if each.holds_at(commit.now_ms)]
+    cautions = [*checks.plan.cautions, *reviewed]
     if checks.review.is_strict and cautions:
         raise refusal_problem(STRICT, strict_refusal(cautions).detail)
-    if not Feature.CHECKED_DEPLOYMENTS.is_in(version):  # which cannot record that an occurrence was left out
+    if not commit.has(Feature.CHECKED_DEPLOYMENTS):  # which cannot record that an occurrence was left out
         cautions = [replace(each, needs_force=each.first_missed is not None) for each in cautions]
-    elif checks.review.is_strict or checks.review.cautions:
+    elif checks.review.is_strict or checks.review.findings:
         op = replace(op, review=checks.review)
     return checks.finish(op, checks.warnings, cautions)
 
@@ -359,6 +360,10 @@ def _with_ids(op: Apply, operation: Operation, new_id: NewId) -> Apply:
 
 
 def _change(op: Apply, warnings: list[str], cautions: Sequence[Caution] = ()) -> Change:
+    if op.review:  # the result says which of its findings held at the commit
+        reviewed = {each.caution for each in op.review.findings}
+        cautions = [each for each in cautions if each not in reviewed]
+
     def result_fields(result: Mapping[str, Any]) -> dict[str, object]:
         # The result lacks the cautions of a large apply's earlier steps, and all of them before cluster version 6.
         merged = list(dict.fromkeys([*cautions, *convert(result.get("cautions", ()), list[Caution])]))

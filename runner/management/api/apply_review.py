@@ -15,14 +15,14 @@ from fencepost.runner.checkpoint.apply.deployment.former_names import declared_f
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
-from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Finding, Review
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
 from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import After, AnyOf, Cron, Every, FullName, ScheduleSpec, effect_of
+from fencepost.runner.schedule_spec import After, AnyOf, Cron, Every, FullName, ScheduleSpec, effect_of, program_of
 
 _RECURRING: Final = (Cron, Every, AnyOf)
 """Whoever replaces these by `at` or `manual` has stated every run."""
@@ -31,29 +31,38 @@ _RECURRING: Final = (Cron, Every, AnyOf)
 def find_other_namespaces(
     db: sqlite3.Connection, op: Apply, plan: Deployment, principal: Principal
 ) -> Iterator[Caution]:
-    """Yield a caution for each new schedule that its set keeps in another namespace, if the caller can see that."""
+    """Yield a caution for each schedule that its set also keeps in another namespace, if the caller can see that."""
     if not op.origin or op.origin.source == "client":
         return
-    created = {
+    declared = {
         (name, source_of(op, index)): spec
         for index, spec in enumerate(op.schedules)
-        if not spec.is_rule and plan.live_row(spec) is None
+        if not spec.is_rule and (op.origin.set_name or plan.live_row(spec) is None)
         for name in (spec.name, *declared_former_names(op, spec))
     }
-    if not created:
+    if not declared:
         return
     handled = {*plan.rows, *plan.new_names, *plan.pruned_names, *(op.withdrawn or ())}
-    found = schedule_lists.namesakes(db, {name for name, _ in created}, op.origin.set_name, principal.namespaces)
+    found = schedule_lists.namesakes(db, {name for name, _ in declared}, op.origin.set_name, principal.namespaces)
     ids = [schedule_id for full_name, schedule_id in found.items() if full_name not in handled]
     for row in schedule_lists.by_id(db, ids[:MAX_ROWS]):
         key = (row.spec.name, row.applied_by)
-        spec = created.get(key)
+        spec = declared.get(key)
         if spec is None or spec.namespace == row.spec.namespace:
             continue
-        # Without a set name, only the target shows that two schedules are related.
-        if row.set_name is not None or effect_of(default_target(row.spec)) == effect_of(default_target(spec)):
-            del created[key]
+        if _may_be_copy(spec, row, is_new=plan.live_row(spec) is None):
+            del declared[key]
             yield Caution("other_namespace", spec.qualified_name, row.spec.qualified_name)
+
+
+def _may_be_copy(spec: ScheduleSpec, row: Schedule, *, is_new: bool) -> bool:
+    """Return whether a definition may do the work of its namesake in another namespace."""
+    target = default_target(spec)
+    other = default_target(row.spec)
+    if row.set_name is None:  # only the target shows that they are related
+        return effect_of(target) == effect_of(other)
+    # A move may come with an edit. Later applies keep warning for as long as both run one task or command.
+    return is_new or program_of(target) == program_of(other)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +85,11 @@ def read_retiming(
 ) -> Retiming | None:
     """Return a definition's old and new calendar; None if its times stay, or it launches nothing."""
     row = plan.replaced.get(spec.full_name) or plan.rows.get(spec.full_name)
-    if row is None or spec.shadow or has_same_times(spec, row):
+    if row is None or spec.shadow:
+        return None
+    # A future `start` may be all that keeps an earlier retiming from repeating a run.
+    starts_sooner = (row.spec.start_ms or 0) > max(spec.start_ms or 0, commit.now_ms)
+    if has_same_times(spec, row) and not starts_sooner:
         return None
     if plan.live_row(spec) and spec.max_runs is not None and row.planned_runs >= spec.max_runs:
         return None
@@ -109,21 +122,29 @@ def _calendar_of(
 
 
 def with_retiming(review: Review, retiming: Retiming, head: Head) -> Review:
-    """Add to a review what a retiming repeats or leaves out, and until when that finding holds."""
+    """Add to a review what a retiming repeats or leaves out."""
     try:
-        found = _compare(retiming, head, head.now_ms)
-        until_ms = found.dropped_ms if isinstance(found, Gap) else None
-        if found is None and review.is_strict:
-            until_ms = _harmless_until_ms(retiming, head)
+        findings = tuple(_findings_of(retiming, head))
     except BadExpression:  # the stored zone is not installed any more, and this apply may be the repair
         return review
-    if until_ms is not None:
-        review = replace(review, until_ms=min(until_ms, review.until_ms or until_ms))
-    if found is None:
-        return review
-    if isinstance(found, Gap) and found.is_certain:
-        review = replace(review, left_out_ms=review.left_out_ms | {retiming.spec.qualified_name: found.missed_ms[0]})
-    return replace(review, cautions=(*review.cautions, _caution_of(retiming.spec, found)))
+    return replace(review, findings=review.findings + findings)
+
+
+def _findings_of(retiming: Retiming, head: Head) -> Iterator[Finding]:
+    """Yield the findings for a commit before the next occurrence of either calendar, and for a later one."""
+    following = [next_run(timing, head.now_ms) for timing in (retiming.old, retiming.new)]
+    due_ms = min((each.at_ms for each in following if each is not None), default=None)
+    if found := _compare(retiming, head, head.now_ms):
+        yield _finding_of(retiming.spec, found, 0, due_ms)
+    if due_ms is not None and (found := _compare(retiming, head, due_ms)):
+        # No run is left out once the old calendar has had it.
+        until_ms = found.dropped_ms if isinstance(found, Gap) else None
+        yield _finding_of(retiming.spec, found, due_ms, until_ms)
+
+
+def _finding_of(spec: ScheduleSpec, found: Repeat | Gap, from_ms: int, until_ms: int | None) -> Finding:
+    left_out_ms = found.missed_ms[0] if isinstance(found, Gap) and found.is_certain else None
+    return Finding(_caution_of(spec, found), from_ms, until_ms, left_out_ms)
 
 
 def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None:
@@ -170,13 +191,6 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
 def _lost_until_ms(row: Schedule, head: Head) -> int:
     """Return the time up to which retention or a restore may have removed the schedule's records."""
     return max(row.pruned_before_ms or 0, head.restored_ms or 0)
-
-
-def _harmless_until_ms(retiming: Retiming, head: Head) -> int | None:
-    """Return the next occurrence of either calendar, if the change would do harm once that has passed."""
-    following = [next_run(timing, head.now_ms) for timing in (retiming.old, retiming.new)]
-    at_ms = min((each.at_ms for each in following if each is not None), default=None)
-    return at_ms if at_ms is not None and _compare(retiming, head, at_ms) else None
 
 
 def _caution_of(spec: ScheduleSpec, found: Repeat | Gap) -> Caution:

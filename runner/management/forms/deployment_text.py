@@ -58,8 +58,8 @@ def _word_caution(caution: Caution) -> _Wording:
             problem = f"may run beside {old}, which is not pruned because it was last applied from elsewhere"
             wording = _Wording(problem, _rename_or_delete(new, old).format(f"`fencepost delete {old}`"), stop_old)
         case "other_namespace":
-            before = f"unless both should run, first run `fencepost delete {old}`"
-            wording = _Wording(f"is new, and the same set still has {old}", before, stop_old)
+            fix = f"{stop_old}; to keep both, give each namespace its own --set"
+            wording = _Wording(f"the same set still has {old}", fix, fix)
         case "overwritten":
             wording = _Wording(
                 f"belongs to set {caution.set}, whose target this apply replaces",
@@ -125,10 +125,11 @@ def _explain_name_conflict(reason: str, new: str, old: str, detail: Mapping[str,
         return Advice(summary, fix, f"fencepost delete {old}")
     if reason == "other_set":
         named = f" ({detail['set']})" if "set" in detail else ""
+        edit = f" to edit it, apply it alone with --set {detail['set']} and without --prune;" if named else ""
         return Advice(
             f"{old} belongs to another set{named} and has another target",
-            f"if they are unrelated, {'choose another name' if new == old else 'remove renamed_from'};"
-            " to move it to this set, first apply it with the target that {} prints",
+            f"if they are unrelated, {'choose another name' if new == old else 'remove renamed_from'};{edit}"
+            " to take it from that set, first apply it with the target that {} prints",
             f"fencepost show {old}",
         )
     if state:

@@ -117,11 +117,18 @@ def test_other_work_does_not_inherit_the_count_of_another_sets_pruned_schedule(s
     assert run_hour(site, 2) == expected
 
 
-def test_an_apply_without_a_set_warns_when_it_overwrites_a_sets_target(site):
+def test_an_apply_without_a_set_must_name_the_set_whose_target_it_edits(upgrading):
+    site, fixed = upgrading, hourly("cleanup", "fix")
+    site.deploy(code=[hourly("cleanup")], options=SHOP)
+    assert "with --set shop and without --prune" in site.refused(file=[fixed], options="")
+    site.deploy(file=[fixed], options="--set shop")
+    assert run_hour(site, 1) == ["fix"]
+
+
+@pytest.mark.parametrize("query", [{"source": "client"}, {}])
+def test_a_client_is_warned_when_it_overwrites_a_sets_target(site, query):
     site.deploy(file=[hourly("cleanup")], options=SHOP)
-    assert "apply with --set shop" in site.refused(file=[hourly("cleanup", "fix")], options="--strict")
-    site.deploy(file=[hourly("cleanup", "fix")], options="--strict --set shop")
-    assert "apply set shop again" in site.deploy(file=[hourly("cleanup", "other")], options="")
+    assert "apply set shop again" in site.send(hourly("cleanup", "other"), **query)["warnings"][-1]
     site.deploy(file=[hourly("cleanup")], options=STRICT)
     assert run_hour(site, 1) == ["cleanup"]
 
@@ -223,6 +230,14 @@ def test_a_schedule_that_stays_in_its_old_namespace_gives_a_warning(site, option
     assert (site.names(), run_hour(site, 1)) == ({"billing/pay"}, ["pay"])
 
 
+def test_a_copy_in_another_namespace_is_reported_until_it_has_its_own_set(site):
+    for name in ("pay", "billing/pay"):
+        site.deploy(file=[hourly(name)], options=SHOP)
+    assert "its own --set" in site.refused(file=[hourly("billing/pay")], options=STRICT)
+    site.deploy(file=[hourly("billing/pay")], options="--set billing --prune --yes --strict")
+    assert "warnings" not in site.deploy(file=[hourly("pay")], options=STRICT)
+
+
 def test_a_copy_that_is_deployed_with_its_own_credential_gives_no_warning(site):
     options = {"source": "code", "set": "shop", "prune": "true", "strict": "true"}
     site.send(hourly("production/pay"), **options)
@@ -231,10 +246,11 @@ def test_a_copy_that_is_deployed_with_its_own_credential_gives_no_warning(site):
     assert run_hour(site, 1) == ["pay", "pay-v2"]
 
 
-def test_renaming_a_schedule_that_was_retimed_by_hand_gives_a_warning(site):
-    site.deploy(file=[hourly("old", "pay")], options=SHOP)
-    site.send(hourly("old", "pay", cron="30 * * * *"), source="client")
-    site.follow(site.deploy(file=[hourly("new", "pay")], options=SHOP), "delete")
+@pytest.mark.parametrize("query", [{"source": "client"}, {"source": "file", "set": "shop"}])
+def test_renaming_a_schedule_that_was_retimed_by_hand_gives_a_warning(site, query):
+    site.deploy(code=[hourly("old", "pay")], options=SHOP)
+    site.send(hourly("old", "pay", cron="30 * * * *"), **query)
+    site.follow(site.deploy(code=[hourly("new", "pay")], options=SHOP), "delete")
     assert run_hour(site, 1) == ["pay"]
 
 

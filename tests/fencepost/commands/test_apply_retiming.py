@@ -34,6 +34,14 @@ def test_a_later_hour_names_the_start_that_prevents_a_second_run(site, moved, st
     assert run_until(site, 7, 31) == [6, 31]
 
 
+def test_the_advised_start_can_be_removed_once_the_second_run_has_passed(site):
+    site.deploy(file=[daily(7, start=at(31))], options="--strict")
+    assert "will run again" in site.refused(file=[daily(7)], options="--strict")
+    site.advance(8, work=True)
+    site.deploy(file=[daily(7)], options="--strict")
+    assert run_until(site, 9, 31) == [6, 31]
+
+
 @pytest.mark.parametrize("history", ["pruned", "paused", "moved before", "not planned yet", "restored"])
 def test_a_second_run_is_noticed_whatever_became_of_the_first(site, history):
     if history == "pruned":
@@ -114,7 +122,7 @@ def test_a_new_interval_that_leaves_a_day_out_offers_a_manual_run(site):
     assert "Pending" in site.follow(warning, "trigger")
 
 
-@pytest.mark.parametrize(("due", "strict", "code"), [(7, "true", "stale_plan"), (5, "false", None)])
+@pytest.mark.parametrize(("due", "strict", "code"), [(7, "true", "strict"), (5, "false", None)])
 async def test_a_run_between_the_check_and_the_commit_is_not_repeated(site, monkeypatch, due, strict, code):
     site.advance(29.999)
     submit = site.live.submit
@@ -122,3 +130,18 @@ async def test_a_run_between_the_check_and_the_commit_is_not_repeated(site, monk
     reply = await site.post("apply", {"schedules": [daily(due)]}, strict=strict)
     await site.backfill(0, 30)
     assert (reply.get("code"), run_until(site, 31, 32)) == (code, [6, 30])
+    assert "warnings" not in reply
+
+
+@pytest.mark.parametrize(("due", "committed"), [(7, 30), (5, 29)])
+def test_a_warning_covers_the_time_between_the_check_and_the_commit(site, monkeypatch, due, committed):
+    site.advance(committed - 0.001)
+    submit = site.live.submit
+    with monkeypatch.context() as patch:
+        patch.setattr(site.live, "submit", lambda op: site.advance(committed, work=True) or submit(op))
+        (warning,) = site.send(daily(due))["warnings"]
+    if due == 7:
+        site.send(daily(due) | advised_keys(warning))
+    else:
+        site.follow(warning, "backfill")
+    assert run_until(site, 31, 32) == [6, committed]

@@ -104,8 +104,9 @@ def check_copies(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | N
         if row.source is None:
             return target_refusal(POSSIBLE_DUPLICATE, spec, row.spec.full_name, source="none")
         # An edit by hand takes a schedule from its source, which can then no longer prune it.
-        was_ours = name_entry(row.spec.name, sources[spec.full_name]) in (row.former_names or "").split()
-        if was_ours and row.set_name is None:
+        source = sources[spec.full_name]
+        was_ours = name_entry(row.spec.name, source) in (row.former_names or "").split()
+        if was_ours and source and row.set_name in {None, source.set_name}:
             plan.cautions.append(Caution("possible_copy", spec.qualified_name, row.spec.qualified_name))
     return None
 

@@ -36,15 +36,15 @@ def plan_deployment(op: Apply, stored: Inventory, now_ms: int) -> Deployment | O
 
 def _check_sets(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | None:
     """Refuse to give another set's schedule a different target, as when two services have chosen one name."""
-    if not op.origin:
-        return None
+    set_name = op.origin.set_name if op.origin else None
+    # `put_schedule` and a plain HTTP request edit a schedule by its name, and do not deploy a set of their own.
+    is_edit = not op.origin or (op.origin.source == "client" and set_name is None)
     for spec in op.schedules:
         row = plan.rows.get(spec.full_name)
-        if row is None or row.set_name in {None, op.origin.set_name} or row.last_digest in digests_of(spec):
+        if row is None or row.set_name in {None, set_name} or row.last_digest in digests_of(spec):
             continue
         is_live = row.deleted_ms is None
-        if op.origin.set_name is None:
-            # `put_schedule`, `dev` and an operator's urgent fix have no set, and must be able to edit any schedule.
+        if is_edit:
             if is_live:
                 plan.cautions.append(Caution("overwritten", spec.qualified_name, set=row.set_name))
         elif is_live:
@@ -83,23 +83,22 @@ def _add_removals(op: Apply, stored: Inventory, plan: Deployment) -> OpResult | 
 
 
 def _add_review(op: Apply, plan: Deployment, now_ms: int) -> OpResult | None:
-    """Add the owner's findings to `plan`. Refuse a strict apply that has a caution, or may have gained one since."""
+    """Add the owner's findings that hold now to `plan`. Refuse a strict apply that has a caution, or may have one."""
     if not op.review:
         return None
-    plan.cautions += op.review.cautions
+    findings = [each for each in op.review.findings if each.holds_at(now_ms)]
+    plan.cautions += [each.caution for each in findings]
     if op.review.is_strict and plan.cautions:
         return strict_refusal(plan.cautions)
-    if _is_current(op.review, op, plan, now_ms):
-        plan.left_out_ms = op.review.left_out_ms
+    if _is_current(op.review, op, plan):
+        plan.left_out_ms = {each.caution.schedule: each.left_out_ms for each in findings if each.left_out_ms}
     elif op.review.is_strict:
         return OpResult("refused", "stale_plan")
     return None
 
 
-def _is_current(review: Review, op: Apply, plan: Deployment, now_ms: int) -> bool:
-    """Return whether the owner's comparison of the old and new calendars still holds."""
-    if review.until_ms is not None and now_ms >= review.until_ms:
-        return False
+def _is_current(review: Review, op: Apply, plan: Deployment) -> bool:
+    """Return whether the calendars that the apply replaces are still those that the owner compared."""
     for spec in op.schedules:
         row = plan.rows.get(spec.full_name)
         if row is not None and row.definition_revision > review.revision and not has_same_times(spec, row):
