@@ -300,7 +300,7 @@ def test_shadow_occurrences_do_not_run_after_shadow_mode_ends(
     n = 1 if stands is CheckpointDriver.lose else 2
     assert n == 1 or driver.do(Rerun(driver.operation(), run_id)).kind == "done"
     succeed(driver, run_id, n)
-    assert record(driver) == [(1_000, "Skipped", "shadow" if n == 1 else "not_succeeded")]
+    assert record(driver) == [(1_000, "Skipped", "shadow")]
     succeed(driver, driver.create_run(HOUR_MS + 1))
     assert record(driver)[1:] == [(HOUR_MS + 1, "Pending", None)]
 

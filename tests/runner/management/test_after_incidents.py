@@ -48,6 +48,19 @@ async def test_a_dependant_follows_a_rerun_after_both_were_paused(site):
     assert site.launched["report"] == [1]
 
 
+async def test_an_occurrence_whose_upstream_failed_in_shadow_mode_is_never_backfilled(site):
+    await site.apply(HOURLY, REPORT | {"shadow": True})
+    attempt = site.block(1)
+    site.finish(attempt, succeeded=False)
+    site.advance(1.5)
+    await site.apply(HOURLY, REPORT)
+    await site.post("rerun", {"run_id": attempt[0]})
+    site.drain()
+    await site.backfill(1, 1, name="report", include_skipped=True)
+    site.drain()
+    assert site.launched == {"tick": [1, 1]}
+
+
 async def test_a_dependant_that_was_enabled_meanwhile_waits_and_an_edit_records_that(site):
     await site.apply(HOURLY, REPORT)
     site.block(1)

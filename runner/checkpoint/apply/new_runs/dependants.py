@@ -65,7 +65,9 @@ def _record_dependent_occurrence(commit: Commit, schedule: Schedule, run: Run) -
         if skip.reason != NOT_SUCCEEDED or not succeeded:
             return ()
         commit.cache.drop_skip(skip)
-    if not succeeded:
+    # The scheduler that it shadows may have run it, whatever the upstream result here.
+    is_shadowed = schedule.spec.shadow and commit.has(Feature.DEPENDANTS_FOLLOW)
+    if not succeeded and not is_shadowed:
         insert_skip(commit, schedule, (at_ms, at_ms, 1), NOT_SUCCEEDED, run.run_id)
         return ()
     reason = "shadow" if schedule.spec.shadow else lost_history_reason(commit.head, schedule, at_ms)
