@@ -43,7 +43,7 @@ def renew_if_due(voter: NodeConfig, path: Path, now_ms: int) -> bool:
 
 def _hosts(voter: NodeConfig) -> list[str]:
     """Return the names at which the console is reached: directly, through a load balancer, and through a tunnel."""
-    urls = (voter.voters[voter.name], voter.console_url or "", "https://localhost")
+    urls = (voter.voters[voter.name], voter.console_url or "", voter.balancer_url or "", "https://localhost")
     hosts = (urlsplit(url).hostname for url in urls)
     return [host for host in hosts if host and host.isascii()]
 

@@ -39,7 +39,7 @@ def start_consoles(cluster, base):
     authority = ClusterCA()
     (cluster.dir / "jobs-ca.pem").write_bytes(authority.ca)
     (cluster.dir / "jobs.pem").touch(0o600)
-    (cluster.dir / "jobs.pem").write_bytes(authority.issue_pem("jobs.example.org"))
+    (cluster.dir / "jobs.pem").write_bytes(authority.issue_pem("localhost"))
     for n, voter in enumerate(load_client(cluster.dir / "operator.toml").management_urls, 1):
         (cluster.dir / f"console-node{n}.toml").write_text(CONSOLE.format(voter=voter, port=base + n))
         cluster.start(f"console-node{n}")

@@ -113,15 +113,16 @@ def test_the_certificate_is_renewed_when_old_damaged_or_for_another_name_or_ca(t
     for length in (0, 100, -100):
         path.write_bytes(path.read_bytes()[:length])
         assert renew_if_due(voter, path, now_ms())
-    voter = replace(voter, console_url="https://jobs.example.org")
+    voter = replace(voter, console_url="https://jobs.example.org", balancer_url="https://lb.example.org:7200")
     assert renew_if_due(voter, path, now_ms())
     assert renew_if_due(
         replace(voter, tls=replace(voter.tls, ca=other.ca + voter.tls.ca, key=other.key)), path, now_ms()
     )
 
     served.reload()
-    hosts = ("host1:7501", "jobs.example.org", "other.example.org")
+    hosts = ("host1:7501", "jobs.example.org", "lb.example.org", "other.example.org")
     assert [rejection_reason("GET", {"Host": each}, None, served.names) is None for each in hosts] == [
+        True,
         True,
         True,
         False,
