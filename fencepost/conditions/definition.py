@@ -27,6 +27,7 @@ class Finding:
         explained_by: conditions that would explain it, best first. Only those that are present count.
         detail: further sentences for its page.
         run_id: the run to look at first.
+        exception: the class that this run raised.
         example: NAMESPACE/NAME of one schedule or job that it affects, whose fate shows how it ended.
         schedule_id: the one schedule that it concerns, which is announced even if another has the same subject.
         may_heal: it is listed, but calls for no page yet.
@@ -48,6 +49,7 @@ class Finding:
     began: str | None = None
     size: int = 0
     names: str = ""
+    exception: str | None = None
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]

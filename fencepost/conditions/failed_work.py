@@ -54,6 +54,7 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
             explained_by=causes + _failing_worker(jobs[0].worker, each.namespace, each.task, status),
             detail=_describe_latest(jobs[0]),
             run_id=each.run_id,
+            exception=_exception(jobs[0]) if jobs[0].run_id == each.run_id else None,
             began=each.since,
         )
 
@@ -132,9 +133,14 @@ def _describe_latest(jobs: UnsuccessfulJobsForm) -> str:
     return f"The latest is {jobs.state}{_reason_suffix(jobs)}. {success}"
 
 
+def _exception(work: TroubledForm | UnsuccessfulJobsForm) -> str | None:
+    """Return the class that the work raised, unless that was only its response to a timeout."""
+    return None if work.reason == "timeout" else work.exception
+
+
 def _reason_suffix(work: TroubledForm | UnsuccessfulJobsForm) -> str:
-    if work.exception is not None and work.reason != "timeout":
-        return f" (raised {work.exception})"
+    if exception := _exception(work):
+        return f" (raised {exception})"
     if work.reason == "exit" and work.exit_code is not None:
         return f" (exit code {work.exit_code})"
     if work.http_status is not None:
@@ -183,6 +189,7 @@ def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
             explained_by=[ConditionKey("notification", namespace, name), *causes],
             detail=_describe_schedule(each),
             run_id=each.run_id,
+            exception=_exception(each),
             schedule_id=each.schedule_id,
             may_heal=each.may_heal,
             names=each.name,

@@ -20,7 +20,11 @@ _LISTS: Final = {
 
 def page_names(found: Sequence[Condition]) -> str:
     """Return the names in the page for these conditions, for its ending to repeat."""
-    return abbreviate(list(dict.fromkeys(each.names for each in found)))
+    names = abbreviate(list(dict.fromkeys(each.names for each in found)))
+    if not found or (first := found[0].finding).run_id is None:
+        return names
+    raised = f" raised {first.exception}" if first.exception else ""
+    return f"{names}; run {first.run_id}{raised}"
 
 
 def page_text(key: ConditionKey, found: Sequence[Condition], *, is_reminder: bool = False, names: str = "") -> str:

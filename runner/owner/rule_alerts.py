@@ -30,6 +30,8 @@ PAGE_EVERY_S: Final = 60.0
 MAX_BACKOFF_S: Final = 900.0
 """The wait between pages about one problem that keeps growing doubles up to this."""
 REMIND_AFTER_MS: Final = 86_400_000
+RESEND_AFTER_MS: Final = 300_000
+"""The same if the page may have been lost. A command, such as one that sends email, gets only one attempt."""
 MEMBERS_PER_OP: Final = 200
 _LEAST_FIXED_FIRST: Final[tuple[Ending, ...]] = ("superseded", "expired", "stopped", "paused", "removed", "resolved")
 
@@ -158,6 +160,7 @@ class RuleAlerts:
     def _follow(self, key: ConditionKey, alert: OpenAlert) -> Iterator[Change]:
         """Record how an alert's members changed. Close the alert if none remains, or else send any reminder that is due."""
         is_old = self.rule != LOG and self.check.now_ms - alert.sent_ms >= REMIND_AFTER_MS
+        is_resend_due = alert.may_be_lost and self.check.now_ms - alert.sent_ms >= RESEND_AFTER_MS
         changed, remaining, endings = list[AlertMember](), list[str](), Counter[Ending]()
         for before in alert.members:
             if (member := self._updated(before, is_old=is_old)) != before:
@@ -171,7 +174,7 @@ class RuleAlerts:
             ending = next(each for each in _LEAST_FIXED_FIRST if each in endings)
             text = ", ".join(f"{number} {each}" for each, number in endings.items()) if len(endings) > 1 else ""
             yield [replace(self._op(key, is_over=True), text=text, update=AlertUpdate(ending=ending))]
-        elif is_old and any(not self._is_clearing(name) for name in remaining):
+        elif (is_old or is_resend_due) and any(not self._is_clearing(name) for name in remaining):
             yield self._with_members(self._page(key, remaining, is_reminder=True), changed)
         elif changed:
             yield self._with_members(self._op(key), changed)

@@ -26,10 +26,10 @@ from fencepost.runner.checkpoint.tables.notifications import (
     Draft,
     alert_id,
     batch_of,
+    count_pending,
     decode_events,
     draft_of,
     has_alerted,
-    has_pending,
     is_alert,
 )
 from fencepost.runner.checkpoint.tables.schema import Lane, pending_in
@@ -44,6 +44,10 @@ URGENT_INTERVAL_MS: Final = 2_000
 """The interval while conditions are left over. Chat services limit the rate of messages."""
 MAX_PENDING_ALERTS: Final = 20
 """While this many notifications of a PagerDuty rule wait, the one-off jobs of a task share an alert."""
+ALERT_SPACING_MS: Final = 750
+"""Between the further alerts of such a rule. PagerDuty accepts about 120 events a minute per integration key."""
+MAX_SPACED_ALERTS: Final = 10_000
+"""Bounds the cost of counting them."""
 
 _WRITE: Final = (
     "INSERT OR REPLACE INTO notices (schedule_id, run_id, count, news, quiet_until_ms) VALUES (?, ?, ?, ?, ?)"
@@ -70,7 +74,7 @@ def notify_rule(commit: Commit, rule: Schedule, event: NotificationEvent, task: 
 def _notify_pagerduty(commit: Commit, rule: Schedule, entry: Entry) -> None:
     """Give an event a notification of its own, unless a flood of one-off jobs would then hold up other pages."""
     may_fold = entry.task is not None and commit.has(Feature.QUEUED_EVENTS)
-    if not (may_fold and has_pending(commit.tables, rule.schedule_id, MAX_PENDING_ALERTS)):
+    if not may_fold or count_pending(commit.tables, rule.schedule_id, MAX_PENDING_ALERTS) < MAX_PENDING_ALERTS:
         _queue_alert(commit, rule, entry.event)
     elif entry.event.kind != "recovered":
         _enqueue(commit, rule, entry)
@@ -148,6 +152,14 @@ def on_notification_ended(commit: Commit, run: Run) -> None:
     if any(each.event.kind == CONDITION for each in event_queue.first_entries(commit.tables, run.schedule_id)):
         event_queue.discard(commit.tables, run.schedule_id, keeps_conditions=True)
         _close_batch(commit, commit.cache.schedule_of(run))
+
+
+def has_lost_its_events(commit: Commit, run: Run) -> bool:
+    """Return whether a run is a notification that never got its text, and that a later one has replaced."""
+    if not (run.is_notification and commit.has(Feature.QUEUED_EVENTS)):
+        return False
+    was_claimed = any(each.worker for each in queries.attempts(commit.tables, run.run_id))
+    return not was_claimed and draft_of(commit.tables, run) is None
 
 
 def end_waits(commit: Commit, rule_id: str) -> None:
@@ -240,9 +252,19 @@ def _queue_alert(commit: Commit, rule: Schedule, event: NotificationEvent) -> No
     Until its first claim, the run's body holds the event without job output, made unique by the run ID.
     """
     assert isinstance(rule.spec.target, WebhookTarget)
-    run = _new_notification(commit, rule, event, commit.now_ms, as_alert=True)
+    run = _new_notification(commit, rule, event, _alert_start_ms(commit, rule, event), as_alert=True)
     body = msgspec.json.encode({run.run_id: replace(event, output="")}).decode()
     commit.cache.insert_run(_store_target(commit, run, replace(rule.spec.target, body=body)))
+
+
+def _alert_start_ms(commit: Commit, rule: Schedule, event: NotificationEvent) -> int:
+    """Spread out a flood of other alerts, so that a condition meets neither their backlog nor the rate limit."""
+    assert isinstance(rule.spec.trigger, OnNews)
+    competes = CONDITION in rule.spec.trigger.kinds and event.kind != CONDITION
+    if not (competes and commit.has(Feature.QUEUED_EVENTS)):
+        return commit.now_ms
+    excess = count_pending(commit.tables, rule.schedule_id, MAX_SPACED_ALERTS) - MAX_PENDING_ALERTS
+    return commit.now_ms + max(0, excess) * ALERT_SPACING_MS
 
 
 def _new_notification(

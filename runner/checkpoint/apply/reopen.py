@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.follow_edit import adopt_definition, current_target, has_earlier_definition
+from fencepost.runner.checkpoint.apply.notification_runs import has_lost_its_events
 from fencepost.runner.checkpoint.apply.overlap import delay_live_runs
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
@@ -100,6 +101,7 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
         "uncertain": run.state in {RunState.UNKNOWN, RunState.CANCELLING},
         "not_ended": run.state in {RunState.PENDING, RunState.ACTIVE},
         "schedule_deleted": schedule.deleted_ms is not None,
+        "no_events": has_lost_its_events(commit, run),
         HAS_SUCCEEDED: succeeded and not op.succeeded,
         STILL_ALIVE: (bool(alive) or op.heard is not None) and op.despite is None,
         Launch.POSSIBLE.value: is_stale and not (op.force or op.succeeded),

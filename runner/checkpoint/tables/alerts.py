@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Collection, Mapping
+from functools import cache, partial
 from typing import Final, NamedTuple
 
 from fencepost.models.conditions import ConditionKey
@@ -24,14 +25,24 @@ _SUBSCRIBERS: Final = (
     " FROM schedules INDEXED BY schedules_listening, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
     f" WHERE {IS_RULE} AND deleted_ms IS NULL AND value = '{CONDITION}' ORDER BY schedule_id"
 )
+_UNDELIVERED_STATES: Final = ("Failed", "Unknown", "Quiesced")
+_FIRST_CLAIM_OF_LATEST: Final = (
+    "SELECT IFNULL(MIN(claimed_ms), -1) FROM attempts"
+    " WHERE run_id = (SELECT MAX(run_id) FROM runs WHERE schedule_id = ? AND state = ?)"
+)
 
 
 class OpenAlert(NamedTuple):
-    """A condition's alert, with the time of its last page. One from before cluster version 5 has no members."""
+    """A condition's alert, with the time of its last page. One from before cluster version 5 has no members.
+
+    Attributes:
+        may_be_lost: a notification that may have held the page did not succeed, and is not retried.
+    """
 
     sent_ms: int
     members: list[AlertMember]
     names: str | None = None
+    may_be_lost: bool = False
 
 
 class OpenAlerts(NamedTuple):
@@ -65,16 +76,23 @@ def read_members(db: sqlite3.Connection, members: Members) -> bool:
 
 
 def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
+    rules = db.execute(_SUBSCRIBERS).fetchall()
+    last_lost_ms = cache(partial(_last_lost_ms, db))
     events, conditions = set(), dict[str, dict[ConditionKey, OpenAlert]]()
     for kind, of, sent_ms, names in db.execute("SELECT kind, of, since_ms, names FROM troubles ORDER BY kind, of"):
         if kind.startswith(f"{CONDITION}:"):
-            alerts = conditions.setdefault(kind.partition(":")[2], {})
-            alerts[ConditionKey(*of.split("/", 2))] = OpenAlert(sent_ms, members.get((kind, of), []), names)
+            rule = kind.partition(":")[2]
+            alert = OpenAlert(sent_ms, members.get((kind, of), []), names, may_be_lost=last_lost_ms(rule) >= sent_ms)
+            conditions.setdefault(rule, {})[ConditionKey(*of.split("/", 2))] = alert
         else:
             events.add((kind, of))
-    rules = db.execute(_SUBSCRIBERS).fetchall()
     subscribers = {rule: namespace for rule, namespace, enabled in rules if enabled}
     return OpenAlerts(events, conditions, subscribers, {rule for rule, _, enabled in rules if not enabled})
+
+
+def _last_lost_ms(db: sqlite3.Connection, rule: str) -> int:
+    """Return when the text of a rule's latest undelivered notification was fixed; -1 if it has none."""
+    return max(int(db.execute(_FIRST_CLAIM_OF_LATEST, (rule, state)).fetchone()[0]) for state in _UNDELIVERED_STATES)
 
 
 def paged_names(db: sqlite3.Connection, key: tuple[str, str]) -> str | None:

@@ -92,10 +92,11 @@ def has_alerted(db: sqlite3.Connection, rule_id: str, event: NotificationEvent) 
     return db.execute(query, (rule_id, prefix, f"{prefix}~")).fetchone() is not None
 
 
-def has_pending(db: sqlite3.Connection, rule_id: str, at_least: int) -> bool:
-    """Return whether so many notifications of a rule wait for their first attempt or for a retry."""
-    query = "SELECT 1 FROM runs WHERE schedule_id = ? AND state = 'Pending' LIMIT 1 OFFSET ?"
-    return db.execute(query, (rule_id, at_least - 1)).fetchone() is not None
+def count_pending(db: sqlite3.Connection, rule_id: str, limit: int) -> int:
+    """Count up to `limit` notifications of a rule that wait for their first attempt or for a retry."""
+    query = "SELECT COUNT(*) FROM (SELECT 1 FROM runs WHERE schedule_id = ? AND state = 'Pending' LIMIT ?)"
+    count: int = db.execute(query, (rule_id, limit)).fetchone()[0]
+    return count
 
 
 def is_alert(run: Run) -> bool:

@@ -124,6 +124,9 @@ _ADVICE: Final = {
         "fencepost delete",
     ),
     "no_delivery": Advice("the run is not a webhook delivery", "run it again with {}", "fencepost rerun"),
+    "no_events": Advice(
+        "a later notification replaced this one before it had any text", "see {} for open problems", "fencepost status"
+    ),
     "manual_only": Advice("the schedule has no scheduled times", "start a run with {}", "fencepost trigger"),
     "no_predecessor": Advice(
         "`after` names a schedule that does not exist in this namespace, or that runs only manually",

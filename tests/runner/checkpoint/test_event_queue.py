@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 from fencepost.worker.protocol import Interruption, Quiet, TaskTarget
 from tests.runner.checkpoint.test_alerts import PAGERDUTY, with_rule
 from tests.runner.checkpoint.test_notifications import RULE_ID, ended, notices, sent
+from tests.runner.checkpoint.test_redelivering import redeliver
 from tests.support.alert_services import is_valid_payload
 from tests.support.checkpoint import spec, webhook_checkpoint
 from tests.support.jobs import submit
@@ -155,6 +156,29 @@ def test_a_condition_outlasts_a_notification_that_was_never_attempted(fate):
     assert driver.run(first.run_id).ended_ms is not None
     (line,) = lines(driver)
     assert line.startswith("Critical: Lost d2.")
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_notification_is_never_redelivered_without_text(is_replaced):
+    driver = subscribed()
+    stall_pools(driver, 1)
+    (first,) = pending(driver)
+    driver.do(CancelOp(driver.operation(), first.run_id))
+    if is_replaced:
+        page(driver, "d2")
+    assert (redeliver(driver, first.run_id).reason == "no_events") is is_replaced
+    assert [run.run_id == first.run_id for run in pending(driver)] == [not is_replaced]
+
+
+def test_a_flood_of_subjects_leaves_pagerduty_free_for_a_condition():
+    driver = subscribed(**PAGERDUTY)
+    stall_pools(driver, 60)
+    flood = pending(driver)
+    page(driver, "d2")
+    (condition,) = (each for each in pending(driver) if each not in flood)
+    assert sum(each.not_before_ms <= condition.not_before_ms for each in flood) <= 21
+    last_ms = max(each.not_before_ms for each in flood) - driver.now_ms
+    assert 20_000 < last_ms <= 30_000, "the other 40 go at under 120 a minute, and at no less than 80"
 
 
 @pytest.mark.parametrize(("change", "hosts"), [("disable", 21), ("delete", 20)])

@@ -72,9 +72,9 @@ async def test_a_page_is_enough_to_start_work_and_is_repeated_daily_until_a_paus
 
 
 @scenario
-async def test_pages_name_the_exception_and_an_ending_names_the_schedule(one, worker):
+async def test_pages_name_the_exception_and_an_ending_repeats_the_names(one, worker):
     await one.apply(spec("report", Manual(), target=TaskTarget("mail"), retry=Retry(1)))
-    await trigger_run(one, "first", "report")
+    run_id = await trigger_run(one, "first", "report")
     await submit(one, 10)
 
     async def raising(claim):
@@ -86,7 +86,7 @@ async def test_pages_name_the_exception_and_an_ending_names_the_schedule(one, wo
     assert "s3cret" not in str(pages)
     await one.runner.submit(Delete(operation("delete"), "demo", "report"))
     (end,) = await serve(worker, 90)
-    assert text(end).startswith("Removed: unhealthy_schedules (demo/report).")
+    assert text(end).startswith(f"Removed: unhealthy_schedules (demo/report; run {run_id} raised SMTPException).")
 
 
 @scenario
@@ -136,7 +136,7 @@ async def test_one_interrupted_job_pages_without_advising_a_rerun_and_expires(on
     (page,) = await serve(worker, 70, lambda _: worker.report(report))
     assert ("check its effects" in text(page), "rerun" in text(page)) == (True, False)
     (end,) = await next_day(one, worker)
-    assert text(end).startswith("Expired: jobs_interrupted (demo/mail).")
+    assert text(end).startswith(f"Expired: jobs_interrupted (demo/mail; run {run_id}).")
 
 
 @scenario
@@ -363,3 +363,18 @@ async def test_deleting_a_rule_that_cannot_deliver_does_not_resolve_it(one, work
     await one.runner.submit(Delete(operation("delete"), "demo", "email"))
     (end,) = await serve(worker, 90)
     assert text(end).startswith("Removed: notification (demo/email).")
+
+
+@scenario
+async def test_a_page_whose_command_failed_is_sent_again_until_it_arrives(one, worker):
+    await one.apply(spec("email", OnNews(("condition",)), overlap="allow", retry=Retry(1)), key="email")
+    await start(one, "payout")
+    await serve(worker, 60, failing(worker))
+    mails = []
+
+    async def deliver(claim):
+        mails.append(claim.target.env["FENCEPOST_NOTICE"])
+        await worker.report(worker.finish(claim))
+
+    await serve(worker, 700, deliver)
+    assert len([each for each in mails if "demo/payout failed" in each]) == 1

@@ -9,6 +9,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.notification_runs import has_lost_its_events
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
 from fencepost.runner.checkpoint.limits import MAX_WAITING
@@ -68,6 +69,7 @@ def _reopen_refusal(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str
         "not_ended": run.ended_ms is None,
         "has_succeeded": run.state is RunState.SUCCEEDED and not op.succeeded,
         NO_SUCH_ENDPOINT: endpoint is None,
+        "no_events": has_lost_its_events(commit, run),
     }
     why = next((why for why, applies in violations.items() if applies), None)
     return None if why is None else {"run_id": run_id, "state": run.state.value, "why": why}

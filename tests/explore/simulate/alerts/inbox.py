@@ -37,7 +37,7 @@ class Inbox:
         rule = f"{self.body} for {self.scope} on {', '.join(self.kinds)}"
         oracle.check_pages(self.scope, self.pages, rule)
         for names in self.endings:
-            named = _words(re.sub(r" and \d+ more", "", names))
+            named = _words(re.sub(r" and \d+ more|; run\b", "", names))
             if not any(named <= _words(page.text) for page in self.pages):
                 report(f"invariant 25: an ending names what no page did: {names}, rule {rule}")
         if "failed" not in self.kinds:
