@@ -9,10 +9,11 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from itertools import pairwise
 from pathlib import Path
+from statistics import median
 from typing import Any, Final
 
 from bench.support import failover_app
@@ -64,7 +65,7 @@ def run(folder: Path, build: Build, faults: Sequence[Fault]) -> None:
         return
     site = Site(folder / "failover", build)
     with site.running():
-        normal = _observe(site, "follower", Fault.NONE)
+        normal = _observe_normal(site)
         rows = [["none", *_cells(normal, normal)]]
         for fault in faults:
             for role in ("follower", "owner"):
@@ -74,6 +75,16 @@ def run(folder: Path, build: Build, faults: Sequence[Fault]) -> None:
     table(["fault", *delays, "errors", "Unknown"], [*rows, ["target", "2", "2", "+2", "+2", "3", "0", "0"]])
     print_line(f"\nNormally, the CLI takes {normal.command_s:.1f} s, and a worker {normal.worker_start_s:.1f} s.")
     print_line("Where only its peers reach the owner, the target for every delay is 15 s.")
+
+
+def _observe_normal(site: Site) -> Observed:
+    """Return a trial without a fault, with the median start-up times of three, because they are noisy."""
+    trials = [Trial(site, "follower", Fault.NONE, number).run() for number in range(3)]
+    return replace(
+        trials[-1],
+        command_s=median(each.command_s for each in trials),
+        worker_start_s=median(each.worker_start_s for each in trials),
+    )
 
 
 def _observe(site: Site, role: str, fault: Fault) -> Observed:

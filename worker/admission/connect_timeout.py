@@ -5,8 +5,8 @@ from typing import Final
 
 TIMEOUTS_S: Final = (2.0, 2.0, 4.0, 8.0)
 """By the number of recent timeouts. One is expected when a voter's host fails. Voters allow a handshake 10 s."""
-STARTUP_TIMEOUT_S: Final = 1.5
-"""Until the first timeout of a starting worker, which cannot know yet which voter hangs."""
+STARTUP_TIMEOUT_S: Final = 1.0
+"""Until the first timeout of a starting worker, which cannot know yet which of several voters hangs."""
 RECENT_S: Final = 300.0
 
 

@@ -246,7 +246,8 @@ class HttpAdmission:
         session = self._unpooled_session if is_probe and len(self._finder.selector.urls) == 1 else self._session
         assert session is not None, "entered as a context manager"
         loop = asyncio.get_running_loop()
-        connect_s = self._connect_timeout.seconds(loop.time(), is_starting=self._finder.is_starting)
+        is_choosing = self._finder.is_starting and len(self._finder.selector.urls) > 1
+        connect_s = self._connect_timeout.seconds(loop.time(), is_starting=is_choosing)
         extra_s = max(connect_s - TIMEOUTS_S[0], 0.0)  # only for connecting: a hung owner is not awaited any longer
         limits = aiohttp.ClientTimeout(
             total=timeout_s + extra_s,
