@@ -487,3 +487,17 @@ def test_an_upstream_schedule_cannot_become_manual_while_it_has_dependants() -> 
         refused = driver.apply(*specs)
         assert (refused.reason, refused.detail) == ("no_predecessor", {"schedule": "demo/b"})
     assert driver.apply(manual, after("b", "other")).kind == "done"
+
+
+def test_a_rerun_does_not_repeat_the_first_period_of_an_earlier_trigger() -> None:
+    driver = owned_checkpoint(spec())
+    run_id = driver.admitted(1_000)
+    driver.finish(run_id, succeeded=False, reason="exit", exit_code=1)
+    driver.now_ms = 2_000
+    driver.apply(spec("b", schedule_id="id of b", trigger=Cron("30 0 * * *")))
+    driver.now_ms = HOUR_MS
+    driver.apply(after("b"))
+    before = record(driver)
+    assert driver.do(Rerun(driver.operation(), run_id)).kind == "done"
+    succeed(driver, run_id, 2)
+    assert record(driver) == before

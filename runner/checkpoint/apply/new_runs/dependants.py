@@ -41,8 +41,11 @@ def _is_followed(commit: Commit, schedule: Schedule, run: Run) -> bool:
     if not commit.has(Feature.DEPENDANTS_FOLLOW):
         return at_ms > schedule.watermark_ms or run.backlog in BACKFILLED
     covered = coverage_of(schedule)
-    if covered.created_ms < at_ms <= min(covered.served_until_ms, schedule.watermark_ms):
-        return False  # an earlier trigger was responsible, or the scheduler that it shadowed
+    was_redefined = covered.created_ms < covered.served_until_ms
+    if was_redefined and at_ms <= min(covered.served_until_ms, schedule.watermark_ms):
+        # An earlier trigger was responsible, or the scheduler that it shadowed. That includes times before its creation:
+        # a job that was created at noon and ran that evening has served the morning's upstream occurrence.
+        return False
     if run.state is not RunState.SUCCEEDED:
         return True
     # A cancelled or withdrawn rerun returns to the earlier success, which must start nothing.
