@@ -20,6 +20,7 @@ ABBREVIATIONS: Final = MappingProxyType(
     {
         ("add", "--r"): "--role",
         ("apply", "--f"): "--file",
+        ("apply", "--s"): "--set",
         ("attest", "--h"): "--help",
         ("backfill", "--f"): "--from",
         ("cancel", "--h"): "--help",

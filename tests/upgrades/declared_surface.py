@@ -101,6 +101,8 @@ def python_api(name, value):
     if inspect.isclass(value):
         members = {*vars(value), *inspect.get_annotations(value)}
         yield from (f"python {name}.{member}" for member in members if not member.startswith("_"))
+        if typing.is_typeddict(value):
+            return
         if issubclass(value, BaseException):
             yield from (f"python {name} is {base.__name__}" for base in value.__mro__[1:])
             instance = value(1 if value.__name__ == "RetryLater" else "message")

@@ -17,7 +17,7 @@ def test_the_authorization_table_matches_the_purpose_of_each_role() -> None:
     handing_out = {("POST", f"/v1/credentials/{what}") for what in ("add", "rotate", "revoke", "pools")}
     assert may["recovery"] & changes == attesting | handing_out
     assert may["operator"] & changes == changes - attesting - {("POST", "/v1/join")}
-    assert may["invited"] == {("POST", "/v1/join")}, "it is nobody yet"
+    assert may["invited"] == {("POST", "/v1/join"), ("GET", "/v1/owner")}
     assert may["viewer"] < may["recovery"] - changes
     assert not may["worker"] | may["cluster"]
 

@@ -32,7 +32,7 @@ RUN = Run(id="r1", instant=datetime(2026, 1, 1, tzinfo=UTC), idempotency_key="k"
 @pytest.fixture(scope="module", autouse=True)
 def _uncaptured_tracebacks():
     """Keep logged surrogates out of pytest's reports, which pytest-xdist could not serialize."""
-    with patch.object(task_log._log, "disabled", new=True):
+    with patch.object(task_log.task_logger(), "filters", new=[lambda _: False]):
         yield
 
 
