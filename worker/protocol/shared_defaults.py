@@ -14,6 +14,8 @@ from fencepost.worker.protocol.targets import SharedDefaults, Target, TaskTarget
 
 MAX_EXPANDED_BYTES: Final = 32 << 20
 """Bounds a worker's memory: a long default in thousands of models is small only while it is shared."""
+MAX_DEFAULT_DEPTH: Final = 32
+"""Keeps the state machine far from the recursion limit, which each voter would reach at another depth."""
 COMPUTED: Final = "\0computed"
 """In a result of `unset_tree`, a key below an unset field whose value is in `args`, and may have unset fields itself."""
 
@@ -41,10 +43,19 @@ def expanded_bytes(call: TaskTarget) -> int:
 def _class_bytes(fields: Mapping[str, str]) -> int:
     for text in fields.values():
         try:
-            msgspec.json.decode(text)
+            value = msgspec.json.decode(text)
         except (msgspec.DecodeError, RecursionError):
             raise ValueError("a default is not JSON") from None
+        if _is_deeper(value, MAX_DEFAULT_DEPTH):
+            raise ValueError(f"a default is nested deeper than {MAX_DEFAULT_DEPTH} levels")
     return len(msgspec.json.encode(fields))
+
+
+def _is_deeper(value: object, levels: int) -> bool:
+    if not isinstance(value, dict | list):
+        return False
+    members = value.values() if isinstance(value, dict) else value
+    return levels == 0 or any(_is_deeper(each, levels - 1) for each in members)
 
 
 def _count_objects(value: object) -> int:

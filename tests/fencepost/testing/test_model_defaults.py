@@ -202,6 +202,7 @@ def test_a_batch_recognizes_an_earlier_submission(client):
         ({"args": {"p": [{}, {}]}}, "do not match the objects"),
         ({"defaults": {"p": {"classes": [{}], "objects": [1]}}}, "a class is missing"),
         ({"defaults": {"p": {"classes": [{"a": "omit"}], "objects": [0]}}}, "not JSON"),
+        ({"defaults": {"p": {"classes": [{"a": "[" * 600 + "]" * 600}], "objects": [0]}}}, "nested deeper"),
         ({"defaults": {"p": {"classes": [{"a" * 70_000: "1"}], "objects": [0]}}}, "longer than 65536"),
         (
             {"args": {"p": [{}] * 999}, "defaults": {"p": {"classes": [{"a" * 50_000: "1"}], "objects": [0] * 999}}},
