@@ -5043,7 +5043,7 @@ components:
       properties:
         kind:
           description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
-            `possible_copy`, `other_namespace` or `overwritten`. Later releases may add kinds.'
+            `possible_copy`, `other_namespace`, `overwritten` or `concurrent_retiming`. Later releases may add kinds.'
           type: string
         schedule:
           type: string

@@ -261,7 +261,7 @@ class Caution(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         kind: `inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`, `possible_copy`,
-            `other_namespace` or `overwritten`. Later releases may add kinds.
+            `other_namespace`, `overwritten` or `concurrent_retiming`. Later releases may add kinds.
         other: the schedule that this one replaces or may copy; for `repeated_period`, the one that it runs after.
         restraint: what limits `other`: `paused`, `held`, `max_runs` or `unfinished_run`.
         set: the set whose schedule is overwritten.

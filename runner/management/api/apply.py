@@ -347,7 +347,7 @@ def _conclude(checks: _Checks, commit: Commit) -> Change | Read:
         raise refusal_problem(STRICT, strict_refusal(cautions).detail)
     if not commit.has(Feature.CHECKED_DEPLOYMENTS):  # which cannot record that an occurrence was left out
         cautions = [replace(each, needs_force=each.first_missed is not None) for each in cautions]
-    elif checks.review.is_strict or checks.review.findings:
+    else:  # also without findings, because another apply may outdate that
         op = replace(op, review=checks.review)
     return checks.finish(op, checks.warnings, cautions)
 

@@ -66,6 +66,9 @@ def _word_caution(caution: Caution) -> _Wording:
                 f"if it is other work, choose another name; otherwise apply with --set {caution.set}",
                 f"if it is other work, choose another name, and apply set {caution.set} again",
             )
+        case "concurrent_retiming":
+            problem = "another apply changed it at the same time, so the new times may repeat or leave out a run"
+            wording = _Wording(problem, "apply again", f"compare them with the runs in `fencepost why {new}`")
         case "repeated_period":
             wording = _word_repeat(caution)
         case _:

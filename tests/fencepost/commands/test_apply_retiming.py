@@ -145,3 +145,23 @@ def test_a_warning_covers_the_time_between_the_check_and_the_commit(site, monkey
     else:
         site.follow(warning, "backfill")
     assert run_until(site, 31, 32) == [6, committed]
+
+
+@pytest.mark.parametrize(
+    ("other", "strict", "code", "kinds"),
+    [(5, "false", None, ["concurrent_retiming"]), (5, "true", "stale_plan", []), (6, "false", None, [])],
+)
+async def test_times_that_another_apply_changes_after_the_check(site, monkeypatch, other, strict, code, kinds):
+    site.advance(28.999)
+
+    async def submit_second(op):
+        monkeypatch.undo()
+        await site.apply(daily(other))
+        site.advance(29, work=True)
+        return await site.live.submit(op)
+
+    monkeypatch.setattr(site.live, "submit", submit_second)
+    reply = await site.post("apply", {"schedules": [daily(6)]}, strict=strict)
+    assert reply.get("code") == code
+    assert [each["kind"] for each in reply.get("cautions", ())] == kinds
+    assert ("another apply" in str(reply.get("warnings"))) is bool(kinds)

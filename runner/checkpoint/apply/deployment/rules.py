@@ -1,5 +1,7 @@
 """The rules of a deployment (docs/reference/schedule-file.md, Pruning and renaming)."""
 
+from collections.abc import Iterator
+
 from fencepost.models.definitions import Caution
 from fencepost.runner.checkpoint.apply.deployment import moved_work, pruning, renames
 from fencepost.runner.checkpoint.apply.deployment.inventory import Inventory, digests_of
@@ -14,6 +16,7 @@ from fencepost.runner.checkpoint.apply.deployment.plan import (
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Review
 from fencepost.runner.checkpoint.states.occurrence import has_same_times
+from fencepost.runner.schedule_spec import At, Manual, ScheduleSpec
 
 
 def plan_deployment(op: Apply, stored: Inventory, now_ms: int) -> Deployment | OpResult:
@@ -90,17 +93,20 @@ def _add_review(op: Apply, plan: Deployment, now_ms: int) -> OpResult | None:
     plan.cautions += [each.caution for each in findings]
     if op.review.is_strict and plan.cautions:
         return strict_refusal(plan.cautions)
-    if _is_current(op.review, op, plan):
+    unchecked = list(_retimed_since(op.review, op, plan))
+    if not unchecked:
         plan.left_out_ms = {each.caution.schedule: each.left_out_ms for each in findings if each.left_out_ms}
     elif op.review.is_strict:
         return OpResult("refused", "stale_plan")
+    for spec in unchecked:
+        if not (spec.is_rule or isinstance(spec.trigger, At | Manual)):  # these have no periods
+            plan.cautions.append(Caution("concurrent_retiming", spec.qualified_name))
     return None
 
 
-def _is_current(review: Review, op: Apply, plan: Deployment) -> bool:
-    """Return whether the calendars that the apply replaces are still those that the owner compared."""
+def _retimed_since(review: Review, op: Apply, plan: Deployment) -> Iterator[ScheduleSpec]:
+    """Yield the definitions that replace a calendar which may not be the one that the owner compared."""
     for spec in op.schedules:
         row = plan.rows.get(spec.full_name)
         if row is not None and row.definition_revision > review.revision and not has_same_times(spec, row):
-            return False
-    return True
+            yield spec
