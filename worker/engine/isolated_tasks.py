@@ -22,7 +22,14 @@ from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import UNSTOPPED, Record
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.task_attempt import accept_arguments, log_if_failed, task_outcome
-from fencepost.worker.engine.task_exit import EXIT_EXCLUDED, EXIT_PERMANENT, EXIT_SAW_STOP, RESULT, RETURNED
+from fencepost.worker.engine.task_exit import (
+    EXIT_EXCLUDED,
+    EXIT_PERMANENT,
+    EXIT_RETRYABLE,
+    EXIT_SAW_STOP,
+    RESULT,
+    RETURNED,
+)
 from fencepost.worker.engine.task_process import REQUEST, UNCALLED, Request, import_object
 from fencepost.worker.engine.task_result import Result
 from fencepost.worker.engine.task_server import server_command, task_argv
@@ -255,7 +262,7 @@ def isolated_outcome(record: Record, folder: Path) -> Outcome:
             notes.insert(0, "the function returned, but its tracked work had not finished")
         observed = replace(process, reason="exit", evidence="; ".join(filter(None, notes)))
         ending, cause = _classify_exit(record.exit_code, cause, has_returned=has_returned)
-        is_unlisted = ending is Ending.FAILED and (cause is None or record.exit_code == EXIT_EXCLUDED)
+        is_unlisted = ending is Ending.FAILED and not _bypasses_retry_on(record.exit_code, cause)
         if is_unlisted and _read_request(folder).has_retry_on:
             ending, observed = Ending.PERMANENT, replace(observed, retry_excluded=True)
         return apply_verdict(observed, "task", ending, cause)
@@ -318,6 +325,13 @@ def _classify_exit(
     if exit_code == EXIT_PERMANENT:
         return Ending.PERMANENT, cause
     return Ending.COMPLETED if exit_code == 0 else Ending.FAILED, cause
+
+
+def _bypasses_retry_on(exit_code: int | None, cause: StopCause | None) -> bool:
+    """Return whether a stop request excuses the failure of a process that left no result file."""
+    if cause is StopCause.TIMEOUT:  # one that had to be killed did not give up, and may be in the middle of an effect
+        return exit_code == EXIT_RETRYABLE
+    return cause is not None and exit_code != EXIT_EXCLUDED
 
 
 def _required_imports(task: str) -> tuple[str, list[str], list[str]]:

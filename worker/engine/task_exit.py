@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 RESULT: Final = "result.json"
 RETURNED: Final = "returned"
 """A marker file: the function has returned, but its tracked work was still running."""
+EXIT_RETRYABLE: Final = 1
+"""The fallback exit status after an exception that may be retried."""
 EXIT_SAW_STOP: Final = 117
 """The exit status of a task that was asked to stop and may be complete. It counts only if `RESULT` cannot be written."""
 EXIT_PERMANENT: Final = 118
@@ -98,7 +100,7 @@ class TaskExit:
         if self._result.retry_excluded:
             return EXIT_EXCLUDED
         if not self._result.succeeded:
-            return EXIT_PERMANENT if self._result.permanent else 1
+            return EXIT_PERMANENT if self._result.permanent else EXIT_RETRYABLE
         return EXIT_SAW_STOP if stop_request(self._run).has_reached_task else 0
 
     def _start_watchdog(self) -> None:
