@@ -59,6 +59,8 @@ class HealthMonitor:
         """Check until cancelled. Call `restart` with the reason if the worker exceeds one of its limits."""
         try:
             while True:
+                for each in self._calls:
+                    each.poll_subprocesses()
                 blocked_pools = self._publish_stuck_slots()
                 if restart is not None and not self._worker.is_draining:
                     limits = self._config.restart_limits

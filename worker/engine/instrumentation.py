@@ -8,6 +8,7 @@ the call outside a task, and `Thread.run` and the loop's task factory and defaul
 
 import asyncio
 import inspect
+import os
 import socket
 import subprocess
 import sys
@@ -76,6 +77,8 @@ def _install_for_processes() -> None:
     _patch_with_tracking(subprocess.Popen, "__init__", _start_process)
     _patch_with_tracking(BaseProcess, "start", _start_process)
     _patch_with_tracking(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
+    _patch_with_tracking(os, "system", _run_shell)
+    os.system.__module__ = "os"  # where pickle must find it, as in `pool.map(os.system, commands)`
 
 
 def install_on_loop(loop: asyncio.AbstractEventLoop) -> None:
@@ -242,11 +245,23 @@ def _observe_failure(thread: threading.Thread) -> Callable[[], bool]:
 def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
     """Start a process, and track it if application code started it or one of `_WAITING_CALLS` did."""
     start(process, *args, **kwargs)
+    _observe_signals()
+    handle = getattr(process, "_popen", process)  # `exitcode` would reap it, and fails after `close`
+    tracker.watch_exit(process.pid, handle)
     if _called_by_application(tracker) or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
-        _observe_signals()
         is_joined = isinstance(process, BaseProcess) and not process.daemon
-        handle = getattr(process, "_popen", process)  # `exitcode` would reap it, and fails after `close`
         tracker.add_process(process.pid, handle, background=True, delays_exit=is_joined)
+
+
+def _run_shell(tracker: Tracker, system: Original, /, *args: Any, **kwargs: Any) -> Any:
+    """Call `os.system`, and record how its shell exited."""
+    if tracker.exits is None:
+        return system(*args, **kwargs)
+    preceded_shutdown = not tracker.exits.is_worker_stopping()
+    status = system(*args, **kwargs)
+    if status > 0:  # -1 is no wait status: the shell could not be started
+        tracker.exits.record(os.waitstatus_to_exitcode(status), preceded_shutdown=preceded_shutdown)
+    return status
 
 
 def _start_asyncio_process(
@@ -259,6 +274,7 @@ def _start_asyncio_process(
         _observe_signals()
         if not isinstance(transport, BaseSubprocessTransport):
             _wrap_native_signals()
+        tracker.watch_exit(process.pid, process)
         tracker.add_process(process.pid, process, background=False)
 
 
@@ -271,7 +287,7 @@ def _observe_signals() -> None:
 
     def audit(event: str, args: tuple[Any, ...]) -> None:
         if event in {"os.kill", "os.killpg"} and args[1] != 0 and (tracker := _current_tracker()) is not None:
-            tracker.add_descendants(args[0], orphans=event == "os.kill")
+            tracker.before_signal(args[0], orphans=event == "os.kill")
 
     sys.addaudithook(audit)
 
@@ -281,7 +297,7 @@ def _wrap_native_signals() -> None:
     """Do what `_observe_signals` does for uvloop, which signals its subprocesses from C without an audit event."""
 
     def signal_process(tracker: Tracker, send: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
-        tracker.add_descendants(process.pid, orphans=True)
+        tracker.before_signal(process.pid, orphans=True)
         send(process, *args, **kwargs)
 
     for name in ("send_signal", "terminate", "kill"):

@@ -24,6 +24,7 @@ from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.running_calls import RunningCalls
 from fencepost.worker.engine.signature import Signature
+from fencepost.worker.engine.subprocess_exits import SubprocessExits
 from fencepost.worker.engine.task_attempt import (
     accept_arguments,
     build_run,
@@ -47,8 +48,6 @@ STOP_DEADLINE_S: Final = STOP_GRACE_S + 30.0
 """How long after a request a stop is unconfirmed. The owner's default for a cancellation is the same."""
 _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
-_SIGNAL_WAIT_S: Final = 1.0
-"""How much later than a subprocess its worker may learn of a SIGTERM that went to every process."""
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
 
 T = TypeVar("T")
@@ -106,7 +105,7 @@ class TaskEngine:
             run,
             self.calls,
             self._clock,
-            Tracker(task.package),
+            Tracker(task.package, SubprocessExits(self.calls.is_worker_stopping)),
             is_async=task.is_async,
             timeout_s=None if target.timeout_ms is None else target.timeout_ms / 1000,
             expires_at_s=capability.expires_at_s,
@@ -286,6 +285,11 @@ class Call:
         if cause is not StopCause.CANCEL and not self._next_report.done():
             self._next_report.set_result(StillRunning(escape(why)))
 
+    def poll_subprocesses(self) -> None:
+        """Notice the subprocesses that have exited, so that a later shutdown is not blamed for their errors."""
+        if self._tracker.exits is not None:
+            self._tracker.exits.poll()
+
     def report_if_blocking(self, culprit: "asyncio.Task[object]", location: str) -> None:
         """If `culprit` belongs to this call, warn and keep `location` for its outcome. Runs in the watchdog thread."""
         if culprit is self._body or culprit in self._tracker.children:
@@ -346,13 +350,14 @@ class Call:
 
         Until then it reschedules itself with backoff, and cancels child asyncio tasks after the grace period.
         """
-        if result is not None and result.succeeded and self._tracker.has_lost_subprocess():
+        exits = self._tracker.exits
+        if result is not None and result.succeeded and exits is not None and exits.may_have_been_signalled():
             if self._calls.is_worker_stopping():  # the task may have returned only because its subprocess died
                 stop_request(self._run).reached_subprocesses = True
                 self._request_stop(StopCause.SHUTDOWN)
             elif not self._has_awaited_signal:
                 self._has_awaited_signal = True
-                self._loop.call_later(_SIGNAL_WAIT_S, self._finish_when_idle, result, cause)
+                self._loop.call_later(exits.signal_wait_s, self._finish_when_idle, result, cause)
                 return
         completed = result is not None and self._ending(result) is Ending.COMPLETED
         running = self._tracker.close_if_idle(ignore_background=completed)

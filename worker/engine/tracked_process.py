@@ -1,7 +1,6 @@
 """Observes a process that a task started, and leaves its exit status to whoever started it."""
 
 import os
-import signal
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,7 +9,6 @@ from typing import Final, Protocol
 from fencepost.worker.engine import host
 
 _UNKNOWN_START: Final = -1
-_TERMINATED: Final = (-signal.SIGTERM, 128 + signal.SIGTERM)  # the latter from a shell or the JVM
 _STATUS_WAIT_S: Final = 1.0
 """How long the starter may take to publish the status of a process that it has reaped."""
 
@@ -33,7 +31,6 @@ class TrackedProcess:
         found = host.read_process(pid)
         self.key: host.Key = (pid, _UNKNOWN_START) if found is None else found.key
         self.ancestor = ancestor
-        self.is_signalled_by_task = False
         self._handle = handle
         self._status: int | None = None
         self._status_due_s = float("inf")
@@ -58,9 +55,10 @@ class TrackedProcess:
     def descendants(self) -> list[host.Process]:
         return [*host.descendants(self.key)]
 
-    def was_terminated(self) -> bool:
-        """Return whether it is known to have died of a SIGTERM that the task did not send."""
-        return self._status in _TERMINATED and not self.is_signalled_by_task
+    @property
+    def status(self) -> int | None:
+        """The exit status that `is_running` last found, or -N for signal N."""
+        return self._status
 
     def has_failed(self) -> bool:
         """Return whether it is known to have been killed or to have exited with an error."""

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from fencepost.worker.task import EXITING_HOOKS
 
 if TYPE_CHECKING:
+    from fencepost.worker.engine.subprocess_exits import SubprocessExits
     from fencepost.worker.engine.tracked_process import ProcessHandle
 
 _MIN_PRUNE_AT: Final = 32
@@ -29,7 +30,6 @@ class _Item:
     is_process: bool = False
     in_flight: bool = False
     thread_id: int | None = None
-    was_terminated: Callable[[], bool] | None = None
 
 
 class Tracker:
@@ -44,24 +44,25 @@ class Tracker:
     Attributes:
         package: the task's top-level package, which counts as application code even if it is installed.
         children: all unfinished asyncio tasks of the attempt, including those of libraries; True for those to cancel.
+        exits: how its subprocesses exited; only for an in-process task of a worker.
         is_closed: the attempt has an outcome, and later work is ignored.
         has_had_work: something was tracked, even if it has finished.
         threads: the IDs of the threads that are running the function or one of its jobs.
     """
 
     __slots__ = (
-        *("_completed", "_items", "_lock", "_lost_subprocess", "_marks_new_work", "_prune_at"),
-        *("children", "has_had_work", "is_closed", "package", "threads"),
+        *("_completed", "_items", "_lock", "_marks_new_work", "_prune_at"),
+        *("children", "exits", "has_had_work", "is_closed", "package", "threads"),
     )
 
-    def __init__(self, package: str) -> None:
+    def __init__(self, package: str, exits: "SubprocessExits | None" = None) -> None:
         self.package = package
+        self.exits = exits
         self.children: dict[asyncio.Task[Any], bool] = {}
         self.is_closed = self.has_had_work = self._marks_new_work = False
         self.threads: set[int] = set()
         self._items: dict[object, _Item] = {}
         self._completed = ""
-        self._lost_subprocess = False
         self._lock = threading.RLock()  # a finalizer may start work while the lock is held
         self._prune_at = _MIN_PRUNE_AT
 
@@ -94,8 +95,20 @@ class Tracker:
 
         process = TrackedProcess(pid, handle)
         item = _Item(f"process {pid}", process.is_running, process.has_failed, background, delays_exit, is_process=True)
-        item.was_terminated = process.was_terminated
         self._add(process, item)
+
+    def watch_exit(self, pid: int, handle: "ProcessHandle") -> None:
+        """Report a process's exit to `exits`, whether or not it is tracked."""
+        from fencepost.worker.engine.tracked_process import TrackedProcess  # noqa: PLC0415 - only for Unix
+
+        if self.exits is not None:
+            self.exits.watch(TrackedProcess(pid, handle))
+
+    def before_signal(self, pid: int, *, orphans: bool) -> None:
+        """Note that the task is about to signal a process. For `orphans`, see `add_descendants`."""
+        self.add_descendants(pid, orphans=orphans)
+        if self.exits is not None:
+            self.exits.ignore(abs(pid))  # a negative one names the leader of a group
 
     def add_descendants(self, pid: int | None = None, *, orphans: bool = False) -> None:
         """Track the descendants of one tracked process, or of all, before the task kills a shell and orphans them.
@@ -110,7 +123,6 @@ class Tracker:
             tracked = {key: item for key, item in self._items.copy().items() if isinstance(key, TrackedProcess)}
         known = {each.key: each for each in tracked}
         for root in (each for each in tracked if pid in {None, each.key[0]}):
-            root.is_signalled_by_task |= pid is not None
             for each in root.descendants():
                 if each.key not in known:
                     process = known[each.key] = TrackedProcess(each.pid, ancestor=root)
@@ -144,13 +156,6 @@ class Tracker:
         with self._lock:
             self._prune()
             return self._completed or next((each.name for each in self._items.copy().values() if each.in_flight), "")
-
-    def has_lost_subprocess(self) -> bool:
-        """Return whether a tracked process has died of a SIGTERM that the task did not send."""
-        if self.has_had_work:
-            with self._lock:
-                self._prune()
-        return self._lost_subprocess
 
     def busy_threads(self) -> list[int]:
         """Return the IDs of all threads that are running the attempt's code."""
@@ -210,8 +215,6 @@ class Tracker:
             item = self._items.pop(key, None)
             if item is not None and item.in_flight and not self._completed and not item.has_failed():
                 self._completed = item.name
-            if item is not None and item.was_terminated is not None and item.was_terminated():
-                self._lost_subprocess = True
 
     def _prune(self) -> None:
         """Drop finished items and set the size at which to prune again."""

@@ -335,18 +335,3 @@ async def test_retry_on_does_not_filter_a_task_that_saw_the_request(tmp_path, mo
     call.interrupt()
     asked.set()
     assert (await asyncio.wait_for(outcome, 30)).permanent is permanent
-
-
-@pytest.mark.parametrize(
-    ("sender", "is_stopping", "reason"), [("other", True, INTERRUPTED), ("task", True, None), ("other", False, None)]
-)
-async def test_a_return_after_a_subprocess_died_of_sigterm(tmp_path, monkeypatch, sender, is_stopping, reason):
-    def work():
-        with subprocess.Popen(["sh", "-c", "exec sleep 600" if sender == "task" else "kill $$"]) as child:
-            if sender == "task":
-                child.terminate()
-
-    monkeypatch.setattr(tasks, "_SIGNAL_WAIT_S", 0.01)
-    engine = tasks.TaskEngine(signatures({"work": work}), HostClock(), tmp_path)
-    engine.calls.is_worker_stopping = lambda: is_stopping
-    assert (await (await submit(engine)).observe()).reason == reason

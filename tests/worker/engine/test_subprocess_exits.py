@@ -1,0 +1,86 @@
+"""An in-process task that returns after a shutdown's SIGTERM may have stopped its subprocess."""
+
+import asyncio
+import os
+import pickle
+import signal
+import subprocess
+import threading
+
+import pytest
+
+from fencepost.worker.engine import subprocess_exits
+from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.tasks import TaskEngine
+from tests.support.commands import HostClock
+from tests.support.tasks import submit, until
+
+STARTERS = {
+    "application": lambda script: subprocess.call(["sh", "-c", script]),
+    "library": lambda script: os.popen(script).close(),
+    "system": lambda script: os.system(f"{script}\n"),
+}
+each_starter = pytest.mark.parametrize("shell", STARTERS.values(), ids=STARTERS)
+
+
+@pytest.fixture
+def stopping():
+    return threading.Event()
+
+
+@pytest.fixture
+def launch(tmp_path, monkeypatch, stopping):
+    async def launch(work):
+        engine = TaskEngine(signatures({"work": work}), HostClock(), tmp_path)
+        engine.calls.is_worker_stopping = stopping.is_set
+        call = await submit(engine)
+        return call, asyncio.ensure_future(call.observe())
+
+    monkeypatch.setattr(subprocess_exits, "SIGNAL_WAIT_S", 0)
+    return launch
+
+
+@each_starter
+@pytest.mark.parametrize("trap", ["", "trap 'exit 20' TERM;"])
+@pytest.mark.parametrize(("is_stopping", "reason"), [(True, "interrupted"), (False, None)])
+async def test_a_subprocess_gets_sigterm(tmp_path, launch, stopping, shell, trap, is_stopping, reason):
+    pid = tmp_path / "pid"
+    call, outcome = await launch(lambda: shell(f"{trap} echo $$ > {pid}; while :; do sleep 0.01; done"))
+    await until(lambda: pid.exists() and pid.read_text())
+    await until(lambda: shell is STARTERS["system"] or call._tracker.exits._running)
+    if is_stopping:
+        stopping.set()
+    os.kill(int(pid.read_text()), signal.SIGTERM)
+    assert (await outcome).reason == reason
+
+
+@each_starter
+async def test_errors_long_before_and_after_the_signal_do_not_count(launch, stopping, shell):
+    failed = threading.Event()
+
+    def work():
+        shell("exit 1")
+        failed.set()
+        stopping.wait(30)
+        shell("exit 1")
+
+    call, outcome = await launch(work)
+    await until(failed.is_set)
+    call.poll_subprocesses()
+    stopping.set()
+    assert (await outcome).succeeded
+
+
+async def test_the_tasks_own_signal_and_a_completed_subprocess_do_not_count(launch, stopping):
+    def work():
+        with subprocess.Popen(["sleep", "600"]) as child, subprocess.Popen(["cat"], stdin=subprocess.PIPE):
+            stopping.set()
+            child.terminate()
+
+    _, outcome = await launch(work)
+    assert (await outcome).succeeded
+
+
+async def test_os_system_can_still_be_sent_to_a_process_pool(launch):
+    _, outcome = await launch(lambda: pickle.dumps(os.system))
+    assert (await outcome).succeeded
