@@ -219,6 +219,8 @@ def namesakes(
 
 def with_open_runs(db: sqlite3.Connection, schedule_ids: Sequence[str]) -> set[str]:
     """Return those of the IDs whose schedule has an unfinished run."""
+    if not schedule_ids:
+        return set()
     has_run = "EXISTS (SELECT 1 FROM runs WHERE schedule_id = value AND ended_ms IS NULL)"
     return {
         row[0] for row in db.execute(f"SELECT value FROM json_each(?) WHERE {has_run}", (json.dumps(schedule_ids),))
