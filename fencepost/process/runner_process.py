@@ -32,6 +32,7 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Clock, Randomness, Status
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.config.files import NodeConfig, load_node
+from fencepost.config.secret import only_certificates
 from fencepost.config.voter_addresses import open_address_book
 from fencepost.models.calls import Change
 from fencepost.process.certificates import load_voter_tls
@@ -284,7 +285,8 @@ def _join_terms(config: NodeConfig, admission_urls: Sequence[str], tls: "VoterTl
         admission_urls = [config.balancer_url]
     if tls is None or config.tls is None or not config.tls.admission:
         return JoinConfig(admission_urls)
-    return JoinConfig(admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)
+    ca = only_certificates(config.tls.ca.decode("ascii"))  # the file may also hold a key
+    return JoinConfig(admission_urls, ca, tls.issue_to_worker)
 
 
 def _served_routes(
