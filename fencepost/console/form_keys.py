@@ -33,7 +33,8 @@ class FormKeys:
             del self._unused[next(iter(self._unused))]
         return key
 
-    def use(self, key: str) -> FormKey:
-        sent_before = key not in self._unused
+    def use(self, key: str, *, is_resent: bool) -> FormKey:
+        """Mark a key as used. `is_resent` comes from the form, because another console may have sent this one's key."""
+        sent_before = is_resent or key not in self._unused
         self._unused.pop(key, None)
         return FormKey(key, sent_before)

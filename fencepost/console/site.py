@@ -231,13 +231,15 @@ class Site:
         The form keeps its idempotency key, unless nothing was done under it and nothing can be.
         """
         form = await _read_form(request)
-        key, credential = self.keys.use(form.pop("key", "")), form.pop("credential", None)
+        key = self.keys.use(form.pop("key", ""), is_resent=bool(form.pop("resent", "")))
+        credential = form.pop("credential", None)
         outcome = await self._perform_action(action, form, key, session, credential)
         needs_new_key = outcome.kind == "not_done" and outcome.fields is None  # the old one could replay the refusal
         data: dict[str, object] = {
             "action": action,
             "fields": outcome.fields or form,
             "key": self.keys.issue() if needs_new_key else key.text,
+            "is_resent": not needs_new_key,
             "outcome": outcome,
             "with_credential": credential is not None,
         }

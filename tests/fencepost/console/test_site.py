@@ -204,6 +204,17 @@ async def test_a_change_is_shown_as_done_not_done_or_unknown() -> None:
         assert "Not done." in await _text(site, fields | {"key": site.site.keys.issue()})
 
 
+async def test_a_retry_stays_unknown_at_the_console_that_issued_a_key_which_another_sent() -> None:
+    async with console() as issuer, console() as other:
+        await issuer.sign_in()
+        await other.sign_in()
+        other.voters.losing_responses.update({"node1", "node2"})
+        issuer.voters.unreachable.update({"node1", "node2"})
+        page = await _text(other, {"run_id": "019b76da-a800-8000-8000-000000000001", "key": issuer.site.keys.issue()})
+        form = dict(re.findall(r'type="hidden" name="(.*?)" value="(.*?)"', page))
+        assert "Outcome unknown." in await _text(issuer, form)
+
+
 async def test_a_lost_change_is_repeated_at_another_voter() -> None:
     async with console() as site:
         await site.sign_in()
