@@ -69,7 +69,7 @@ async def _serve(config: ConsoleConfig) -> None:
             async with ConsoleListener(site.app(), max_connections).serving(
                 socket, None if config.tls is None else config.tls.context
             ):
-                on_signal(stopping.set)
+                on_signal(stopping.set, second_sigterm_exits=True)
                 _log.info("serving", address=local_url(config, port), max_connections=max_connections)
                 await _reload_until(stopping, config.tls)
 

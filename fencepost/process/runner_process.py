@@ -394,7 +394,7 @@ async def _run_components(
     Logs "ready" once a leader is known. If a component other than standard input stops early, the process exits.
     """
     stopping = asyncio.Event()
-    on_signal(stopping.set)
+    on_signal(stopping.set, second_sigterm_exits=True)
     guarded = partial(exit_on, fatal=FailStop, data_dir=config.data_dir)
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
         running = {"the voter": node.run, "the runner": runner.run, "the credential cache": shared.run, **services}

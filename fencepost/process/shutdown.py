@@ -21,10 +21,11 @@ _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _log = structlog.get_logger("fencepost")
 
 
-def on_signal(stop: Callable[[], None]) -> None:
+def on_signal(stop: Callable[[], None], *, second_sigterm_exits: bool = False) -> None:
     """Call `stop` on the first SIGTERM or SIGINT. A further SIGINT exits immediately, which is as safe as a crash.
 
-    A further SIGTERM is ignored: platforms repeat it, and a wrapper may forward one that this process also received.
+    By default a further SIGTERM is ignored, because exiting would leave running jobs Unknown. Platforms repeat it, and a
+    wrapper may forward one that this process also received.
     Installs the handlers on the running event loop and returns at once.
     """
     loop = asyncio.get_running_loop()
@@ -35,6 +36,8 @@ def on_signal(stop: Callable[[], None]) -> None:
         if not is_stopping:
             is_stopping = True
             signal.signal(signal.SIGINT, _exit_on_second_signal)  # bypasses the event loop, which may hang
+            if second_sigterm_exits:
+                signal.signal(signal.SIGTERM, _exit_on_second_signal)
             stop()
 
     for each in _SIGNALS:

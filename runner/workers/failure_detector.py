@@ -18,7 +18,6 @@ ContactOf = Callable[[str], Contact | None]
 
 HANDOVER_TIMEOUT_MS: Final = 600_000
 """How long a gracefully stopped worker may be down before the attempts that it left running are lost."""
-"""Minimum silent workers for a leadership transfer. A single one is assumed to be at fault itself."""
 
 
 class StateTimer(Struct, frozen=True, gc=False):

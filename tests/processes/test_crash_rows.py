@@ -62,7 +62,7 @@ WORKERS = (
     Row("silent", "worker stands still past its contact", "Unknown, until its record comes", worker_stories.silent_while_its_work_ends),
     Row("cut-off", "worker is cut off past its contact", "Unknown, until its record comes", worker_stories.cut_off_while_its_work_ends),
     Row("cancelled", "cancelled between permit and consume", "Cancelled, never launched", cancel.cancelled_before_it_starts),
-    Row("twice", "worker is told twice to end", "as a crash", worker_stories.gets_sigterm_twice),
+    Row("twice", "worker gets Ctrl-C twice", "as a crash", worker_stories.gets_ctrl_c_twice),
     Row("on-disk", "result recorded, worker killed before it reports", "the result", worker_stories.killed_before_it_reports),
     Row("unheard", "cancelled while the worker is cut off", "unresolved, until confirmed", cancel.cancelled_while_cut_off),
     Row("stop-lost", "cancelled, and the worker killed first", "Cancelled", cancel.cancelled_and_killed_before_it_hears),

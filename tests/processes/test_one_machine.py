@@ -10,7 +10,7 @@ from urllib.request import HTTPCookieProcessor, build_opener
 
 import pytest
 
-from fencepost.client import sync
+from fencepost.client import operator_calls
 from fencepost.main import main
 from fencepost.process import one_machine
 from tests.support.one_machine import BLOCKING_SCHEDULE, SCHEDULE, child_pids, dev, fencepost_on_reserved_ports
@@ -116,7 +116,7 @@ def test_a_dead_worker_is_restarted_while_the_voter_is_unresponsive(
 ) -> None:
     monkeypatch.setenv("PYTHONPATH", ENVIRON["PYTHONPATH"])
     monkeypatch.setattr(one_machine, "BASE_PORTS", [free_base_port(1)])
-    monkeypatch.setattr(sync, "READ_TIMEOUT_S", 3_600.0)
+    monkeypatch.setattr(operator_calls, "READ_TIMEOUT_S", 3_600.0)
     (tmp_path / "schedules.toml").write_text(SCHEDULE.format(name="hello", code=0))
     began, messages = dict[str, int](), list[str]()
 

@@ -12,6 +12,7 @@ from aiohttp import web
 
 HANG_S = 30.0
 MISDIRECTED = 421
+RELAYED = "Fencepost-Relayed"
 Side = Literal["request", "reply"]
 Body = dict[str, Any]
 
@@ -80,6 +81,7 @@ class Exchange:
     asked: Body
     status: int
     reply: Body
+    is_forwarded: bool
 
 
 class AdmissionProxy:
@@ -155,7 +157,7 @@ class AdmissionProxy:
             return self._cut(request)
         status, headers, answer = found
         reply = msgspec.json.decode(answer)
-        self.exchanges.append(Exchange(request.path, asked, status, reply))
+        self.exchanges.append(Exchange(request.path, asked, status, reply, RELAYED in headers))
         if not self.open or not await self._passes(request.path, "reply", asked, reply):
             return self._cut(request)
         return web.Response(status=status, headers=headers, body=answer)
@@ -176,7 +178,11 @@ class AdmissionProxy:
             limits = aiohttp.ClientTimeout(total=10.0, sock_connect=1.0)
             try:
                 async with self._session.post(url + request.path, data=raw, headers=headers, timeout=limits) as reply:
-                    kept = {key: reply.headers[key] for key in ("Content-Type", "Retry-After") if key in reply.headers}
+                    kept = {
+                        key: reply.headers[key]
+                        for key in ("Content-Type", "Retry-After", RELAYED)
+                        if key in reply.headers
+                    }
                     found = reply.status, kept, await reply.read()
             except aiohttp.ClientConnectorError:
                 continue

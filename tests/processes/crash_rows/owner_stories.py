@@ -88,7 +88,7 @@ def _asked_of(harness: CrashCluster, worker: CrashWorker, owner: str) -> tuple[s
 
 def _refused_and_then_granted_once(harness: CrashCluster, worker: CrashWorker, run_id: str) -> None:
     first = wait_for("the old owner's response", lambda: worker.proxy.exchanges_for("permits"))[0]
-    assert first.status in {421, 503}, "the old owner must not grant a permit"
+    assert first.status in {421, 503} or first.is_forwarded, "the old owner must not grant a permit itself"
     worker.proxy.urls = harness.admission_urls
     worker.wait_for_launch()
     assert [answer["kind"] for answer in worker.proxy.answers("permits")] == ["granted"]

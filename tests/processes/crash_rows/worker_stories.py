@@ -301,11 +301,11 @@ def cut_off_while_its_work_ends(worker: CrashWorker) -> None:
     assert worker.effects() == [1]
 
 
-def gets_sigterm_twice(worker: CrashWorker) -> None:
+def gets_ctrl_c_twice(worker: CrashWorker) -> None:
     run_id = worker.start_with_job()
     while worker.wait_for_exit(0.1) is None:
         with suppress(ProcessLookupError):  # it may have just exited
-            worker.signal(signal.SIGTERM)
+            worker.signal(signal.SIGINT)
     assert worker.wait_for_exit() == 1, "work was running: the first signal alone would have waited for it"
     _taken_up(worker, run_id)
 
