@@ -63,7 +63,8 @@ def test_the_client_imports_no_server_code():
     program = "import sys; from fencepost.client import aio, records, sync; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     allowed = tuple(
-        f"fencepost.{name}" for name in ("client", "models", "errors", "public", "worker.protocol", "worker.task")
+        f"fencepost.{name}"
+        for name in ("client", "failover", "models", "errors", "public", "worker.protocol", "worker.task")
     )
     others = {name for name in loaded if name.startswith("fencepost.") and not name.startswith(allowed)}
     assert others == {"fencepost.manual", "fencepost.worker"}

@@ -126,7 +126,8 @@ async def test_pages_state_only_what_holds_for_a_job(site):
     deliveries = {re.search("<b>(.*)</b>", row)[1]: row for row in (await site.get("deliveries")).split("<tr>")[-3:]}
     assert "expires" not in deliveries["ops/job:hook"]
     assert "expires" in deliveries["media/thumbnails"]
-    assert "does not find a Python task" in await site.get("unknown")
+    lost = await run_path(site, "lost")
+    assert "container has exited" in await site.get(f"unknown?run={lost.removeprefix('runs/')}")
 
 
 async def test_a_restored_job_that_was_never_claimed_frees_no_slot():

@@ -91,7 +91,9 @@ def _refused_and_then_granted_once(harness: CrashCluster, worker: CrashWorker, r
     assert first.status in {421, 503} or first.is_forwarded, "the old owner must not grant a permit itself"
     worker.proxy.urls = harness.admission_urls
     worker.wait_for_launch()
-    assert [answer["kind"] for answer in worker.proxy.answers("permits")] == ["granted"]
+    # After a split vote, the held request has timed out, and the worker has repeated it.
+    answers = worker.proxy.answers("permits")
+    assert {(answer["kind"], answer["token"]) for answer in answers} == {("granted", answers[0]["token"])}
     ends_once(worker, run_id)
 
 
