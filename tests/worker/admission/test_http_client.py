@@ -317,8 +317,13 @@ def test_the_connect_timeout_does_not_grow_during_an_election(owner, expected_s)
 
 def test_a_starting_worker_skips_a_hung_voter_sooner_but_only_once():
     async def scenario():
-        async with HttpAdmission([hung], TOKEN) as admission:
-            assert [await virtual_seconds_to_fail(admission, is_starting=True) for _ in range(2)] == [1.5, 2]
+        async with (
+            voter(answering(NotOwner(None, []), 421)) as follower,
+            HttpAdmission([hung, follower], TOKEN) as admission,
+        ):
+            assert [await virtual_seconds_to_fail(admission, is_starting=True) for _ in range(2)] == [1, 2]
+        async with HttpAdmission([hung], TOKEN) as without_alternative:
+            assert await virtual_seconds_to_fail(without_alternative, is_starting=True) == 2
 
     with hung_voter() as hung:
         simulate(scenario)
