@@ -76,7 +76,7 @@ CONDITION: Final = "condition"
 CLUSTER_EVENT_KINDS: Final = frozenset[EventType](("no_worker", "voter_away"))
 
 
-class OnNews(Struct, frozen=True, tag="news"):
+class OnEvents(Struct, frozen=True, tag="news"):
     """The trigger of a notification rule, whose runs are notifications about schedules in its namespace.
 
     Attributes:
@@ -99,7 +99,7 @@ class OnNews(Struct, frozen=True, tag="news"):
         return not self.all_namespaces and CLUSTER_EVENT_KINDS.issuperset(self.kinds)
 
 
-TriggerSpec: TypeAlias = Cron | Every | At | AnyOf | After | Manual | OnNews
+TriggerSpec: TypeAlias = Cron | Every | At | AnyOf | After | Manual | OnEvents
 
 
 class Retry(Struct, frozen=True):
@@ -224,12 +224,12 @@ class ScheduleSpec(Struct, frozen=True):
 
     @property
     def is_rule(self) -> bool:
-        return isinstance(self.trigger, OnNews)
+        return isinstance(self.trigger, OnEvents)
 
     @property
     def is_global_rule(self) -> bool:
         """Whether this is a notification rule with `namespace = "*"`."""
-        return isinstance(self.trigger, OnNews) and bool(self.trigger.all_namespaces)
+        return isinstance(self.trigger, OnEvents) and bool(self.trigger.all_namespaces)
 
     @property
     def is_delivery(self) -> bool:

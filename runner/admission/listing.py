@@ -134,13 +134,17 @@ def read_listing(
             claims.append((key, attempt))
         if attempt.state is AttemptState.CANCELLING:
             stopping.append((attempt.unresolved, key))
-        if attempt.handed_by not in {None, incarnation} and _is_monitored_by_worker(held.get(key)):
+        if attempt.handed_over_by not in {None, incarnation} and _is_monitored_by_worker(held.get(key)):
             resumed.append(key)
     stops = [Stop(*key) for _, key in sorted(stopping)]
     for key, attempt in _held_but_not_open(db, worker, held, worker_attempts):
         if attempt.state is AttemptState.QUIESCED and attempt.cancelling_ms:
             stops.append(Stop(*key))
-        elif attempt.state is AttemptState.UNKNOWN and attempt.last_word is None and _is_monitored_by_worker(held[key]):
+        elif (
+            attempt.state is AttemptState.UNKNOWN
+            and attempt.reported_status is None
+            and _is_monitored_by_worker(held[key])
+        ):
             resumed.append(key)
     oldest = sorted(claims, key=itemgetter(0))[:MAX_ITEMS]
     targets = {digest: queries.verified_target(db, digest) for digest in {attempt.digest for _, attempt in oldest}}

@@ -19,7 +19,7 @@ from fencepost.runner.calendar.local_clock import format_local_time, format_wall
 from fencepost.runner.calendar.pinned_zone import Pin, planning_zone
 from fencepost.runner.calendar.trigger import check_trigger
 from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS
-from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, OnNews, TriggerSpec
+from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, OnEvents, TriggerSpec
 
 MAX_SKIPS: Final = 150
 """The number of skips after which `next_run` gives up. An excluded interval of any length counts as a few."""
@@ -209,7 +209,7 @@ def _trigger_occurrences(timing: Timing, trigger: TriggerSpec, tz: tzinfo, after
                 rule = "fold" if is_in_fold(fire_time.at_s * 1000, tz) else None
             yield Occurrence(fire_time.at_s * 1000, rule, fire_time.skipped)
         return
-    if not isinstance(trigger, After | Manual | OnNews):  # these fire on events, not at times
+    if not isinstance(trigger, After | Manual | OnEvents):  # these fire on events, not at times
         yield from map(Occurrence, _absolute_times(trigger, timing.anchor_ms, after_ms))
 
 

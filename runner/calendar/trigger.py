@@ -7,7 +7,7 @@ from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.fire_times import LAST_S
 from fencepost.runner.calendar.zones import zone
-from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, OnNews, TriggerSpec
+from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, OnEvents, TriggerSpec
 
 MAX_INTERVAL_S: Final = 3_650 * 86_400
 MAX_TIMESTAMPS: Final = 1_000
@@ -35,7 +35,7 @@ def check_trigger(trigger: TriggerSpec, timezone: str) -> None:
                 raise BadExpression("at", f"at has {count} timestamps in {len(parts)} triggers; {fix}")
             for part in parts:
                 check_trigger(part, timezone)
-        case After() | Manual() | OnNews():
+        case After() | Manual() | OnEvents():
             pass
         case _:
             assert_never(trigger)

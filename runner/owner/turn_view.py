@@ -282,7 +282,7 @@ def _expired_claims(db: sqlite3.Connection, query: TurnQuery, attempts: Iterable
         each
         for each in attempts
         if each.state is AttemptState.CLAIMED and each.epoch < epoch
-        if (run := queries.run(db, each.run_id)) is not None and query.now_ms >= run.closes_ms
+        if (run := queries.run(db, each.run_id)) is not None and query.now_ms >= run.start_deadline_ms
         if expiry_ms(history_of(run, queries.attempts(db, run.run_id), query.cluster_version)) is not None
     ]
 

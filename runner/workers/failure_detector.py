@@ -191,15 +191,15 @@ def _is_exempt_from_loss(attempt: Attempt, contact: Contact | None, now_ms: int)
     if in_flight_until_ms(attempt) is not None:
         return True
     return (
-        attempt.handed_ms is not None
+        attempt.handed_over_ms is not None
         and is_handed_over(attempt, contact)
-        and now_ms < attempt.handed_ms + HANDOVER_TIMEOUT_MS
+        and now_ms < attempt.handed_over_ms + HANDOVER_TIMEOUT_MS
     )
 
 
 def is_handed_over(attempt: Attempt, contact: Contact | None) -> bool:
     """Whether the attempt's worker stopped gracefully, handed it over and has not restarted."""
-    return attempt.handed_by is not None and (contact is None or contact.incarnation == attempt.handed_by)
+    return attempt.handed_over_by is not None and (contact is None or contact.incarnation == attempt.handed_over_by)
 
 
 def _since_permit_request_s(permit_request: PermitRequestSeen | None, served_s: float) -> float:
@@ -236,7 +236,7 @@ def _stop_overdue_reason(
     attempt: Attempt, contact: Contact | None, waited_s: float, served_s: float, timing: Timing
 ) -> str | None:
     """Return a loss reason if a stop is unconfirmed past its deadline. After a handover, count from the restart."""
-    if attempt.handed_ms is not None and contact is not None:
+    if attempt.handed_over_ms is not None and contact is not None:
         waited_s = min(waited_s, served_s - contact.since_s)
     return "stop_deadline" if waited_s >= timing.stop_grace_s + timing.stop_deadline_s else None
 

@@ -69,7 +69,7 @@ def with_signs_of_life(
         for run_id in attested_run_ids(op):
             if evidence is None:
                 evidence = why_lost_attempt_may_be_running(workers, head, run_id, attempts_of[run_id], served_s, timing)
-    return replace(op, heard=evidence or why_any_may_be_running(workers, attempts, served_s, timing))
+    return replace(op, sign_of_life=evidence or why_any_may_be_running(workers, attempts, served_s, timing))
 
 
 class _ListedRow(NamedTuple):
@@ -219,7 +219,9 @@ def _why_may_be_running(
     polled = f"worker {worker} polled {ago_s:.0f} s ago and"
     if row.observable:
         return f"{polled} lists attempt {attempt.n} as {row.phase}"
-    return f"{polled} has not yet reported the status of attempt {attempt.n}" if attempt.last_word is None else None
+    return (
+        f"{polled} has not yet reported the status of attempt {attempt.n}" if attempt.reported_status is None else None
+    )
 
 
 def awaits_report(workers: WorkerRegistry, attempt: Attempt) -> bool:
@@ -234,7 +236,7 @@ def awaits_report(workers: WorkerRegistry, attempt: Attempt) -> bool:
     row = contact.held.get((attempt.run_id, attempt.n))
     if row is None:
         return not contact.complete
-    return row.phase == "ended" or not (row.observable or attempt.last_word)
+    return row.phase == "ended" or not (row.observable or attempt.reported_status)
 
 
 def describe_last_contact(

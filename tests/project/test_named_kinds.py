@@ -15,7 +15,7 @@ SPELLINGS = [
     ("run.is_delivery", r"\brun\.endpoint is (not )?None", "run.endpoint is None", ()),
     ("attempt.is_delivery", r"\battempt\.timeout_ms is (not )?None", "attempt.timeout_ms is not None", ()),
     ("run.kind", r"""["']@(remote|pod)|\.needs (is |in |not in |[!=]=)""", "run.needs is None", ("worker/protocol/kinds.py",)),
-    ("spec.is_rule", r"isinstance\([\w.]*spec\.trigger, OnNews\)", "isinstance(spec.trigger, OnNews)", (DRAFTS,)),
+    ("spec.is_rule", r"isinstance\([\w.]*spec\.trigger, OnEvents\)", "isinstance(spec.trigger, OnEvents)", (DRAFTS,)),
     ("spec.is_job or run.is_job", r"\bis_job\([\w.]*(spec\.name|run\.schedule)\)", "is_job(run.schedule)", ()),
     ("IS_SCHEDULE, IS_RULE or IS_JOB", r"\blistens *([<>!=]+ *-?\d|IN\b)", "listens >= 0", (SCHEMA,)),
     ("IS_DELIVERY or NOT_DELIVERY", r"\bendpoint IS (NOT )?NULL", "endpoint IS NULL", (SCHEMA,)),

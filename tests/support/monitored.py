@@ -13,7 +13,7 @@ from fencepost.runner.management.api.ports import JoinConfig
 from fencepost.runner.management.api.probes import status_query
 from fencepost.runner.management.api.schedule_problems import find_suspects, troubled_forms
 from fencepost.runner.management.api.service import Management
-from fencepost.runner.schedule_spec import EndpointSpec, OnNews, Retry
+from fencepost.runner.schedule_spec import EndpointSpec, OnEvents, Retry
 from fencepost.runner.settings import Timing
 from fencepost.worker.protocol import Endpoint, WebhookTarget
 from tests.support.rows import spec
@@ -27,7 +27,7 @@ PAGER = EndpointSpec("demo", "pager", Endpoint("https://pager.example/enqueue", 
 def rule(name="page", kinds=("condition",), *, service="pagerduty", **options):
     """Return a rule for all namespaces, unless `options` say otherwise."""
     fields = {"secret_fields": {"routing_key": {"secret": "key"}}} if service == "pagerduty" else {}
-    trigger = OnNews(kinds, **({"service": service} if service else {}), **{"all_namespaces": True} | options)
+    trigger = OnEvents(kinds, **({"service": service} if service else {}), **{"all_namespaces": True} | options)
     return spec(name, trigger, target=WebhookTarget("pager", "", **fields), overlap="allow", retry=Retry(None))
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from fencepost.models.common import EventType
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, WorkerAttempts
-from fencepost.runner.schedule_spec import Cron, EndpointSpec, Every, OnNews, Retry, ScheduleSpec
+from fencepost.runner.schedule_spec import Cron, EndpointSpec, Every, OnEvents, Retry, ScheduleSpec
 from fencepost.runner.workers.assignment import most_free_first, worker_capacity
 from fencepost.runner.workers.contact import AttemptKey, Contact
 from fencepost.worker.protocol import CommandTarget, Endpoint, Held, Phase, WebhookTarget
@@ -71,7 +71,7 @@ def attempt(run_id: str = "r1", n: int = 1, state: AttemptState = AttemptState.A
         state=state,
         reason=None,
         unresolved=False,
-        won=False,
+        outran_cancel=False,
         worker="w1",
         incarnation="i1",
         ledger="l1",
@@ -121,11 +121,11 @@ def run(run_id: str = "r1", **changes: Any) -> Run:
         on_exit_codes=None,
         on_unknown="hold",
         not_before_ms=NOON_MS,
-        closes_ms=NOON_MS + 60 * MINUTE_MS,
+        start_deadline_ms=NOON_MS + 60 * MINUTE_MS,
         reopened_after=0,
         cancelled=False,
-        closed=False,
-        beside=False,
+        given_up=False,
+        concurrent=False,
         caught_up=None,
         holds_slot=True,
         created_ms=NOON_MS,
@@ -179,7 +179,7 @@ def rule(name: str = "on-call", *kinds: EventType, **changes: Any) -> ScheduleSp
     event_types = kinds or ("failed", "recovered", "unknown", "missed", "endpoint_off")
     about = {key: changes.pop(key) for key in ("schedules", "body") if key in changes}
     values = {"schedule_id": "0190a0a0-0000-7000-8000-0000000000cc", **changes}
-    return webhook(name, trigger=OnNews(event_types, **about), **values)
+    return webhook(name, trigger=OnEvents(event_types, **about), **values)
 
 
 def worker_capacities(contacts, attempts, **timing):

@@ -101,8 +101,8 @@ class ScenarioRunner:
         return "\n".join([self._format_result(result), *self._register_runs(result), *left])
 
     def do_trigger(self, args: Arguments) -> str:
-        beside = args.get("overlap") == "allow"
-        result = self.driver.do(Trigger(self._operation(args), "demo", "tick", beside))
+        concurrent = args.get("overlap") == "allow"
+        result = self.driver.do(Trigger(self._operation(args), "demo", "tick", concurrent))
         run_id = result.detail.get("run_id")
         if run_id is not None and run_id not in self.runs:
             self.runs.append(run_id)
@@ -247,7 +247,8 @@ class ScenarioRunner:
         run_id = self._run_id(args)
         lines = [self._run_line(run_id)]
         for attempt in queries.attempts(self.driver.db, run_id):
-            marks = [mark for mark in ("unresolved", "won", "fenced") if getattr(attempt, mark)]
+            flags = {"unresolved": attempt.unresolved, "won": attempt.outran_cancel, "fenced": attempt.fenced}
+            marks = [mark for mark, is_set in flags.items() if is_set]
             reason = [] if attempt.reason is None else [attempt.reason]
             lines.append(" ".join([f"  {attempt.n} {attempt.state.value}", *reason, *marks]))
             lines += [f"    {line}" for line in evidence_lines(attempt).splitlines()]
@@ -307,7 +308,7 @@ class ScenarioRunner:
         run = self.driver.run(run_id)
         name = f"r{self.runs.index(run_id) + 1}"
         reason = [] if run.reason is None else [run.reason]
-        marks = {"slot": run.holds_slot, "beside": run.beside, f"caught up by {run.caught_up}": run.caught_up}
+        marks = {"slot": run.holds_slot, "beside": run.concurrent, f"caught up by {run.caught_up}": run.caught_up}
         return " ".join([name, run.state.value, *reason, *(mark for mark, holds in marks.items() if holds)])
 
     @staticmethod

@@ -20,6 +20,11 @@ def describe_formats():
     }
 
 
+def recorded_name(struct):
+    """Return the name under which the releases' fixtures list a struct. Only its tag is stored, so it can be renamed."""
+    return {"OnEvents": "OnNews"}.get(struct.__name__, struct.__name__)
+
+
 def describe_structs(root):
     """Return every struct reachable from a type, with its tag and the default and accepted values of each field."""
     structs = {}
@@ -28,7 +33,8 @@ def describe_structs(root):
         """Return one string per alternative: a union member, a literal, or a type with its constraints."""
         match form:
             case inspect.StructType():
-                if (name := form.cls.__name__) not in structs:
+                name = recorded_name(form.cls)
+                if name not in structs:
                     structs[name] = {"tag": form.tag}
                     structs[name]["fields"] = {
                         field.encode_name: {

@@ -15,7 +15,7 @@ import pytest
 from fencepost.runner.checkpoint import legacy_text, ops
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import NotificationEvent
-from fencepost.runner.schedule_spec import OnNews
+from fencepost.runner.schedule_spec import OnEvents
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol.targets import Target, extensions_of
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
@@ -168,7 +168,7 @@ def test_version_1_notifications_keep_their_text():
     saved = json.loads((fixtures_of("0.1.0") / "notifications.json").read_text())
     news = msgspec.convert(saved["news"], list[NotificationEvent])
     for trigger, body in saved["bodies"]:
-        assert legacy_text.notification_body(msgspec.convert(trigger, OnNews).body, "demo/rule", news, 99) == body
+        assert legacy_text.notification_body(msgspec.convert(trigger, OnEvents).body, "demo/rule", news, 99) == body
     assert legacy_text.notification_env(news, 99) == saved["environment"]
 
 

@@ -10,9 +10,9 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, SINCE, required_version
 from fencepost.runner.checkpoint.tables import schema
-from fencepost.runner.schedule_spec import OnNews
+from fencepost.runner.schedule_spec import OnEvents
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
-from tests.upgrades.formats import describe_sql, describe_structs
+from tests.upgrades.formats import describe_sql, describe_structs, recorded_name
 
 FORMATS = {release: json.loads((fixtures_of(release) / "formats.json").read_text()) for release in CLUSTER_VERSIONS}
 CLOSED = {"Binding", "Command", "Endpoint", "SecretName"}
@@ -67,10 +67,10 @@ def table_violations(released, current):
 @pytest.mark.parametrize("release", FORMATS)
 def test_everything_new_in_a_command_is_gated(release):
     gated = {
-        key.__name__ if isinstance(key, type) else f"{key[0].__name__}.{key[1]}"
+        recorded_name(key) if isinstance(key, type) else f"{recorded_name(key[0])}.{key[1]}"
         for key, feature in SINCE.items()
         if FORMATS[release]["version"] < feature.since <= ops.VERSION
-    } | {repr(kind) for kind in EVENTS_SINCE if required_version(OnNews((kind,))) > FORMATS[release]["version"]}
+    } | {repr(kind) for kind in EVENTS_SINCE if required_version(OnEvents((kind,))) > FORMATS[release]["version"]}
     assert list(command_violations(FORMATS[release]["structs"], describe_structs(ops.Command), gated)) == []
 
 

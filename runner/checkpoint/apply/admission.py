@@ -97,7 +97,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         return OpResult("claimed", again=True)
     after, status = run_states.step(history, run_states.Start(claimed), now_ms=commit.now_ms)
     assert status is not None, "a Pending run can start"
-    if not run.holds_slot and not run.beside:
+    if not run.holds_slot and not run.concurrent:
         commit.set_slot_holder(run.schedule_id, run.run_id)
         run = replace(run, holds_slot=True)
     if notification is not None:
@@ -190,7 +190,7 @@ def _missed_deadline(commit: Commit, run: Run) -> bool:
     Its worker then fences the attempt, which expires the run.
     """
     feature = Feature.DEADLINE_AT_PERMIT if run.is_job and not run.is_delivery else Feature.EVERY_DEADLINE_AT_PERMIT
-    if commit.now_ms < run.closes_ms or not commit.has(feature):
+    if commit.now_ms < run.start_deadline_ms or not commit.has(feature):
         return False
     return run_states.expiry_ms(history_of(run, commit.cache.attempts(run.run_id), commit.version)) is not None
 
@@ -227,11 +227,11 @@ def _claim_facts(
         run_state=run.state,
         next_n=next_attempt_number(commit.head, run, history.attempts),
         attempt_open=any(attempt_states.holds_capacity(attempt) for attempt in history.attempts),
-        slot_free_or_own=run.beside or _may_take_slot(commit, run),
+        slot_free_or_own=run.concurrent or _may_take_slot(commit, run),
         capacity_free=_is_exempt(commit, run) or commit.has_free_slot(run.pool),
         due_ms=_due_ms(run, history, endpoint),
         endpoint=None if endpoint is None else endpoint_states.denial_reason(endpoint, commit.now_ms),
-        closing_ms=run_states.expiry_ms(history),
+        expires_ms=run_states.expiry_ms(history),
         retired=commit.cache.is_retired(op.worker, op.incarnation),
         frozen=commit.head.frozen and not run.is_notification,
         schedule_held=_is_held(commit, run),
@@ -258,7 +258,7 @@ def _may_take_slot(commit: Commit, run: Run) -> bool:
     """Return whether the overlap slot is free or held by this run, and the concurrency limit allows a start."""
     schedule = commit.cache.schedule_of(run)
     has_slot = schedule.slot_run_id in {None, run.run_id}
-    return has_slot and commit.cache.queue_counts(run.schedule_id).beside < concurrency_limit(schedule.spec)
+    return has_slot and commit.cache.queue_counts(run.schedule_id).concurrent < concurrency_limit(schedule.spec)
 
 
 def _optional_set(names: tuple[str, ...] | None) -> frozenset[str] | None:

@@ -45,7 +45,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
     if isinstance(settled, Denied):
         detail: dict[str, object] = {"state": attempt.state.value, "row_revision": attempt.revision}
         if settled.reason is commands.Reason.STILL_ALIVE:
-            detail |= liveness_detail(commit.version, op.heard, [attempt])
+            detail |= liveness_detail(commit.version, op.sign_of_life, [attempt])
         if settled.reason is commands.Reason.PERMIT_UNUSED:
             detail["after"] = format_timestamp(permit_expiry_ms(attempt))
         return OpResult("refused", settled.reason.value, detail=detail)
@@ -205,10 +205,10 @@ def _check_have_stopped(commit: Commit, op: _GroupOp, attempts: Sequence[Attempt
     until_ms = max(map(permit_expiry_ms, attempts))
     if commit.now_ms <= until_ms:
         return OpResult("refused", commands.Reason.PERMIT_UNUSED.value, detail={"after": format_timestamp(until_ms)})
-    alive = [each for each in attempts if each.last_word == ALIVE]
-    if op.despite is not None or (not alive and op.heard is None):
+    alive = [each for each in attempts if each.reported_status == ALIVE]
+    if op.despite is not None or (not alive and op.sign_of_life is None):
         return None
-    detail = liveness_detail(commit.version, op.heard, alive, of_incarnation=True)
+    detail = liveness_detail(commit.version, op.sign_of_life, alive, of_incarnation=True)
     return OpResult("refused", commands.Reason.STILL_ALIVE.value, detail=detail)
 
 
@@ -216,7 +216,7 @@ def _quiesce(
     commit: Commit, run: Run, history: run_states.RunHistory, op: _Op, row_revision: int, attempt: Attempt
 ) -> RunState | Denied:
     """Store and audit one attempt as Quiesced, update its run and return the run's state; or return the denial."""
-    owner_evidence = op.heard if isinstance(op, AttestOp) else None
+    owner_evidence = op.sign_of_life if isinstance(op, AttestOp) else None
     command = commands.Attest(op.attester, op.statement, op.evidence, row_revision, op.despite, owner_evidence)
     attested, decision = attempt_states.step(
         attempt, command, commands.Facts(version=commit.version), now_ms=commit.now_ms

@@ -47,8 +47,8 @@ def expire_run(commit: Commit, op: CloseOp) -> OpResult:
     if found is None:
         return OpResult("refused", NO_SUCH_RUN)
     run, history = found
-    closing_ms = run_states.expiry_ms(history)
-    if run.state is RunState.PENDING and (closing_ms is None or commit.now_ms < closing_ms):
+    expires_ms = run_states.expiry_ms(history)
+    if run.state is RunState.PENDING and (expires_ms is None or commit.now_ms < expires_ms):
         return OpResult("refused", "window_open", detail={"state": run.state.value})
     after, status = run_states.step(history, run_states.Close(), now_ms=commit.now_ms)
     if status is None:

@@ -7,7 +7,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.schedule_spec import After, FullName, Manual, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import After, FullName, Manual, OnEvents, ScheduleSpec
 
 MAX_DEPENDANTS: Final = 32
 """Dependents per schedule. One command creates a run for each of them."""
@@ -84,7 +84,7 @@ def _first_graph_error(
 
 def _can_be_upstream(spec: ScheduleSpec | None) -> bool:
     """Return whether `spec` can be an upstream schedule: it exists and is neither manual nor a notification rule."""
-    return spec is not None and not isinstance(spec.trigger, Manual | OnNews)
+    return spec is not None and not isinstance(spec.trigger, Manual | OnEvents)
 
 
 def _live_spec(db: sqlite3.Connection, namespace: str, name: str) -> ScheduleSpec | None:

@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB, TARGET_ENDPOINT
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME
-from fencepost.runner.schedule_spec import EndpointSpec, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import EndpointSpec, OnEvents, ScheduleSpec
 
 NO_SUCH_ENDPOINT: Final = "no_such_endpoint"
 UNKNOWN_ENDPOINT: Final = "unknown_endpoint"
@@ -138,7 +138,7 @@ def _after_result(commit: Commit, endpoint: Endpoint, run: Run, attempt: Attempt
         (delivered_ms,) = commit.tables.execute(_DELIVERED_MS, (endpoint.namespace, endpoint.name)).fetchone()
         return endpoint_states.after_delivery_fault(endpoint, attempt, commit.now_ms, delivered_ms)
     rule = commit.cache.schedule(run.schedule_id) if run.is_notification else None
-    is_discord = rule is not None and isinstance(rule.spec.trigger, OnNews) and rule.spec.trigger.service == "discord"
+    is_discord = rule is not None and isinstance(rule.spec.trigger, OnEvents) and rule.spec.trigger.service == "discord"
     return endpoint_states.after_attempt(endpoint, attempt, commit.now_ms, commit.revision, is_discord=is_discord)
 
 

@@ -65,7 +65,7 @@ _STORED_KEYS: Final = (
     *("namespace", "name", "schedule_id", "trigger", "timezone", "overlap", "pool", "on_unknown", "retry"),
     *("retention_s", "deadline_s", "catch_up"),
 )
-_CONCURRENT: Final = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True)
+_CONCURRENT: Final = NewRunPlacement(skipped=None, holds_slot=False, concurrent=True, overlap_exempt=True)
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
@@ -142,8 +142,12 @@ def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
         return False
     assert isinstance(schedule.spec.trigger, At), "a job is a one-off schedule"
     at_ms, due_ms = schedule.spec.trigger.instants_ms[0], schedule.watermark_ms
-    closes_ms = min(due_ms + schedule.spec.deadline_s * 1_000 + 1, MAX_TIMESTAMP_MS)
-    run = replace(planned_run(commit, schedule, at_ms, _CONCURRENT), closes_ms=closes_ms, closing_ms=closes_ms)
+    start_deadline_ms = min(due_ms + schedule.spec.deadline_s * 1_000 + 1, MAX_TIMESTAMP_MS)
+    run = replace(
+        planned_run(commit, schedule, at_ms, _CONCURRENT),
+        start_deadline_ms=start_deadline_ms,
+        expires_ms=start_deadline_ms,
+    )
     if due_ms != at_ms:
         run = replace(run, not_before_ms=due_ms, triggered_ms=due_ms)
     commit.cache.insert_first_run(run)

@@ -34,7 +34,7 @@ from fencepost.runner.checkpoint.tables.notifications import (
 )
 from fencepost.runner.checkpoint.tables.schema import Lane, pending_in
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.schedule_spec import CONDITION, OnNews
+from fencepost.runner.schedule_spec import CONDITION, OnEvents
 from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
@@ -62,7 +62,7 @@ _encoder = msgspec.msgpack.Encoder()
 
 def notify_rule(commit: Commit, rule: Schedule, event: NotificationEvent, task: str | None = None) -> None:
     """Add an event to a rule's next notification. `task` is that of a one-off job."""
-    assert isinstance(rule.spec.trigger, OnNews)
+    assert isinstance(rule.spec.trigger, OnEvents)
     if rule.spec.trigger.service == "pagerduty":
         _notify_pagerduty(commit, rule, Entry(event, task))
     elif commit.has(Feature.QUEUED_EVENTS):
@@ -84,7 +84,7 @@ def _notify_pagerduty(commit: Commit, rule: Schedule, entry: Entry) -> None:
 
 def _enqueue(commit: Commit, rule: Schedule, entry: Entry) -> None:
     """Add an entry to a rule's queue, and make sure that a Pending notification will take it."""
-    assert isinstance(rule.spec.trigger, OnNews)
+    assert isinstance(rule.spec.trigger, OnEvents)
     batch = batch_of(commit.tables, rule.schedule_id)
     if batch is None or not _is_collecting(commit, batch):
         # Whatever is queued belongs to a notification that expired or was cancelled.
@@ -175,8 +175,8 @@ def end_waits(commit: Commit, rule_id: str) -> None:
             commit.cache.put_run(replace(run, not_before_ms=commit.now_ms, revision=commit.revision))
             commit.mark_changed(f"run:{run_id}")
         endpoint = None if run.endpoint is None else commit.cache.endpoint(run.namespace, run.endpoint)
-        if endpoint is not None and (endpoint.rests_until_ms or 0) > commit.now_ms:
-            commit.cache.put_endpoint(replace(endpoint, rests_until_ms=commit.now_ms))
+        if endpoint is not None and (endpoint.next_probe_ms or 0) > commit.now_ms:
+            commit.cache.put_endpoint(replace(endpoint, next_probe_ms=commit.now_ms))
             commit.mark_changed(f"endpoint:{run.namespace}/{run.endpoint}")
 
 
@@ -186,7 +186,7 @@ def queue_test_notification(commit: Commit, rule: Schedule) -> str:
     if commit.has(Feature.STORED_FACTS):
         run = _new_notification(commit, rule, event, commit.now_ms, TEST_SUFFIX)
     else:
-        assert isinstance(rule.spec.trigger, OnNews)
+        assert isinstance(rule.spec.trigger, OnEvents)
         run = _new_notification(commit, rule, event, commit.now_ms)
         draft = Draft(event.subject, rule.spec.trigger, run.is_delivery, [Entry(event)], 1)
         run = _store_target(commit, run, _target_with_text(commit, run, _render_v1(draft)))
@@ -259,7 +259,7 @@ def _queue_alert(commit: Commit, rule: Schedule, event: NotificationEvent) -> No
 
 def _alert_start_ms(commit: Commit, rule: Schedule, event: NotificationEvent) -> int:
     """Spread out a flood of other alerts, so that a condition meets neither their backlog nor the rate limit."""
-    assert isinstance(rule.spec.trigger, OnNews)
+    assert isinstance(rule.spec.trigger, OnEvents)
     competes = CONDITION in rule.spec.trigger.kinds and event.kind != CONDITION
     if not (competes and commit.has(Feature.QUEUED_EVENTS)):
         return commit.now_ms
@@ -281,7 +281,7 @@ def _new_notification(
     notification_id = f"{commit.head.generation}.{commit.revision}.{ordinal}{suffix}"
     if as_alert:
         notification_id = alert_id(event, commit.head.generation, commit.revision, ordinal)
-    placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, start_ms=start_ms)
+    placement = NewRunPlacement(skipped=None, holds_slot=False, concurrent=True, overlap_exempt=True, start_ms=start_ms)
     run = notification_run(commit, rule, notification_id, placement)
     commit.mark_changed(f"run:{run.run_id}")
     return run

@@ -28,7 +28,7 @@ from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.tables.alerts import LOG, MEMBER_COLUMNS, paged_names, stored_key
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.schedule_spec import CONDITION, STRANDED, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import CONDITION, STRANDED, OnEvents, ScheduleSpec
 from fencepost.worker.protocol import INTERRUPTED, TaskTarget
 
 FAILED: Final = "failed"
@@ -47,7 +47,7 @@ _KINDS: Final[dict[RunState, tuple[EventType, str | None]]] = {
 class ExpectColumns(TypedDict):
     """The columns that track a schedule's `expect` deadline."""
 
-    well_ms: int | None
+    healthy_ms: int | None
     overdue_ms: int | None
 
 
@@ -74,24 +74,24 @@ def on_success(commit: Commit, run: Run) -> None:
     if schedule.overdue_ms is not None or schedule.spec.expect_s is not None:
         updates = expect_deadline(schedule.spec, commit.now_ms, enabled=schedule.enabled)
         _update_schedule(commit, schedule, **updates)
-    if schedule.troubled_by is not None or schedule.job_troubled_by is not None:
-        _update_schedule(commit, schedule, troubled_by=None, job_troubled_by=None)
+    if schedule.problem is not None or schedule.unlisted_problem is not None:
+        _update_schedule(commit, schedule, problem=None, unlisted_problem=None)
         _emit_and_notify(commit, schedule, _run_event(commit, run, (), "recovered"))
     for rule in commit.cache.rules(run.namespace):
-        if isinstance(rule.spec.trigger, OnNews) and "succeeded" in rule.spec.trigger.kinds:  # few rules do
+        if isinstance(rule.spec.trigger, OnEvents) and "succeeded" in rule.spec.trigger.kinds:  # few rules do
             _notify(commit, schedule, _run_event(commit, run, (), "succeeded"))
             break
 
 
 def expect_deadline(spec: ScheduleSpec, healthy_ms: int, *, enabled: bool) -> ExpectColumns:
-    """Return the columns `well_ms` and `overdue_ms`: the start and the deadline of a schedule's `expect` period.
+    """Return the fields `healthy_ms` and `overdue_ms`: the start and the deadline of a schedule's `expect` period.
 
     Both are None without `expect`. Disabled and shadow schedules have no deadline.
     """
     if spec.expect_s is None:
-        return {"well_ms": None, "overdue_ms": None}
+        return {"healthy_ms": None, "overdue_ms": None}
     return {
-        "well_ms": healthy_ms,
+        "healthy_ms": healthy_ms,
         "overdue_ms": healthy_ms + spec.expect_s * 1_000 if enabled and not spec.shadow else None,
     }
 
@@ -115,7 +115,7 @@ def mark_overdue(commit: Commit, op: Overdue) -> OpResult:
         return OpResult("refused", "not_yet")
     _update_schedule(commit, schedule, overdue_ms=None)
     event = NotificationEvent(
-        "overdue", schedule.spec.namespace, schedule.spec.name, commit.now_ms, planned_ms=schedule.well_ms
+        "overdue", schedule.spec.namespace, schedule.spec.name, commit.now_ms, planned_ms=schedule.healthy_ms
     )
     _mark_unhealthy(commit, schedule, event)
     return OpResult("done")
@@ -128,7 +128,7 @@ def on_cluster_problem(commit: Commit, op: ClusterTrouble) -> OpResult:
     event = NotificationEvent(op.kind, "", op.of, commit.now_ms, is_over=op.is_over)
     commit.emit(event)
     for rule in commit.cache.rules(None):
-        if isinstance(rule.spec.trigger, OnNews) and op.kind in rule.spec.trigger.kinds:
+        if isinstance(rule.spec.trigger, OnEvents) and op.kind in rule.spec.trigger.kinds:
             notify_rule(commit, rule, event)
     return OpResult("done")
 
@@ -156,7 +156,7 @@ def on_work_stranded(commit: Commit, op: WorkStranded) -> OpResult:
 
 def _has_stranded_condition(rule: ScheduleSpec, event: NotificationEvent) -> bool:
     """Return whether a rule learns of stranded work from the condition, and has not asked for the event as well."""
-    assert isinstance(rule.trigger, OnNews)
+    assert isinstance(rule.trigger, OnEvents)
     if event.is_over and rule.trigger.service == "pagerduty":
         return False  # it may resolve an alert from before an edit or an upgrade
     return CONDITION in rule.trigger.kinds and STRANDED not in rule.trigger.kinds
@@ -256,12 +256,12 @@ def _mark_unhealthy(commit: Commit, schedule: Schedule, event: NotificationEvent
 
     The event is always emitted. An earlier problem stays recorded, unless the new one is a failure.
     """
-    before = schedule.troubled_by
+    before = schedule.problem
     is_new_problem = before is None or (event.kind == FAILED and before != FAILED)
     if is_new_problem and not schedule.spec.is_job:
-        _update_schedule(commit, schedule, troubled_by=event.kind)
+        _update_schedule(commit, schedule, problem=event.kind)
     elif schedule.spec.is_job and commit.has(Feature.JOBS_RECOVER):
-        _update_schedule(commit, schedule, job_troubled_by=event.kind)
+        _update_schedule(commit, schedule, unlisted_problem=event.kind)
     if event.kind == before == FAILED:
         commit.emit(event)
     else:
@@ -309,7 +309,7 @@ def _subscribes(rule: ScheduleSpec, event: NotificationEvent) -> bool:
     `failed` on all schedules implies `stranded` in the same way.
     """
     trigger = rule.trigger
-    assert isinstance(trigger, OnNews)
+    assert isinstance(trigger, OnEvents)
     kinds = {*trigger.kinds} - {CONDITION}  # `on_condition_changed` notifies of conditions
     if kinds and trigger.service == "pagerduty":
         kinds.add("recovered")

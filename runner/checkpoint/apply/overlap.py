@@ -31,8 +31,8 @@ class Placement(Struct, frozen=True, gc=False):
     """The overlap decision for one occurrence: take the slot, queue, run concurrently or skip."""
 
     holds_slot: bool = False
-    beside: bool = False
-    apart: bool = False
+    concurrent: bool = False
+    overlap_exempt: bool = False
     skipped: Literal["overlap", "queue_full"] | None = None
     backlog: Backlog | None = None
 
@@ -48,7 +48,7 @@ class SlotState:
         taken: a run has the slot, of this batch or an earlier one.
         held: unfinished runs of an earlier batch block this one; never under `allow`.
         waiting: the number of queued runs.
-        beside: the number of concurrent runs without the slot.
+        concurrent: the number of concurrent runs without the slot.
         is_webhook: the runs are webhook deliveries, which are exempt from overlap.
         backlog: how a run that joins the queue is marked.
         delayed: how many runs wait because of a backfill, while that overrides the policy; otherwise None.
@@ -60,7 +60,7 @@ class SlotState:
     taken: bool
     held: bool
     waiting: int
-    beside: int
+    concurrent: int
     is_webhook: bool = False
     backlog: Backlog | None = None
     delayed: int | None = None
@@ -81,12 +81,12 @@ class SlotState:
             caught_up: catch-up runs queue behind each other under every policy.
         """
         if self.is_webhook:
-            return Placement(beside=True, apart=True)
+            return Placement(concurrent=True, overlap_exempt=True)
         if self.policy == ALLOW and not caught_up:
-            if self.beside + self.taken < self.max_concurrent:
-                self.beside += 1
-                return Placement(beside=True)
-            if self.delayed is None or self.beside >= self.max_concurrent:
+            if self.concurrent + self.taken < self.max_concurrent:
+                self.concurrent += 1
+                return Placement(concurrent=True)
+            if self.delayed is None or self.concurrent >= self.max_concurrent:
                 return Placement(skipped="overlap")
         if self.delayed is not None:
             if self.delayed >= MAX_WAITING:
@@ -108,15 +108,15 @@ def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bo
     """
     spec, slot_run_id = schedule.spec, schedule.slot_run_id
     if spec.is_delivery:
-        return SlotState(ALLOW, 0, 0, taken=False, held=False, waiting=0, beside=0, is_webhook=True)
+        return SlotState(ALLOW, 0, 0, taken=False, held=False, waiting=0, concurrent=0, is_webhook=True)
     queue = commit.cache.queue_counts(schedule.schedule_id)
     taken = slot_run_id is not None
-    held = spec.overlap != ALLOW and (taken or queue.beside > 0)
+    held = spec.overlap != ALLOW and (taken or queue.concurrent > 0)
     queue_limit = {QUEUE_ONE: 1, QUEUE_ALL: spec.queue_limit}.get(spec.overlap, 0)
     # A Pending slot holder counts as queued only while concurrent runs block it.
-    is_next = slot_run_id is not None and not queue.beside and _is_pending(commit, slot_run_id)
+    is_next = slot_run_id is not None and not queue.concurrent and _is_pending(commit, slot_run_id)
     slot = SlotState(
-        spec.overlap, queue_limit, concurrency_limit(spec), taken, held, queue.pending - is_next, queue.beside
+        spec.overlap, queue_limit, concurrency_limit(spec), taken, held, queue.pending - is_next, queue.concurrent
     )
     if delayed or ((queue.backfilled or queue.delayed) and _is_behind_backfill(commit, schedule, at_ms)):
         slot.backlog, slot.delayed = "delayed", queue.delayed
@@ -132,8 +132,8 @@ def delay_live_runs(commit: Commit, schedule: Schedule) -> None:
     for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id):
         run = commit.cache.run(run_id)
         if run is not None and run.backlog is None and not run.holds_slot:
-            closing_ms = None if run.closing_ms is None else MAX_TIMESTAMP_MS
-            delayed = structs.replace(run, backlog="delayed", closes_ms=MAX_TIMESTAMP_MS, closing_ms=closing_ms)
+            expires_ms = None if run.expires_ms is None else MAX_TIMESTAMP_MS
+            delayed = structs.replace(run, backlog="delayed", start_deadline_ms=MAX_TIMESTAMP_MS, expires_ms=expires_ms)
             commit.cache.put_run(structs.replace(delayed, revision=commit.revision))
             commit.mark_changed(f"run:{run_id}")
 

@@ -49,8 +49,8 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         delay_live_runs(commit, schedule)
         # `forced` also records that the occurrence may have run without leaving an attempt.
         run = replace(run, backlog="forced" if run.backlog == "forced" else "backfill")
-    closes_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else MAX_TIMESTAMP_MS
-    reopen = run_states.Reopen(closes_ms, skipped=commit.has(Feature.RERUN_SKIPPED))
+    start_deadline_ms = commit.now_ms + max_lateness_ms(schedule.spec) + 1 if run.backlog is None else MAX_TIMESTAMP_MS
+    reopen = run_states.Reopen(start_deadline_ms, skipped=commit.has(Feature.RERUN_SKIPPED))
     is_restored = is_stale or any(each.generation < commit.head.generation for each in history.attempts)
     if is_restored and commit.has(Feature.DUE_AFTER_REWIND):  # a rewind can date a run after its restore
         reopen = replace(reopen, after=(commit.head.generation - 1) * PER_GENERATION)
@@ -89,7 +89,7 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
     attempts = history.attempts
-    alive = [attempt for attempt in attempts if attempt.last_word == ALIVE]
+    alive = [attempt for attempt in attempts if attempt.reported_status == ALIVE]
     succeeded = (
         may_be_complete(attempts, run.lost_result)
         if commit.has(Feature.REPORTED_RESULTS)
@@ -103,14 +103,14 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
         "schedule_deleted": schedule.deleted_ms is not None,
         "no_events": has_lost_its_events(commit, run),
         HAS_SUCCEEDED: succeeded and not op.succeeded,
-        STILL_ALIVE: (bool(alive) or op.heard is not None) and op.despite is None,
+        STILL_ALIVE: (bool(alive) or op.sign_of_life is not None) and op.despite is None,
         Launch.POSSIBLE.value: is_stale and not (op.force or op.succeeded),
         "incompatible_definition": bool(op.current) and not _fits_definition(commit, run, schedule),
     }
     reason = next((reason for reason, applies in violations.items() if applies), None)
     if reason is not None:
         detail = {"run_id": op.run_id, "state": run.state.value}
-        liveness = liveness_detail(commit.version, op.heard, alive) if reason == STILL_ALIVE else {}
+        liveness = liveness_detail(commit.version, op.sign_of_life, alive) if reason == STILL_ALIVE else {}
         return OpResult("refused", reason, detail=detail | liveness)
     return None
 
@@ -133,7 +133,7 @@ def foresee_refusal(commit: Commit, op: Rerun) -> OpResult | None:
 
 def _had_succeeded(commit: Commit, attempts: Sequence[Attempt]) -> bool:
     """Return what cluster versions before 5 decided in place of `may_be_complete`."""
-    if any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts):
+    if any(each.state is AttemptState.SUCCEEDED or each.reported_status == SUCCEEDED for each in attempts):
         return True
     return commit.has(Feature.STOP_RESULTS) and POSSIBLY_COMPLETE in map(reason_if_cancelled, attempts)
 
@@ -150,7 +150,7 @@ def reopen_run(
     if status is None:
         return OpResult("refused", "illegal_move", detail={"run_id": run.run_id, "state": run.state.value})
     is_concurrent = run.is_delivery or (run.is_job and commit.has(Feature.CONCURRENT_JOB_RERUNS))
-    reopened = replace(run, reopened_after=after.reopened_after, beside=is_concurrent, apart=is_concurrent)
+    reopened = replace(run, reopened_after=after.reopened_after, concurrent=is_concurrent, overlap_exempt=is_concurrent)
     if commit.has(Feature.DUE_AFTER_REWIND):
         reopened = replace(reopened, not_before_ms=min(run.not_before_ms, commit.now_ms))
     schedule = commit.cache.schedule(run.schedule_id)

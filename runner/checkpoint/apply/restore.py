@@ -94,7 +94,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
             pool=run.pool,
             digest=run.digest,
             generation=before.generation,
-            closes_ms=now_ms + schedule.spec.deadline_s * 1_000 + 1,
+            start_deadline_ms=now_ms + schedule.spec.deadline_s * 1_000 + 1,
         )
         after, status = run_states.step(history, command, now_ms=now_ms)
         assert status is not None, "every run that has not ended can be restored"

@@ -178,7 +178,7 @@ def _reopen_expired_job(commit: Commit, run_id: str, cause: Cause) -> None:
     found = run_with_history(commit, run_id)
     assert found is not None, "it was listed a moment ago"
     run, history = found
-    reopen_run(commit, run, history, run_states.Reopen(run.closes_ms, skipped=True), cause)
+    reopen_run(commit, run, history, run_states.Reopen(run.start_deadline_ms, skipped=True), cause)
     reopened = commit.cache.run(run_id)
     assert reopened is not None, "it was stored a moment ago"
     commit.cache.put_run(replace(reopened, not_before_ms=run.not_before_ms))

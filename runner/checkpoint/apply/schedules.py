@@ -207,7 +207,7 @@ def _prune(commit: Commit, rows: Sequence[Schedule], principal: str) -> list[dic
 
 
 def trigger(commit: Commit, op: Trigger) -> OpResult:
-    """Validate the parameters and create a manual run now, under the overlap policy unless `op.beside` is set.
+    """Validate the parameters and create a manual run now, under the overlap policy unless `op.concurrent` is set.
 
     Refused for a missing, deleted or held schedule and during a freeze. The trigger ID is the idempotency key.
 
@@ -241,13 +241,15 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
     if len(target) - defaults_bytes(schedule.spec.target) > MAX_TARGET_BYTES:
         return OpResult("refused", "target_too_large")
     decision, affected = (
-        (Placement(beside=True, apart=True), {}) if op.beside else _place_manual_run(commit, schedule, op)
+        (Placement(concurrent=True, overlap_exempt=True), {})
+        if op.concurrent
+        else _place_manual_run(commit, schedule, op)
     )
     placement = NewRunPlacement(
         skipped=decision.skipped,
         holds_slot=decision.holds_slot,
-        beside=decision.beside,
-        apart=decision.apart,
+        concurrent=decision.concurrent,
+        overlap_exempt=decision.overlap_exempt,
         backlog=decision.backlog,
     )
     run = manual_run(commit, schedule, key, placement)

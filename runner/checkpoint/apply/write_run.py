@@ -27,18 +27,18 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
         attempts=tuple(attempts),
         attempts_allowed=run.attempts_allowed,
         delivers=run.is_delivery,
-        closes_ms=run.closes_ms,
+        start_deadline_ms=run.start_deadline_ms,
         releases=run.on_unknown == "release",
         reopened_after=run.reopened_after,
         cancelled=run.cancelled,
-        given_up=run.reason if run.state is _SKIPPED else run_states.MISSED_WINDOW if run.closed else None,
+        given_up=run.reason if run.state is _SKIPPED else run_states.MISSED_WINDOW if run.given_up else None,
         retried_codes=retried_exit_codes(run),
         strict_cancel=Feature.STRICT_CANCEL.is_in(version)
         and run.state is not RunState.CANCELLED,  # an upgrade changes no result
         # A retry that was queued without a deadline before the upgrade is not in the index of expiring runs.
         expires_after_refusal=run.is_job
         and Feature.DEADLINE_AFTER_REFUSAL.is_in(version)
-        and (run.state is not _PENDING or run.closing_ms is not None),
+        and (run.state is not _PENDING or run.expires_ms is not None),
     )
 
 
@@ -118,10 +118,10 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, r
         state=status.state,
         reason=status.reason,
         not_before_ms=not_before_ms,
-        closes_ms=history.closes_ms,
-        closing_ms=run_states.expiry_ms(history) if status.state is _PENDING else None,
+        start_deadline_ms=history.start_deadline_ms,
+        expires_ms=run_states.expiry_ms(history) if status.state is _PENDING else None,
         cancelled=history.cancelled,
-        closed=history.given_up is not None,
+        given_up=history.given_up is not None,
         ended_ms=(run.ended_ms if run.ended_ms is not None and keeps_end_time else commit.now_ms) if ended else None,
         revision=commit.revision,
     )

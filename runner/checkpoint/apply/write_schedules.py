@@ -160,7 +160,9 @@ def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str) -> tuple[o
     """Return the values of `_COLUMNS`."""
     stored = edit.stored
     current = None if stored is None or stored.deleted_ms is not None else stored
-    healthy_ms = commit.now_ms if current is None or current.well_ms is None or current.spec.shadow else current.well_ms
+    healthy_ms = (
+        commit.now_ms if current is None or current.healthy_ms is None or current.spec.shadow else current.healthy_ms
+    )
     enabled, resume_ms = pause_after(spec, stored, commit.now_ms)
     expected = notifications.expect_deadline(spec, healthy_ms, enabled=enabled)
     return (

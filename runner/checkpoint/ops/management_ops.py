@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeVar
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.calls import Mutation
 from fencepost.models.cluster import ACCEPT_CLOCK, DRAIN, FREEZE, RECORD_BACKUP, REWIND_CLOCK, UNDRAIN, UNFREEZE
@@ -59,7 +59,7 @@ class AttestOp(Struct, frozen=True, tag="attest"):
     Attributes:
         row_revision: the attempt's row revision that the attester read; another one is refused (`row_changed`).
         despite: the reason for overriding a report that the job is alive.
-        heard: a sign of life from recent polls, added by the owner.
+        sign_of_life: a sign of life from recent polls, added by the owner.
     """
 
     operation: Operation
@@ -70,7 +70,7 @@ class AttestOp(Struct, frozen=True, tag="attest"):
     evidence: str
     row_revision: int
     despite: str | None = None
-    heard: str | None = None
+    sign_of_life: str | None = field(default=None, name="heard")
 
 
 class AttestedRow(Struct, frozen=True):
@@ -88,7 +88,7 @@ class AttestIncarnationOp(Struct, frozen=True, tag="attest_incarnation"):
         attempts: every attempt of that incarnation that can be attested, as the attester read them. From cluster
             version 4, that excludes pods and remote jobs.
         despite: the reason for overriding a report that the job is alive.
-        heard: a sign of life from the incarnation, added by the owner.
+        sign_of_life: a sign of life from the incarnation, added by the owner.
     """
 
     operation: Operation
@@ -99,7 +99,7 @@ class AttestIncarnationOp(Struct, frozen=True, tag="attest_incarnation"):
     evidence: str
     attempts: tuple[AttestedRow, ...]
     despite: str | None = None
-    heard: str | None = None
+    sign_of_life: str | None = field(default=None, name="heard")
 
 
 class AttestHostOp(Struct, frozen=True, tag="attest_host"):
@@ -108,7 +108,7 @@ class AttestHostOp(Struct, frozen=True, tag="attest_host"):
     Attributes:
         attempts: as the attester read them. Host names are reused, so the host's other attempts are not covered.
         despite: the reason for overriding a report that a job is alive.
-        heard: a sign of life of a job from recent polls, added by the owner.
+        sign_of_life: a sign of life of a job from recent polls, added by the owner.
         contact: a sign of life of a worker on the host, added by the owner. `despite` does not override it.
     """
 
@@ -119,7 +119,7 @@ class AttestHostOp(Struct, frozen=True, tag="attest_host"):
     evidence: str
     attempts: tuple[AttestedRow, ...]
     despite: str | None = None
-    heard: str | None = None
+    sign_of_life: str | None = field(default=None, name="heard")
     contact: str | None = None
 
 
@@ -174,7 +174,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
     Attributes:
         succeeded: also if it succeeded.
         despite: the reason for overriding a report that the job is alive.
-        heard: a sign of life from recent polls, added by the owner.
+        sign_of_life: a sign of life from recent polls, added by the owner.
         force: also if it may have been rerun between a backup and its restore.
         timeout_ms: replaces the timeout of the run's later attempts.
         current: the run takes its schedule's current definition.
@@ -184,7 +184,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
     run_id: str
     succeeded: bool = False
     despite: str | None = None
-    heard: str | None = None
+    sign_of_life: str | None = field(default=None, name="heard")
     force: bool | UnsetType = UNSET
     timeout_ms: int | UnsetType = UNSET
     current: bool | UnsetType = UNSET

@@ -2,7 +2,7 @@
 
 from typing import Final, Literal
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, field
 
 from fencepost.models.common import ClusterEventType, Source
 from fencepost.models.definitions import Caution
@@ -149,14 +149,14 @@ class Trigger(Struct, frozen=True, tag="trigger"):
     """Create a manual run now, whose trigger id is the operation key.
 
     Attributes:
-        beside: bypass the overlap policy; the run neither waits nor blocks others.
+        concurrent: bypass the overlap policy; the run neither waits nor blocks others.
         params: the values as given; they are validated against the definition at commit time.
     """
 
     operation: Operation
     namespace: str
     name: str
-    beside: bool = False
+    concurrent: bool = field(default=False, name="beside")
     params: dict[str, ParamValue] | UnsetType = UNSET
 
 

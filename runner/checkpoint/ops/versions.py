@@ -44,7 +44,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Trigger,
     WorkStranded,
 )
-from fencepost.runner.schedule_spec import CONDITION, STRANDED, Manual, OnNews, Retry, ScheduleSpec
+from fencepost.runner.schedule_spec import CONDITION, STRANDED, Manual, OnEvents, Retry, ScheduleSpec
 from fencepost.worker.protocol import AnyReport, ConfirmStopped, Finish, Interruption, Quiet
 from fencepost.worker.protocol.targets import PodTarget, SharedDefaults, TaskTarget, WebhookTarget
 
@@ -101,8 +101,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Line, "fields"): Feature.STORED_FACTS,
     (WebhookTarget, "method"): Feature.WEBHOOK_OPTIONS,
     (WebhookTarget, "secret_fields"): Feature.WEBHOOK_OPTIONS,
-    (OnNews, "service"): Feature.ALERT_SERVICES,
-    (OnNews, "all_namespaces"): Feature.GLOBAL_RULES,
+    (OnEvents, "service"): Feature.ALERT_SERVICES,
+    (OnEvents, "all_namespaces"): Feature.GLOBAL_RULES,
     (ConfirmStopped, "result"): Feature.STOP_RESULTS,
     (Quiet, "interrupted"): Feature.STOP_RESULTS,
     Interruption: Feature.STOP_RESULTS,
@@ -176,7 +176,7 @@ def required_version(value: object) -> int:
         kind = type(value)
         fields = {name: getattr(value, name) for name in kind.__struct_fields__}
         features = (SINCE.get(kind), *(SINCE.get((kind, name)) for name, each in fields.items() if each is not UNSET))
-        if isinstance(value, OnNews):
+        if isinstance(value, OnEvents):
             features += tuple(map(EVENTS_SINCE.get, value.kinds))
         elif isinstance(value, AddCredential):
             features += (ROLES_SINCE.get(value.role),)

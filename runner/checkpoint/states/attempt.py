@@ -128,7 +128,7 @@ _CLAIM_GUARDS = (
     Reason.SLOT_HELD,
     Reason.POOL_FULL,
     Reason.ENDPOINT_OFF,
-    Reason.ENDPOINT_RESTS,
+    Reason.CIRCUIT_OPEN,
     Reason.ENDPOINT_FULL,
     Reason.AUTHORITY_DIFFERS,
     Reason.SCHEDULE_HELD,
@@ -385,12 +385,15 @@ def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noq
         case Forfeit():
             same = proved_not_started(attempt) and attempt.incarnation == command.incarnation
         case HandOver():
-            same = attempt.handed_by == command.by
+            same = attempt.handed_over_by == command.by
         case Resume():
-            same = state in {_ADMITTED, _ACCEPTED, _CANCELLING} and attempt.handed_by in {None, command.incarnation}
+            same = state in {_ADMITTED, _ACCEPTED, _CANCELLING} and attempt.handed_over_by in {
+                None,
+                command.incarnation,
+            }
         case CannotTell():
             # The reported liveness may have changed, for example after a worker restart.
-            unchanged = with_reported_liveness(attempt, command).last_word == attempt.last_word
+            unchanged = with_reported_liveness(attempt, command).reported_status == attempt.reported_status
             return facts.worker == attempt.worker and _is_lost(attempt, CANNOT_TELL) and unchanged
         case Quiet(interrupted=interrupted):
             has_its_end = interrupted is not UNSET and attempt.ended_ms == interrupted.ended_ms
@@ -426,7 +429,7 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
                 exit_code=command.exit_code,
                 http_status=command.http_status,
                 ended_ms=command.ended_ms,
-                won=attempt.state is _CANCELLING and state is not _CANCELLED,
+                outran_cancel=attempt.state is _CANCELLING and state is not _CANCELLED,
                 retry_excluded=(command.permanent is True and command.retry_excluded is True) or None,
                 unresolved=False,
                 tail="" if command.succeeded else command.tail.encode()[-MAX_TAIL_BYTES:].decode(errors="ignore"),
@@ -441,21 +444,23 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
         case Forfeit():
             return replace(attempt, state=state, reason=NOT_CONSUMED, ended_ms=now_ms, unresolved=False)
         case HandOver(by=by):
-            return replace(attempt, state=state, handed_by=by, handed_ms=now_ms)
+            return replace(attempt, state=state, handed_over_by=by, handed_over_ms=now_ms)
         case CannotTell() | Lose() | Quiet() if attempt.is_delivery:
             return replace(attempt, state=state, reason=NO_ANSWER, ended_ms=now_ms)
         case Resume():
             reason = attempt.reason if state is _CANCELLING else None
-            return replace(attempt, state=state, reason=reason, handed_by=None)
+            return replace(attempt, state=state, reason=reason, handed_over_by=None)
         case CannotTell() | Lose():
             why = command.why if isinstance(command, Lose) else CANNOT_TELL
             lost = replace(attempt, state=state, reason=why, unresolved=attempt.state is _CANCELLING)
             return with_reported_liveness(lost, command)
         case Quiet(interrupted=Interruption(result, ended_ms)):
             reason = INTERRUPTED if state is _QUIESCED else cancelled_reason(result)
-            return replace(attempt, state=state, reason=reason, ended_ms=ended_ms, unresolved=False, last_word=GONE)
+            return replace(
+                attempt, state=state, reason=reason, ended_ms=ended_ms, unresolved=False, reported_status=GONE
+            )
         case Quiet():
-            lost = replace(attempt, state=state, unresolved=False, last_word=GONE, reason=CANNOT_TELL)
+            lost = replace(attempt, state=state, unresolved=False, reported_status=GONE, reason=CANNOT_TELL)
             return lost if state is _UNKNOWN else replace(lost, reason=PROVED_STOPPED, ended_ms=now_ms)
         case Fence(why=why):
             return replace(attempt, state=state, fenced=True, reason=why, ended_ms=now_ms)
@@ -464,7 +469,7 @@ def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_m
         case Cancel():
             return replace(attempt, state=state, cancelling_ms=now_ms, unresolved=attempt.state is _UNKNOWN)
         case Attest():
-            return replace(attempt, state=state, unresolved=False, ended_ms=now_ms, last_word=GONE)
+            return replace(attempt, state=state, unresolved=False, ended_ms=now_ms, reported_status=GONE)
         case Restore() if attempt.is_delivery:
             return replace(attempt, state=state, admitted_ms=now_ms)  # it may have been permitted after the backup
         case Restore():

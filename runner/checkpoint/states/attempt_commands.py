@@ -126,7 +126,7 @@ class Attest(Struct, frozen=True, gc=False):
 
     Attributes:
         despite: the reason for overriding a report that the job is alive.
-        heard: a sign of life from recent polls, added by the owner.
+        sign_of_life: a sign of life from recent polls, added by the owner.
     """
 
     attester: str
@@ -134,7 +134,7 @@ class Attest(Struct, frozen=True, gc=False):
     evidence: str
     row_revision: int
     despite: str | None = None
-    heard: str | None = None
+    sign_of_life: str | None = None
 
 
 class Restore(Struct, frozen=True, gc=False):
@@ -178,7 +178,7 @@ class Facts(Struct, frozen=True, gc=False):
         attempt_open: the run has an attempt that is neither definite nor attested.
         slot_free_or_own: the run holds its schedule's slot, or the slot is free.
         due_ms: earliest time of a claim or permit.
-        closing_ms: the run's start deadline, or None.
+        expires_ms: the run's start deadline, or None.
         retired: the whole incarnation was attested as stopped.
         frozen: no claims and no permits are given at all.
         schedule_held: none are given for the runs of this schedule.
@@ -195,7 +195,7 @@ class Facts(Struct, frozen=True, gc=False):
     slot_free_or_own: bool = True
     capacity_free: bool = True
     due_ms: int = 0
-    closing_ms: int | None = None
+    expires_ms: int | None = None
     retired: bool = False
     frozen: bool = False
     schedule_held: bool = False
@@ -225,7 +225,7 @@ class Reason(IdentityEnum):
     SLOT_HELD = "slot_held"
     POOL_FULL = "pool_full"
     ENDPOINT_OFF = "endpoint_off"
-    ENDPOINT_RESTS = "endpoint_rests"
+    CIRCUIT_OPEN = "endpoint_rests"
     ENDPOINT_FULL = "endpoint_full"
     AUTHORITY_DIFFERS = "authority_differs"
     INCARNATION_RETIRED = "incarnation_retired"
@@ -251,7 +251,7 @@ class Reason(IdentityEnum):
     BOUND_TO_HOST = "bound_to_host"
 
 
-ENDPOINT_REASONS: Final = (Reason.ENDPOINT_OFF, Reason.ENDPOINT_RESTS, Reason.ENDPOINT_FULL)
+ENDPOINT_REASONS: Final = (Reason.ENDPOINT_OFF, Reason.CIRCUIT_OPEN, Reason.ENDPOINT_FULL)
 
 
 class Moved(Struct, frozen=True, gc=False):

@@ -61,7 +61,7 @@ def permit_expiry_ms(attempt: Attempt) -> int:
     """Return when an unused launch permit expires; 0 if there is none or the worker has reported the job's status."""
     launched = attempt.execution_id is not None and attempt.kind != "pod"  # a pod is accepted while still gated
     # An adopter's report says nothing about the worker that has the permit.
-    reported = launched or (attempt.last_word is not None and attempt.adopted_from is None)
+    reported = launched or (attempt.reported_status is not None and attempt.adopted_from is None)
     return 0 if reported or attempt.admitted_ms is None else attempt.admitted_ms + _GRANT_EXPIRY_MS
 
 
@@ -120,7 +120,7 @@ _REPORT_GUARDS: Final[dict[Reason, Guard]] = {
         isinstance(report, Accept) and attempt.execution_id not in {None, report.execution_id}
     ),
     Reason.HELD: lambda _, quiet, facts, __: not resolves_unknown(quiet, facts),
-    Reason.OUT_OF_SIGHT: lambda attempt, *_: attempt.last_word is not None,
+    Reason.OUT_OF_SIGHT: lambda attempt, *_: attempt.reported_status is not None,
     Reason.RELEASED: lambda attempt, *_: attempt.released,
     Reason.MAY_BE_ANSWERED: _may_be_in_flight,
     Reason.NOT_AWAITED: _is_not_awaited,
@@ -131,11 +131,11 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         Reason.ATTEMPT_OPEN: lambda _, __, facts, ___: facts.attempt_open,
         Reason.ATTEMPT_DIFFERS: lambda _, claim, facts, __: claim.n != facts.next_n,
         Reason.NOT_DUE: lambda _, __, facts, now_ms: now_ms < facts.due_ms,
-        Reason.WINDOW_PASSED: lambda _, __, facts, now_ms: facts.closing_ms is not None and now_ms >= facts.closing_ms,
+        Reason.WINDOW_PASSED: lambda _, __, facts, now_ms: facts.expires_ms is not None and now_ms >= facts.expires_ms,
         Reason.SLOT_HELD: lambda _, __, facts, ___: not facts.slot_free_or_own,
         Reason.POOL_FULL: lambda _, __, facts, ___: not facts.capacity_free,
         Reason.ENDPOINT_OFF: lambda _, __, facts, ___: facts.endpoint is Reason.ENDPOINT_OFF,
-        Reason.ENDPOINT_RESTS: lambda _, __, facts, ___: facts.endpoint is Reason.ENDPOINT_RESTS,
+        Reason.CIRCUIT_OPEN: lambda _, __, facts, ___: facts.endpoint is Reason.CIRCUIT_OPEN,
         Reason.ENDPOINT_FULL: lambda _, __, facts, ___: facts.endpoint is Reason.ENDPOINT_FULL,
         Reason.AUTHORITY_DIFFERS: lambda _, claim, __, ___: (
             claim.pool not in claim.authorities or _is_disallowed(claim.namespace, claim.namespaces)
@@ -166,7 +166,7 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         Reason.ROW_CHANGED: lambda attempt, attest, _, __: attest.row_revision != attempt.revision,
         Reason.PERMIT_UNUSED: lambda attempt, _, __, now_ms: now_ms <= permit_expiry_ms(attempt),
         Reason.STILL_ALIVE: lambda attempt, attest, _, __: (
-            attest.despite is None and (attempt.last_word == ALIVE or attest.heard is not None)
+            attest.despite is None and (attempt.reported_status == ALIVE or attest.sign_of_life is not None)
         ),
     },
     Adopt: {

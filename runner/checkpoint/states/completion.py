@@ -56,7 +56,7 @@ def objections(attempts: Sequence[Attempt], lost_result: str | None = None) -> l
     """Return the refusals of a rerun that follow from what was reported on a run's attempts."""
     raised = {
         HAS_SUCCEEDED: may_be_complete(attempts, lost_result),
-        STILL_ALIVE: any(each.last_word == ALIVE for each in attempts),
+        STILL_ALIVE: any(each.reported_status == ALIVE for each in attempts),
     }
     return [reason for reason, applies in raised.items() if applies]
 
@@ -98,9 +98,9 @@ def with_result(attempt: Attempt, report: Command, version: int) -> Attempt:
 def _result_in_older_row(attempt: Attempt) -> str | None:
     """Derive the result of an attempt that was stored before cluster version 5."""
     reason = reason_if_cancelled(attempt)
-    if attempt.state is AttemptState.SUCCEEDED or attempt.last_word == SUCCEEDED or reason == POSSIBLY_COMPLETE:
+    if attempt.state is AttemptState.SUCCEEDED or attempt.reported_status == SUCCEEDED or reason == POSSIBLY_COMPLETE:
         return SUCCEEDED
-    for each in reports_of(attempt):  # an attestation or a later report overwrites `last_word`
+    for each in reports_of(attempt):  # an attestation or a later report overwrites `reported_status`
         is_trusted = each.same_ledger is not False or attempt.reason == RESTORED
         if is_trusted and (each.code == SUCCEEDED or each.reason == POSSIBLY_COMPLETE):
             return SUCCEEDED

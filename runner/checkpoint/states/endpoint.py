@@ -41,26 +41,26 @@ def breaker_state(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
 
     Cluster version 1 records this as the endpoint's health.
     """
-    return "off" if endpoint.off else "well" if endpoint.rests_until_ms is None else "failing"
+    return "off" if endpoint.off else "well" if endpoint.next_probe_ms is None else "failing"
 
 
 def denial_reason(endpoint: Endpoint, now_ms: int) -> Reason | None:
     """Return why an endpoint accepts no attempt now (disabled, circuit breaker open or no free slot), or None."""
     if endpoint.off:
         return Reason.ENDPOINT_OFF
-    if endpoint.rests_until_ms is not None and now_ms < endpoint.rests_until_ms:
-        return Reason.ENDPOINT_RESTS
+    if endpoint.next_probe_ms is not None and now_ms < endpoint.next_probe_ms:
+        return Reason.CIRCUIT_OPEN
     return Reason.ENDPOINT_FULL if endpoint.held >= endpoint.places else None
 
 
 def due_ms(run: Run, endpoint: Endpoint, *, was_tried: bool) -> int:
     """Return when a delivery is next due; 0 if the endpoint has recovered since its last attempt."""
-    return 0 if was_tried and run.revision < endpoint.back_revision else run.not_before_ms
+    return 0 if was_tried and run.revision < endpoint.recovered_revision else run.not_before_ms
 
 
 def after_claim(endpoint: Endpoint, now_ms: int) -> Endpoint:
     """Return the endpoint after a claim. With an open breaker the claim is a probe, which delays the next one."""
-    return endpoint if endpoint.rests_until_ms is None else replace(endpoint, rests_until_ms=now_ms + PROBE_EVERY_MS)
+    return endpoint if endpoint.next_probe_ms is None else replace(endpoint, next_probe_ms=now_ms + PROBE_EVERY_MS)
 
 
 def after_attempt(
@@ -76,16 +76,16 @@ def after_attempt(
         is_discord: two 404 responses disable it too, because Discord restricts clients that call a deleted webhook.
     """
     if attempt.state is AttemptState.SUCCEEDED:
-        back_revision = endpoint.back_revision if endpoint.rests_until_ms is None else revision
-        return replace(_without_failures(endpoint), back_revision=back_revision)
+        recovered_revision = endpoint.recovered_revision if endpoint.next_probe_ms is None else revision
+        return replace(_without_failures(endpoint), recovered_revision=recovered_revision)
     is_other_run = attempt.run_id != endpoint.failed_run or not endpoint.failed_runs
     is_gone = is_other_run and (attempt.http_status, endpoint.http_status) == (GONE, GONE)
     is_deleted = is_discord and (attempt.http_status, endpoint.http_status) == (NOT_FOUND, NOT_FOUND)
     failures = endpoint.failures + 1 - (endpoint.delivery_faults or 0)
     failed_runs = min(endpoint.failed_runs + is_other_run, 2)
-    rests_until_ms = endpoint.rests_until_ms
-    if rests_until_ms is None and failures >= FAILURE_THRESHOLD and failed_runs > 1:
-        rests_until_ms = now_ms + PROBE_EVERY_MS
+    next_probe_ms = endpoint.next_probe_ms
+    if next_probe_ms is None and failures >= FAILURE_THRESHOLD and failed_runs > 1:
+        next_probe_ms = now_ms + PROBE_EVERY_MS
     return replace(
         endpoint,
         failures=endpoint.failures + 1,
@@ -93,7 +93,7 @@ def after_attempt(
         failed_runs=failed_runs,
         http_status=attempt.http_status,
         off=endpoint.off or is_gone or is_deleted,
-        rests_until_ms=rests_until_ms,
+        next_probe_ms=next_probe_ms,
     )
 
 
@@ -107,19 +107,19 @@ def after_delivery_fault(endpoint: Endpoint, attempt: Attempt, now_ms: int, deli
         delivered_ms: the endpoint's latest success. If that is recent, the fault is ignored; otherwise one bad delivery
             among valid ones would make the endpoint fail and recover, with a notification each time.
     """
-    if endpoint.rests_until_ms is None and delivered_ms is not None and now_ms - delivered_ms < ACCEPTING_MS:
+    if endpoint.next_probe_ms is None and delivered_ms is not None and now_ms - delivered_ms < ACCEPTING_MS:
         return endpoint
     after = replace(endpoint, failures=endpoint.failures + 1, delivery_faults=(endpoint.delivery_faults or 0) + 1)
     if not endpoint.failed_runs:  # otherwise these describe the receiver's last failure
         after = replace(after, failed_run=attempt.run_id, http_status=attempt.http_status)
-    return after if endpoint.rests_until_ms is None else replace(after, rests_until_ms=now_ms)
+    return after if endpoint.next_probe_ms is None else replace(after, next_probe_ms=now_ms)
 
 
 def after_enable(endpoint: Endpoint, revision: int) -> Endpoint:
     """Return the endpoint enabled and reset, with all waiting deliveries due."""
-    return replace(_without_failures(endpoint), off=False, back_revision=revision)
+    return replace(_without_failures(endpoint), off=False, recovered_revision=revision)
 
 
 def _without_failures(endpoint: Endpoint) -> Endpoint:
     cleared = replace(endpoint, failures=0, delivery_faults=None, failed_run=None, failed_runs=0)
-    return replace(cleared, http_status=None, rests_until_ms=None)
+    return replace(cleared, http_status=None, next_probe_ms=None)

@@ -49,7 +49,7 @@ _decoder = msgspec.json.Decoder(tuple[int, str, str | None, dict[str, Any]])
 def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
     """Return the attempt with a report added to its evidence, unless a duplicate; the oldest are dropped to fit.
 
-    A report that `is_trusted` also updates `last_word`.
+    A report that `is_trusted` also updates `reported_status`.
     """
     fact = attestation_fact(report) if isinstance(report, Attest) else report_fact(report)
     if isinstance(report, Report):
@@ -92,7 +92,7 @@ def _is_alive_elsewhere(attempt: Attempt, report: Fact) -> bool:
 
     A restored attempt collects the reports on all attempts that the backup lacks, by worker and attempt number.
     """
-    if attempt.last_word != ALIVE:
+    if attempt.reported_status != ALIVE:
         return False
     latest = {(each.worker, each.attempt): each.alive for each in reports_of(attempt) if each.code != "accepted"}
     return any(alive for source, alive in latest.items() if source != (report.worker, report.attempt))
@@ -184,22 +184,24 @@ def liveness_detail(
         return {"heard": legacy_text.still_alive_text(owner_evidence, attempts, of_incarnation=of_incarnation)}
     alive = []
     for attempt in attempts:
-        signs = [each for each in reports_of(attempt) if each.reason == CANNOT_TELL and attempt.last_word == ALIVE]
+        signs = [
+            each for each in reports_of(attempt) if each.reason == CANNOT_TELL and attempt.reported_status == ALIVE
+        ]
         alive += [replace(each, run_id=attempt.run_id, attempt=attempt.n) for each in signs[-1:]]
     return {"heard": owner_evidence, "reports": msgspec.to_builtins(alive, order="sorted")}
 
 
 def with_reported_liveness(attempt: Attempt, report: Command) -> Attempt:
-    """Return the attempt with `last_word` set to alive, gone or succeeded; unchanged if the report implies none."""
+    """Return the attempt with `reported_status` set to alive, gone or succeeded; unchanged if the report implies none."""
     match report:
         case CannotTell(alive=alive):
-            return replace(attempt, last_word=ALIVE if alive else GONE)
+            return replace(attempt, reported_status=ALIVE if alive else GONE)
         case Quiet():
-            return replace(attempt, last_word=GONE)
+            return replace(attempt, reported_status=GONE)
         case Finish(succeeded=succeeded):
-            return replace(attempt, last_word=SUCCEEDED if succeeded else GONE)
+            return replace(attempt, reported_status=SUCCEEDED if succeeded else GONE)
         case ConfirmStopped(result="succeeded"):
-            return replace(attempt, last_word=SUCCEEDED)
+            return replace(attempt, reported_status=SUCCEEDED)
         case _:
             return attempt
 

@@ -63,6 +63,6 @@ def with_adopter(attempt: Attempt, adopt: Adopt) -> Attempt:
         worker=adopt.worker,
         incarnation=adopt.incarnation,
         ledger=adopt.ledger,
-        handed_by=None,
+        handed_over_by=None,
         adopted_from=msgspec.json.encode(replace(before, holders=tuple(former))).decode(),
     )

@@ -47,7 +47,7 @@ class RunHistory(Struct, frozen=True, gc=False):
         attempts_allowed: maximum number of launches since the last reopen; None for no limit.
         delivers: it is a webhook delivery, whose deadline also applies to retries.
         releases: its schedule releases Unknown attempts.
-        closes_ms: the start deadline; except for deliveries, it applies only until the first launch.
+        start_deadline_ms: the start deadline; except for deliveries, it applies only until the first launch.
         cancelled: a cancel was committed.
         given_up: why no further attempt may follow (`missed_window`, `superseded`, `withdrawn`, `overlap`), or None.
         reopened_after: the attempts up to this launch number came before the last reopen.
@@ -60,7 +60,7 @@ class RunHistory(Struct, frozen=True, gc=False):
     attempts_allowed: int | None = 1
     delivers: bool = False
     releases: bool = False
-    closes_ms: int = 0
+    start_deadline_ms: int = 0
     cancelled: bool = False
     given_up: str | None = None
     reopened_after: int = 0
@@ -101,7 +101,7 @@ class Restore(Struct, frozen=True, gc=False):
     Attributes:
         n: its next attempt number in the old generation.
         generation: the old generation.
-        closes_ms: a delivery is retried at least until this time.
+        start_deadline_ms: a delivery is retried at least until this time.
     """
 
     run_id: str
@@ -109,19 +109,19 @@ class Restore(Struct, frozen=True, gc=False):
     pool: str
     digest: str
     generation: int
-    closes_ms: int
+    start_deadline_ms: int
 
 
 class Reopen(Struct, frozen=True, gc=False):
     """An operator reruns it.
 
     Attributes:
-        closes_ms: its new start deadline.
+        start_deadline_ms: its new start deadline.
         skipped: a Skipped command may be reopened too.
         after: its next attempt gets a higher number than this.
     """
 
-    closes_ms: int
+    start_deadline_ms: int
     skipped: bool = False
     after: int = 0
 
@@ -200,7 +200,7 @@ def expiry_ms(history: RunHistory) -> int | None:
     launches = [each for each in history.attempts if was_launched(each)]
     if history.expires_after_refusal:
         launches = [each for each in launches if (each.state, each.reason) != (AttemptState.FAILED, commands.REFUSED)]
-    return history.closes_ms if history.delivers or not launches else None
+    return history.start_deadline_ms if history.delivers or not launches else None
 
 
 def is_finished_or_released(history: RunHistory, status: RunStatus) -> bool:
@@ -283,7 +283,9 @@ def _release_or_expire(history: RunHistory, previous_state: RunState, now_ms: in
 def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
     """Return the history reset for a rerun: not cancelled or expired, with a new deadline and retry budget."""
     n = max(last_attempt_number(history.attempts), history.reopened_after, command.after)
-    return replace(history, cancelled=False, given_up=None, closes_ms=command.closes_ms, reopened_after=n)
+    return replace(
+        history, cancelled=False, given_up=None, start_deadline_ms=command.start_deadline_ms, reopened_after=n
+    )
 
 
 def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
@@ -296,7 +298,7 @@ def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
     for each in unfinished:
         history = _with_attempt(history, _step_attempt(each, restore, now_ms))
     if history.delivers:
-        return replace(history, closes_ms=max(history.closes_ms, command.closes_ms))
+        return replace(history, start_deadline_ms=max(history.start_deadline_ms, command.start_deadline_ms))
     return _release_if_unknown(history if unfinished else _with_attempt(history, _step_attempt(None, restore, now_ms)))
 
 
@@ -332,13 +334,15 @@ def _status_after_cancel(history: RunHistory) -> RunStatus:
     stopping = [attempt for attempt in history.attempts if attempt.state not in attempt_states.TERMINAL]
     if stopping:
         return RunStatus(_CANCELLING, UNRESOLVED if any(attempt.unresolved for attempt in stopping) else None)
-    won = [attempt for attempt in history.attempts if attempt.won and attempt.n > history.reopened_after]
-    if any(attempt.state is AttemptState.SUCCEEDED for attempt in won):
+    outran_cancel = [
+        attempt for attempt in history.attempts if attempt.outran_cancel and attempt.n > history.reopened_after
+    ]
+    if any(attempt.state is AttemptState.SUCCEEDED for attempt in outran_cancel):
         return RunStatus(_SUCCEEDED)
     if _is_attested(history):
         return RunStatus(_QUIESCED)
-    if won:
-        return RunStatus(_FAILED, won[-1].reason)
+    if outran_cancel:
+        return RunStatus(_FAILED, outran_cancel[-1].reason)
     launched = [attempt for attempt in history.attempts if attempt.n > history.reopened_after and was_launched(attempt)]
     if not launched:
         return _last_launch_status(history) or RunStatus(_CANCELLED)

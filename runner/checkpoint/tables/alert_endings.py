@@ -38,7 +38,7 @@ def _of_pause(db: sqlite3.Connection, schedule_id: str, _member: AlertMember, _n
 
 def _of_schedule(db: sqlite3.Connection, schedule_id: str, member: AlertMember, now_ms: int) -> Ending | None:
     row, results = queries.schedule(db, schedule_id), schedule_lists.newest_results(db, [schedule_id])[schedule_id]
-    if row is None or (_inactivity(row) and row.troubled_by):
+    if row is None or (_inactivity(row) and row.problem):
         return _inactivity(row)
     newest, named = max(results, key=attrgetter("run_id"), default=None), queries.run(db, member.example)
     if newest is None:  # any success was pruned
@@ -46,7 +46,7 @@ def _of_schedule(db: sqlite3.Connection, schedule_id: str, member: AlertMember, 
     else:
         has_since = newest.at_ms >= member.seen_ms or named is None or named.state is RunState.SUCCEEDED
         is_fixed = newest.state is RunState.SUCCEEDED and has_since
-    if _inactivity(row) or not is_fixed or row.troubled_by:
+    if _inactivity(row) or not is_fixed or row.problem:
         return _inactivity(row)
     recent = db.execute(_RECENT, (schedule_id, now_ms - 2 * SOON_MS, now_ms, STABLE_SUCCESSES)).fetchall()
     is_frequent = len(recent) > 1 and recent[0][1] - recent[1][1] <= SOON_MS
@@ -77,7 +77,7 @@ def _of_waiting_runs(db: sqlite3.Connection, subject: str, member: AlertMember, 
     """A queue also empties when its runs miss their window."""
     namespace, _, name = member.example.partition("/")
     row, ending = queries.schedule_named(db, namespace, name), _of_waiting_work(db, subject, member, now_ms)
-    return "expired" if ending == "resolved" and row is not None and row.troubled_by == "missed" else ending
+    return "expired" if ending == "resolved" and row is not None and row.problem == "missed" else ending
 
 
 def _of_endpoint(db: sqlite3.Connection, subject: str, _member: AlertMember, _now_ms: int) -> Ending | None:

@@ -29,7 +29,7 @@ _Statement = tuple[str, Callable[[Any], tuple[object, ...]]]
 
 
 class TableWriter(Generic[T]):
-    """Writes records to a table whose columns are named after their fields. Nullable columns must have no default."""
+    """Writes records to a table whose columns have their fields' encoded names. Nullable columns must have no default."""
 
     def __init__(
         self, table: str, record: type[T], *, key: _Names = (), mutable: _Names = (), derived: _Names = ()
@@ -37,12 +37,13 @@ class TableWriter(Generic[T]):
         """Describe the table.
 
         Args:
-            key: the columns that identify the row to update.
-            mutable: the only columns that an update writes.
+            key: the fields that identify the row to update.
+            mutable: the only fields that an update writes.
             derived: fields that have no column.
         """
         self._table, self._key, self._mutable, self._derived = table, key, mutable, derived
         self._paths = {field.name: _bindable_path(field.name, field.type) for field in fields(record)}
+        self._columns = {field.name: field.encode_name for field in fields(record)}
         self._insert_statement = lru_cache(_STATEMENTS_KEPT)(self._build_insert)
         self._update_statement = lru_cache(_STATEMENTS_KEPT)(self._build_update)
 
@@ -75,18 +76,20 @@ class TableWriter(Generic[T]):
 
     def _build_insert(self, mask: _Mask) -> _Statement:
         """Return the INSERT for the masked, non-derived columns, and a function that reads their values."""
-        columns = [name for name in compress(self._paths, mask) if name not in self._derived]
+        names = [name for name in compress(self._paths, mask) if name not in self._derived]
+        columns = [self._columns[name] for name in names]
         sql = f"INSERT INTO {self._table} ({', '.join(columns)}) VALUES ({', '.join('?' * len(columns))})"
-        return sql, attrgetter(*(self._paths[name] for name in columns))
+        return sql, attrgetter(*(self._paths[name] for name in names))
 
     def _build_update(self, mask: _Mask) -> _Statement | None:
         """Return the UPDATE of the selected mutable columns; None if there are none."""
-        columns = [name for name in compress(self._paths, mask) if name in self._mutable]
-        if not columns:
+        names = [name for name in compress(self._paths, mask) if name in self._mutable]
+        if not names:
             return None
-        assignments = ", ".join(f"{name} = ?" for name in columns)
-        sql = f"UPDATE {self._table} SET {assignments} WHERE {' AND '.join(f'{name} = ?' for name in self._key)}"
-        return sql, attrgetter(*(self._paths[name] for name in (*columns, *self._key)))
+        assignments = ", ".join(f"{self._columns[name]} = ?" for name in names)
+        condition = " AND ".join(f"{self._columns[name]} = ?" for name in self._key)
+        sql = f"UPDATE {self._table} SET {assignments} WHERE {condition}"
+        return sql, attrgetter(*(self._paths[name] for name in (*names, *self._key)))
 
 
 def _bindable_path(name: str, annotation: object) -> str:

@@ -315,13 +315,13 @@ class Cache:
 
     def insert_first_run(self, run: Run) -> None:
         """Like `insert_run`, for a schedule that has no other run, whose counters therefore need no query."""
-        self._cached.queue_counts[run.schedule_id] = QueueCounts(queued=0, pending=0, beside=0, newest_ms=-1)
+        self._cached.queue_counts[run.schedule_id] = QueueCounts(queued=0, pending=0, concurrent=0, newest_ms=-1)
         self.insert_run(run)
 
     def put_run(self, run: Run) -> None:
         """Replace an existing run in the cache and update the counters that depend on it; the next flush writes it."""
         before = self._cached.runs.get(run.run_id) or self._existing_run(run.run_id)
-        if not (before.apart and run.apart):
+        if not (before.overlap_exempt and run.overlap_exempt):
             queue = self.queue_counts(run.schedule_id)
             queue.add(before, -1)
             queue.add(run, 1)

@@ -126,11 +126,11 @@ def _ready_deliveries(
         verdicts = (takers.admit(run, scan.now_ms, Causes()) for run in runs)
         return list(islice((each for each in verdicts if not isinstance(each, Obstacle)), count))
 
-    if endpoint.rests_until_ms is not None:
+    if endpoint.next_probe_ms is not None:
         return admitted(_probe_candidates(scan.db, key, _among(lanes, _BY_DUE_TIME), scan.now_ms), 1)
     found = {run.run_id: run for lane in lanes for run in islice(_due(scan, key, lane, limit, takers), limit)}
-    if endpoint.back_revision and len(found) < limit:
-        values = (*key, endpoint.back_revision, limit + MAX_PASSED_OVER)
+    if endpoint.recovered_revision and len(found) < limit:
+        values = (*key, endpoint.recovered_revision, limit + MAX_PASSED_OVER)
         with closing(scan.db.execute(_TRIED_BEFORE.format(_among(lanes, _BY_REVISION)), values)) as rows:
             waited = admitted((_delivery(key, fields, limit) for tried, *fields in rows if tried), limit)
         found.update((run.run_id, run) for run in waited)
@@ -218,7 +218,7 @@ def _examine_endpoints(
         if endpoint is None or endpoint.held >= endpoint.places:
             yield position, Obstacle()
         elif endpoint_states.denial_reason(endpoint, scan.now_ms) is not None:
-            rests_ms = endpoint.rests_until_ms
+            rests_ms = endpoint.next_probe_ms
             yield position, Obstacle(rests_ms if rests_ms is not None and rests_ms > scan.now_ms else None)
         elif due_ms > scan.now_ms and not _has_waited_out_outage(scan.db, (pool, namespace, name), endpoint):
             yield position, Obstacle(due_ms)
@@ -231,4 +231,7 @@ def _has_waited_out_outage(db: sqlite3.Connection, key: EndpointKey, endpoint: E
     query = (
         f"SELECT 1 FROM runs {_BY_REVISION} AND pool = ? AND namespace = ? AND endpoint = ? AND revision < ? LIMIT 1"
     )
-    return endpoint.back_revision > 0 and db.execute(query, (*key, endpoint.back_revision)).fetchone() is not None
+    return (
+        endpoint.recovered_revision > 0
+        and db.execute(query, (*key, endpoint.recovered_revision)).fetchone() is not None
+    )

@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.tables import event_queue, queries
 from fencepost.runner.checkpoint.tables.event_queue import Entry, subject_key
 from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, IS_SCHEDULE
 from fencepost.runner.ids import NOTIFICATION_PREFIX
-from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import OnEvents, ScheduleSpec
 from fencepost.worker.protocol import WebhookTarget
 
 TEST_SUFFIX: Final = ".test"
@@ -68,7 +68,7 @@ class Draft(Struct, frozen=True):
     """
 
     rule: str
-    trigger: OnNews
+    trigger: OnEvents
     is_webhook: bool
     entries: Sequence[Entry]
     count: int
@@ -132,7 +132,7 @@ def batch_of(db: sqlite3.Connection, schedule_id: str) -> Batch | None:
 def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
     """Return the events and format to render a notification from; None if it is rendered or its rule is gone."""
     rule, batch = queries.schedule(db, run.schedule_id), batch_of(db, run.schedule_id)
-    if rule is None or not isinstance(rule.spec.trigger, OnNews):
+    if rule is None or not isinstance(rule.spec.trigger, OnEvents):
         return None
     target = queries.target(db, run.digest)
     # The run's own target decides, because the rule may have changed since.

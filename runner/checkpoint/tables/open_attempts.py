@@ -55,7 +55,7 @@ class WorkerAttempts(dict[AttemptKey, Attempt]):
         if (before := self.get(key)) is not None and _group_of(before) != group:
             self._leave_group(key, before)
         self[key] = self._groups.setdefault(group, {})[key] = attempt
-        if attempt.handed_by is None and attempt.state in _LAUNCHED:
+        if attempt.handed_over_by is None and attempt.state in _LAUNCHED:
             self.unsettled.pop(key, None)
         else:
             self.unsettled[key] = attempt

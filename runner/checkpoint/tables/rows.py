@@ -24,10 +24,10 @@ from fencepost.runner.checkpoint.tables.batch_writes import TableWriter
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker import protocol
 
-ATTEMPT_COLUMNS: Final = ", ".join(f"attempts.{field.name}" for field in fields(Attempt))
+ATTEMPT_COLUMNS: Final = ", ".join(f"attempts.{field.encode_name}" for field in fields(Attempt))
 # A rename rewrites no history, so runs and skips are read with their schedule's current name.
 _OF_SCHEDULE: Final = {"holds_slot": "schedules.slot_run_id IS runs.run_id", "schedule": "schedules.name"}
-RUN_COLUMNS: Final = ", ".join(_OF_SCHEDULE.get(field.name, f"runs.{field.name}") for field in fields(Run))
+RUN_COLUMNS: Final = ", ".join(_OF_SCHEDULE.get(field.name, f"runs.{field.encode_name}") for field in fields(Run))
 _SKIP_NAME: Final = "(SELECT name FROM schedules WHERE schedules.schedule_id = skips.schedule_id)"
 SKIP_COLUMNS: Final = ", ".join(_SKIP_NAME if name == "schedule" else name for name in SkipRange.__struct_fields__)
 SCHEDULE_COLUMNS: Final = (
@@ -41,7 +41,7 @@ SCHEDULE_COLUMNS: Final = (
 _spec_decoder = msgspec.json.Decoder(ScheduleSpec)
 _spec = lru_cache(maxsize=4_096)(_spec_decoder.decode)  # an owner reads a schedule for each of its runs
 
-ENDPOINT_COLUMNS: Final = ", ".join(field.name for field in fields(Endpoint) if field.name != "held")
+ENDPOINT_COLUMNS: Final = ", ".join(field.encode_name for field in fields(Endpoint) if field.name != "held")
 _endpoint_spec = lru_cache(maxsize=4_096)(msgspec.json.Decoder(protocol.Endpoint).decode)
 
 
@@ -63,7 +63,17 @@ def endpoint_of(row: Sequence[Any]) -> Endpoint:
 
 
 _FLAGS: Final = frozenset(
-    {"unresolved", "released", "won", "fenced", "cancelled", "closed", "beside", "apart", "holds_slot"}
+    {
+        "unresolved",
+        "released",
+        "outran_cancel",
+        "fenced",
+        "cancelled",
+        "given_up",
+        "concurrent",
+        "overlap_exempt",
+        "holds_slot",
+    }
 )
 _ATTEMPT_FLAGS: Final = tuple(at for at, field in enumerate(fields(Attempt)) if field.name in _FLAGS)
 _RUN_FLAGS: Final = tuple(at for at, field in enumerate(fields(Run)) if field.name in _FLAGS)
@@ -105,8 +115,17 @@ RUNS: Final = TableWriter(
     Run,
     key=("run_id",),
     mutable=(
-        *("state", "reason", "not_before_ms", "closing_ms", "cancelled", "closed", "ended_ms", "revision"),
-        *("digest", "closes_ms", "reopened_after", "beside", "apart", "backlog", "overrides", "timeout_ms"),
+        *("state", "reason", "not_before_ms", "expires_ms", "cancelled", "given_up", "ended_ms", "revision"),
+        *(
+            "digest",
+            "start_deadline_ms",
+            "reopened_after",
+            "concurrent",
+            "overlap_exempt",
+            "backlog",
+            "overrides",
+            "timeout_ms",
+        ),
     ),
     derived=("holds_slot",),
 )
@@ -125,7 +144,7 @@ ENDPOINTS: Final = TableWriter(
     key=("namespace", "name"),
     mutable=(
         *("failures", "failed_run", "failed_runs", "http_status", "delivery_faults"),
-        *("off", "rests_until_ms", "back_revision"),
+        *("off", "next_probe_ms", "recovered_revision"),
     ),
 )
 EVENTS: Final = TableWriter("events", Event)

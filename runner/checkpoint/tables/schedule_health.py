@@ -39,7 +39,7 @@ class ScheduleHealth(Struct, frozen=True, gc=False):
 
     Attributes:
         is_rule: it is a notification rule.
-        troubled_by: the kind of problem since the last success; None if healthy or disabled.
+        problem: the kind of problem since the last success; None if healthy or disabled.
         expected_ms: its `expect` deadline, if any.
         succeeded_ms: when its latest retained successful run finished.
         due_ms: the earliest start of its oldest Pending run; None while its runs are held.
@@ -50,7 +50,7 @@ class ScheduleHealth(Struct, frozen=True, gc=False):
     namespace: str
     name: str
     is_rule: bool
-    troubled_by: str | None
+    problem: str | None
     expected_ms: int | None
     succeeded_ms: int | None
     due_ms: int | None

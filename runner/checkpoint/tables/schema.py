@@ -13,7 +13,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
 from fencepost.runner.ids import JOB_PREFIX, NOTIFICATION_PREFIX
-from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import OnEvents, ScheduleSpec
 
 _HEAD: Final = """
 CREATE TABLE head (
@@ -456,7 +456,7 @@ def pending_in(lane: Lane) -> str:
 
 def listens_of(spec: ScheduleSpec) -> int:
     """Return the `listens` column, which tells schedules, one-off jobs and the three kinds of rule apart."""
-    if not isinstance(spec.trigger, OnNews):
+    if not isinstance(spec.trigger, OnEvents):
         return -1 if spec.is_job else 0
     return 3 if spec.is_global_rule else 2 if spec.trigger.is_cluster_rule else 1
 

@@ -36,7 +36,7 @@ class QueueCounts:
     Attributes:
         queued: runs that hold the overlap slot or are queued for it.
         pending: of those, how many are Pending.
-        beside: concurrent runs that count toward overlap limits.
+        concurrent: concurrent runs that count toward overlap limits.
         newest_ms: the latest scheduled time that has a run.
         backfilled: of those queued, how many were backfilled or rerun.
         delayed: of those queued, how many queued behind those.
@@ -44,17 +44,17 @@ class QueueCounts:
 
     queued: int
     pending: int
-    beside: int
+    concurrent: int
     newest_ms: int
     backfilled: int = 0
     delayed: int = 0
 
     def add(self, run: Run, by: int) -> None:
         """Add a run to the counts (`by` = 1) or remove it (-1), unless it is finished or exempt from overlap limits."""
-        if run.ended_ms is not None or run.apart:
+        if run.ended_ms is not None or run.overlap_exempt:
             return
-        if run.beside:
-            self.beside += by
+        if run.concurrent:
+            self.concurrent += by
         else:
             self.queued += by
             self.pending += by if run.state is _PENDING else 0
@@ -70,11 +70,11 @@ def queue_counts(db: sqlite3.Connection, schedule_id: str) -> QueueCounts:
     if not is_busy:
         return QueueCounts(0, 0, 0, newest_ms)
     counts = db.execute(_COUNTS, {"id": schedule_id}).fetchall()
-    queued = [(pending, count) for beside, pending, _, count in counts if not beside]
+    queued = [(pending, count) for concurrent, pending, _, count in counts if not concurrent]
     return QueueCounts(
         queued=sum(count for _, count in queued),
         pending=sum(count for pending, count in queued if pending),
-        beside=sum(count for beside, _, _, count in counts if beside),
+        concurrent=sum(count for concurrent, _, _, count in counts if concurrent),
         backfilled=sum(count for _, _, backlog, count in counts if backlog in BACKFILLED),
         delayed=sum(count for _, _, backlog, count in counts if backlog == "delayed"),
         newest_ms=newest_ms,

@@ -51,7 +51,7 @@ from fencepost.runner.schedule_spec import (
     At,
     EndpointSpec,
     Manual,
-    OnNews,
+    OnEvents,
     PoolSpec,
     ScheduleSpec,
     at_times,
@@ -415,7 +415,7 @@ def _must_fit_workers(checked: Container[str], head: Head, spec: ScheduleSpec, r
 
 def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) -> list[str]:
     """Raise a 422 if a new or changed time-based schedule has no occurrence left, or warn if it had ended before."""
-    if _is_unchanged(spec, row) or isinstance(spec.trigger, After | Manual | OnNews):
+    if _is_unchanged(spec, row) or isinstance(spec.trigger, After | Manual | OnEvents):
         return []
     if row is not None and row.was_pruned and (row.spec.trigger, row.spec.end_ms) == (spec.trigger, spec.end_ms):
         return []  # a rollback may bring back a schedule that has ended

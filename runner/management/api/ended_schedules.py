@@ -2,7 +2,7 @@
 
 from fencepost.runner.calendar import next_run, timing_of
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.schedule_spec import After, Manual, OnNews, ScheduleSpec, at_times
+from fencepost.runner.schedule_spec import After, Manual, OnEvents, ScheduleSpec, at_times
 
 
 def stays_ended(spec: ScheduleSpec, row: Schedule | None, now_ms: int) -> bool:
@@ -17,7 +17,7 @@ def stays_ended(spec: ScheduleSpec, row: Schedule | None, now_ms: int) -> bool:
 def _has_ended(spec: ScheduleSpec, row: Schedule, now_ms: int) -> bool:
     if spec.max_runs is not None and row.planned_runs >= spec.max_runs:
         return True
-    if isinstance(spec.trigger, After | Manual | OnNews):
+    if isinstance(spec.trigger, After | Manual | OnEvents):
         return spec.end_ms is not None and spec.end_ms < now_ms
     is_bounded = spec.end_ms is not None or bool(at_times(spec.trigger))
     return is_bounded and next_run(timing_of(spec, row.anchor_ms, now_ms), now_ms) is None

@@ -173,8 +173,8 @@ class _ScheduleSeries:
             self._seen.add(each.schedule_id)
             self._schedules += not each.is_rule
             labels = f'namespace="{each.namespace}",schedule="{each.name}"'
-            if each.troubled_by is not None:
-                troubled.append(f'{_TROUBLED}{{{labels},by="{each.troubled_by}"}} 1\n')
+            if each.problem is not None:
+                troubled.append(f'{_TROUBLED}{{{labels},by="{each.problem}"}} 1\n')
             if each.succeeded_ms is not None:
                 succeeded.append(f"{_SUCCEEDED}{{{labels}}} {each.succeeded_ms / 1000}\n")
             if each.duration_ms is not None:

@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.dependency_chains import DependencyChains
-from fencepost.runner.schedule_spec import After, Manual, OnNews
+from fencepost.runner.schedule_spec import After, Manual, OnEvents
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, user_of
 
@@ -75,7 +75,7 @@ def troubled_forms(db: sqlite3.Connection, schedule_ids: Iterable[str], now_ms: 
     chains = DependencyChains(db, lambda *_: None)
     for schedule_id in schedule_ids:
         row, stall = queries.schedule(db, schedule_id), stalls.find_stall(db, schedule_id, now_ms)
-        if row is not None and row.enabled and (stall or row.troubled_by):
+        if row is not None and row.enabled and (stall or row.problem):
             yield _Review(db, row, chains.chain_of(row)[-1], now_ms).form(stall)
 
 
@@ -102,7 +102,7 @@ class _Review:
     def form(self, stall: Stall | None) -> TroubledForm:
         db, row, spec = self.db, self.row, self.row.spec
         success_id, success_ms, due_ms = db.execute(_LAST_SUCCESS, {"id": row.schedule_id}).fetchone() or ("", None, 0)
-        by = "failed" if row.troubled_by == "untold" else row.troubled_by
+        by = "failed" if row.problem == "untold" else row.problem
         runs = self._unsuccessful_runs(success_id) if by else []
         is_overdue = spec.expect_s is not None and row.overdue_ms is None and not spec.shadow
         may_heal = not is_overdue and (by is None or self._awaits_next_occurrence(runs, due_ms))
@@ -149,7 +149,7 @@ class _Review:
         ends_ms = [each.ended_ms for each in runs if each.ended_ms is not None]
         if len(ends_ms) < len(runs):
             return False  # an Unknown run does not go away
-        if self.row.troubled_by == "missed":
+        if self.row.problem == "missed":
             ends_ms += self.db.execute(_FIRST_MISS, (self.row.schedule_id, success_due_ms)).fetchone() or ()
         if self.row.spec.expect_s is not None:
             return self._soon_after(max(ends_ms, default=self.now_ms)) is not None
@@ -176,12 +176,12 @@ class _Review:
         if len(runs) <= 1:
             return False
         attempts = queries.attempts(self.db, runs[-1].run_id)
-        return (attempts[-1].claimed_ms if attempts else runs[-1].closes_ms) >= first_end_ms
+        return (attempts[-1].claimed_ms if attempts else runs[-1].start_deadline_ms) >= first_end_ms
 
     def _soon_after(self, at_ms: int) -> int | None:
         """Return the first occurrence after a time, if it is within `SOON_MS`."""
         root = self.root
-        if not root.enabled or root.reached_max_runs or isinstance(root.spec.trigger, After | Manual | OnNews):
+        if not root.enabled or root.reached_max_runs or isinstance(root.spec.trigger, After | Manual | OnEvents):
             return None
         try:
             found = next_run(timing_of(root.spec, root.anchor_ms, offsets=root.zone_offsets), at_ms)

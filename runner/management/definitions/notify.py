@@ -5,7 +5,7 @@ from msgspec import UNSET
 from fencepost.models.definitions import NotifyBody
 from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import check_command
-from fencepost.runner.schedule_spec import CLUSTER_EVENT_KINDS, OnNews, Retry, ScheduleSpec
+from fencepost.runner.schedule_spec import CLUSTER_EVENT_KINDS, OnEvents, Retry, ScheduleSpec
 from fencepost.worker.protocol import WebhookTarget
 
 
@@ -33,14 +33,14 @@ def rule_spec(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
     )
 
 
-def _rule_trigger(body: NotifyBody) -> OnNews:
+def _rule_trigger(body: NotifyBody) -> OnEvents:
     """Build a notification rule's trigger from its event kinds, schedule pattern and body format."""
     kinds, all_namespaces = tuple(sorted(body.on)), body.namespace == "*" or UNSET
     match body.body:
         case "text" | "events" as generic:
-            return OnNews(kinds, body.schedules, generic, all_namespaces=all_namespaces)
+            return OnEvents(kinds, body.schedules, generic, all_namespaces=all_namespaces)
         case service:
-            return OnNews(kinds, body.schedules, service=service, all_namespaces=all_namespaces)
+            return OnEvents(kinds, body.schedules, service=service, all_namespaces=all_namespaces)
 
 
 def _check_events(body: NotifyBody) -> None:

@@ -25,7 +25,7 @@ def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint, *, 
         tries=len(attempts),
         last_answer=_response_summary(ended[-1]) if ended else None,
         next_try=None if held else _next_attempt_at(run, endpoint, was_tried=bool(attempts)),
-        deadline=format_timestamp(run.closes_ms - 1),
+        deadline=format_timestamp(run.start_deadline_ms - 1),
         held=held or UNSET,
     )
 
@@ -35,8 +35,8 @@ def _next_attempt_at(run: Run, endpoint: Endpoint, *, was_tried: bool) -> str | 
     if run.state is not RunState.PENDING or endpoint.off:
         return None
     due_ms = endpoint_states.due_ms(run, endpoint, was_tried=was_tried)
-    next_ms = max(due_ms, endpoint.rests_until_ms or 0, run.created_ms)
-    return format_timestamp(next_ms) if next_ms < run.closes_ms else None
+    next_ms = max(due_ms, endpoint.next_probe_ms or 0, run.created_ms)
+    return format_timestamp(next_ms) if next_ms < run.start_deadline_ms else None
 
 
 def missed_form(row: SkipRange) -> MissedRangeForm:

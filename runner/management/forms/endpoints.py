@@ -35,7 +35,7 @@ def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
         http_status=row.http_status,
         under_way=row.held,
         waiting=waiting,
-        next_try=None if row.off or row.rests_until_ms is None else format_timestamp(row.rests_until_ms),
+        next_try=None if row.off or row.next_probe_ms is None else format_timestamp(row.next_probe_ms),
         says=describe_endpoint_problem(row),
         used=used,
         row_revision=row.revision,
@@ -82,6 +82,6 @@ def describe_endpoint_problem(row: Endpoint) -> str | None:
             without_status = "no response" if row.failed_runs else "not sent"
             last_result = without_status if row.http_status is None else f"HTTP {row.http_status}"
             problem = f"{row.failures} consecutive attempts failed (last: {last_result}); see `fencepost show {row.failed_run}`"
-            if row.rests_until_ms is None:
+            if row.next_probe_ms is None:
                 return problem
             return f"{problem}. It is probed every {_MINUTE}; `fencepost endpoint enable {name}` retries immediately"

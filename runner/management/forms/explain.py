@@ -71,7 +71,7 @@ def why_uncertain(run: Run, attempt: Attempt) -> str:
         proof = " or, outside a container, a reboot of its host" if run.on_unknown == "prove" else ""
         resolved = "" if attempt.released else f": it needs an attestation{proof}"
         return f"its process is dead, and no report will come{resolved}"
-    alive_note = ", and the job was last reported alive" if attempt.last_word == ALIVE else ""
+    alive_note = ", and the job was last reported alive" if attempt.reported_status == ALIVE else ""
     return loss_reason(attempt.reason) + alive_note
 
 
@@ -197,7 +197,7 @@ def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
     Unlike that of a command or a remote job, its result can never be recovered.
     """
     is_call = run.kind == "task" and not has_keeper(attempt)
-    return is_call and attempt.last_word == GONE and attempt.reason != RESTORED
+    return is_call and attempt.reported_status == GONE and attempt.reason != RESTORED
 
 
 def _is_proved_stopped(attempt: Attempt) -> bool:
@@ -209,10 +209,10 @@ def _is_proved_stopped(attempt: Attempt) -> bool:
 def _may_be_recovered(run: Run, attempt: Attempt) -> bool:
     """Return whether the job outlives its worker, so that a restarted worker may still recover its result.
 
-    True only if the attempt was lost because its worker fell silent, and has no `last_word`.
+    True only if the attempt was lost because its worker fell silent, and has no `reported_status`.
     """
     outlives_worker = TARGET_KINDS[run.kind].outlives_worker or has_keeper(attempt)
-    return outlives_worker and attempt.reason == "worker_out_of_contact" and attempt.last_word is None
+    return outlives_worker and attempt.reason == "worker_out_of_contact" and attempt.reported_status is None
 
 
 def engine_of(run: Run, attempt: Attempt) -> str:

@@ -6,13 +6,13 @@ from fencepost.models.definitions import NotifyBody
 from fencepost.models.deliveries import NotifyForm
 from fencepost.runner.checkpoint.records import Endpoint, Schedule
 from fencepost.runner.checkpoint.states.endpoint import health_of
-from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import OnEvents, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, WebhookTarget
 
 
 def notify_body(spec: ScheduleSpec) -> NotifyBody:
     """Convert a stored rule back to its apply body."""
-    assert isinstance(spec.trigger, OnNews), "a rule is triggered by events"
+    assert isinstance(spec.trigger, OnEvents), "a rule is triggered by events"
     trigger = spec.trigger
     home, endpoint = spec.namespace, spec.delivery_endpoint
     namespace = "*" if trigger.all_namespaces else None if trigger.is_cluster_rule else home
@@ -57,6 +57,6 @@ def _delivery_problem(row: Schedule, endpoint: Endpoint | None, attempted: int) 
         return f"its endpoint is {health_of(endpoint)}; see `fencepost endpoints`"
     if attempted:
         return f"{attempted} notification{'s' * (attempted != 1)} undelivered; see `fencepost deliveries`"
-    if row.troubled_by is not None:
+    if row.problem is not None:
         return f"its last notification was not delivered; see `fencepost runs --schedule {name}`"
     return None

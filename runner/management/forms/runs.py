@@ -192,7 +192,7 @@ def _run_fields(run: Run, timezone: str) -> _RunFields:
         "reason": run.reason,
         "caught_up": run.caught_up,
         "late_s": None if due_ms is None else (run.created_ms - due_ms) / 1_000,
-        "beside": run.beside,
+        "beside": run.concurrent,
         "pool": run.pool,
         "endpoint": run.endpoint,
     }

@@ -22,7 +22,7 @@ from fencepost.runner.schedule_spec import (
     Cron,
     Every,
     Manual,
-    OnNews,
+    OnEvents,
     Retry,
     ScheduleSpec,
     TriggerSpec,
@@ -122,7 +122,7 @@ def schedule_form(
         blocked=blocked,
         last=None if last is None else RunEndForm(last.run_id, last.state.value, _timestamp(last.at_ms)),
         last_success=_timestamp(succeeded[0]) if succeeded else None,
-        troubled_by=cast("ScheduleProblem | None", "failed" if row.troubled_by == "untold" else row.troubled_by),
+        troubled_by=cast("ScheduleProblem | None", "failed" if row.problem == "untold" else row.problem),
         planned_until=_timestamp(row.watermark_ms),
         pruned_until=None if row.pruned_before_ms is None else format_timestamp(row.pruned_before_ms),
         slot_run_id=row.slot_run_id,
@@ -156,7 +156,7 @@ def _trigger_body(trigger: TriggerSpec) -> TriggerBody:
             return TriggerBody(at=format_timestamp(at_ms))
         case At(instants_ms=instants_ms):
             return TriggerBody(at=tuple(map(format_timestamp, instants_ms)))
-        case AnyOf() | After() | Manual() | OnNews():
+        case AnyOf() | After() | Manual() | OnEvents():
             raise AssertionError("a union holds neither a union nor news, and a rule has a body of its own")
 
 

@@ -152,7 +152,7 @@ class MemoizedCheckpoint:
         """Return the state in which a run's current deadline has passed but has not been processed."""
         view = self.view(checkpoint)
         history = write_run.history_of(view.runs[run_id], view.attempts[run_id])
-        passes = "closes_ms" if history.closes_ms > NOW_MS else "deadline_ms"
+        passes = "closes_ms" if history.start_deadline_ms > NOW_MS else "deadline_ms"
         self._load(checkpoint)
         self._db.execute("SAVEPOINT before")
         self._db.execute(f"UPDATE runs SET {passes} = {PAST_MS} WHERE run_id = ?", (run_id,))
@@ -176,7 +176,7 @@ class MemoizedCheckpoint:
         self._db.execute("UPDATE head SET token_counter = token_counter + 1")
         return self._capture_and_roll_back()
 
-    def closing_ms(self, checkpoint: int, run_id: str) -> int | None:
+    def expires_ms(self, checkpoint: int, run_id: str) -> int | None:
         """Return the time at which a run expires, if any."""
         view = self.view(checkpoint)
         return runs_of.expiry_ms(write_run.history_of(view.runs[run_id], view.attempts[run_id]))

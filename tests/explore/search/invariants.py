@@ -111,10 +111,12 @@ def _with_observations(world: World, s: State, one: promises.Attempt, at: int) -
 
 def _check_slots(view: CheckpointView) -> Iterator[str]:
     """Yield violations in schedule slot and pool accounting."""
-    waiting = [run.run_id for run in view.runs.values() if run.state is R.PENDING and not run.beside]
+    waiting = [run.run_id for run in view.runs.values() if run.state is R.PENDING and not run.concurrent]
     let_go = {run_id for run_id, attempts in view.attempts.items() if attempts and attempts[-1].released}
     busy = [
-        run.run_id for run in view.runs.values() if run.state in BUSY and not run.beside and run.run_id not in let_go
+        run.run_id
+        for run in view.runs.values()
+        if run.state in BUSY and not run.concurrent and run.run_id not in let_go
     ]
     if view.slot is not None and view.slot not in waiting + busy:
         yield "invariant 11: the slot is held by a run that is over"

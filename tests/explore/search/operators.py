@@ -64,7 +64,7 @@ def _reruns(world: World, s: State) -> Iterator[Step]:
     """Yield an operator's rerun of each run, regardless of its outcome."""
     left = s.spend("rerun")
     for n, run_id in enumerate(world.view(s).runs if left else (), 1):
-        op = Rerun(OPERATOR, run_id, succeeded=True, heard=sign_of_life(world, s, run_id, None))
+        op = Rerun(OPERATOR, run_id, succeeded=True, sign_of_life=sign_of_life(world, s, run_id, None))
         after, change, wrong = world.commit(left, world.checkpoint.numbered.number(op))
         if change.checkpoint != s.checkpoint:
             stated = [at for at, each in world.attempts(s) if each.run_id == run_id]
@@ -81,7 +81,9 @@ def _attests(world: World, s: State) -> Iterator[Step]:
         if attempt.state not in {AttemptState.UNKNOWN, AttemptState.CANCELLING}:
             continue
         evidence = sign_of_life(world, s, attempt.run_id, attempt.n)
-        op = AttestOp(RECOVERY, attempt.run_id, attempt.n, "Rita", "gone", "ticket 7", attempt.revision, heard=evidence)
+        op = AttestOp(
+            RECOVERY, attempt.run_id, attempt.n, "Rita", "gone", "ticket 7", attempt.revision, sign_of_life=evidence
+        )
         after, change, wrong = world.commit(left, world.checkpoint.numbered.number(op))
         if change.checkpoint != s.checkpoint:
             wrong = wrong or _attestation_violation(world, s, [at], whole=False)
@@ -91,7 +93,7 @@ def _attests(world: World, s: State) -> Iterator[Step]:
         rows = tuple(AttestedRow(each.run_id, each.n, each.revision) for each in of_it)
         evidence = last_contact(s, who)
         whole = AttestIncarnationOp(
-            RECOVERY, who.worker, who.incarnation, "Rita", "gone", "ticket 7", rows, heard=evidence
+            RECOVERY, who.worker, who.incarnation, "Rita", "gone", "ticket 7", rows, sign_of_life=evidence
         )
         after, change, wrong = world.commit(left, world.checkpoint.numbered.number(whole)) if rows else (s, None, "")
         if change is not None and change.checkpoint != s.checkpoint:

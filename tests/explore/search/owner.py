@@ -134,7 +134,7 @@ def _deadlines(world: World, s: State, attempts: list[Attempt]) -> Iterator[Prop
     )
     for waited_s, polled_s, now_ms in waits:
         contact_of = contacts(s, polled_s)
-        awaited = [each for each in attempts if each.handed_by is not None] if now_ms else attempts
+        awaited = [each for each in attempts if each.handed_over_by is not None] if now_ms else attempts
         for op in overdue_ops(awaited, contact_of, waited_s, now_ms=now_ms):
             if op in seen:
                 continue
@@ -153,8 +153,8 @@ _STOP_S = TIMING.stop_grace_s + TIMING.stop_deadline_s
 def _time_passes(world: World, s: State) -> Iterator[Effect]:
     """Yield, for each unfinished run with a future deadline, the effect of that deadline passing."""
     for run_id, run in world.view(s).runs.items():
-        closing_ms = world.checkpoint.closing_ms(s.checkpoint, run_id)
-        if run.state in TERMINAL or closing_ms is None or closing_ms <= NOW_MS:
+        expires_ms = world.checkpoint.expires_ms(s.checkpoint, run_id)
+        if run.state in TERMINAL or expires_ms is None or expires_ms <= NOW_MS:
             continue
         kind = ONWARD if run.state is RunState.PENDING else FAULT
         description = ("the closing instant of run %s passes", _run_number(world, run_id))

@@ -11,7 +11,7 @@ from fencepost.runner.admission.service import Admission
 from fencepost.runner.checkpoint.apply.freeze import current_rollback
 from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.schedule_spec import OnNews
+from fencepost.runner.schedule_spec import OnEvents
 from fencepost.runner.settings import Timing
 from fencepost.worker.protocol.history import RollbackProof, Witnessed
 from tests.support.clock import simulate
@@ -184,7 +184,7 @@ def test_the_halt_outlasts_its_owner_and_ends_with_a_restore(frozen_by_operator)
 
 def test_a_halted_cluster_still_sends_notifications():
     async def scenario():
-        async with reverted(specs=[replace(tick("on-call"), trigger=OnNews(("failed",)))]) as (one, seen):
+        async with reverted(specs=[replace(tick("on-call"), trigger=OnEvents(("failed",)))]) as (one, seen):
             await trigger_run(one)
             worker = FakeWorker(one, "w2", reserve=1)
             claim = await worker.launched()

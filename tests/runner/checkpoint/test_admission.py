@@ -245,7 +245,7 @@ def test_later_cannot_tell_reports_update_whether_the_work_is_alive(cancelled: b
     for alive, verdict in ((False, None), (True, "still_alive"), (False, None)):
         driver.report(CannotTell, run_id, alive=alive, evidence=f"its host shows {alive}")
         driver.report(CannotTell, run_id, alive=alive, evidence=f"its host shows {alive}")
-        assert driver.attempt(run_id).last_word == ("alive" if alive else "gone")
+        assert driver.attempt(run_id).reported_status == ("alive" if alive else "gone")
         if verdict:
             assert driver.attest(run_id).reason == verdict
     assert driver.attest(run_id).kind == "done"
@@ -255,8 +255,8 @@ def test_the_reason_for_overriding_evidence_is_in_the_audit_log() -> None:
     driver = owned_checkpoint()
     run_id = driver.admitted()
     driver.lose(run_id)
-    assert driver.attest(run_id, heard="a worker lists it").reason == "still_alive"
-    assert driver.attest(run_id, heard="a worker lists it", despite="that host was cut off").kind == "done"
+    assert driver.attest(run_id, sign_of_life="a worker lists it").reason == "still_alive"
+    assert driver.attest(run_id, sign_of_life="a worker lists it", despite="that host was cut off").kind == "done"
     evidence = [event.evidence or "" for event in rendered_events(driver.db, run_id=run_id, limit=2)]
     assert any("that host was cut off" in each for each in evidence)
 

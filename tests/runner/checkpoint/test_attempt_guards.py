@@ -17,7 +17,7 @@ CLAIMS = [
     (Reason.ATTEMPT_OPEN, Facts(attempt_open=True), pairs.claim()),
     (Reason.ATTEMPT_DIFFERS, Facts(next_n=2), pairs.claim()),
     (Reason.NOT_DUE, Facts(due_ms=pairs.NOW_MS + 1), pairs.claim()),
-    (Reason.WINDOW_PASSED, Facts(closing_ms=pairs.NOW_MS), pairs.claim()),
+    (Reason.WINDOW_PASSED, Facts(expires_ms=pairs.NOW_MS), pairs.claim()),
     (Reason.SLOT_HELD, Facts(slot_free_or_own=False), pairs.claim()),
     (Reason.POOL_FULL, Facts(capacity_free=False), pairs.claim()),
     *((reason, Facts(endpoint=reason), pairs.claim()) for reason in words.ENDPOINT_REASONS),
@@ -40,7 +40,7 @@ def kept(attempt: Attempt, command: words.Command, worker: str = "w1") -> Reason
     after, decision = step(attempt, command, pairs.facts(worker), now_ms=pairs.now_for(command))
     assert isinstance(decision, Kept), decision
     assert after is not None
-    assert replace(after, evidence=attempt.evidence, last_word=attempt.last_word) == attempt
+    assert replace(after, evidence=attempt.evidence, reported_status=attempt.reported_status) == attempt
     return decision.why
 
 
@@ -123,7 +123,7 @@ def test_claim(reason: Reason, facts: Facts, command: words.Claim) -> None:
 
 
 def test_a_claim_is_allowed_from_its_due_time_until_just_before_closing() -> None:
-    facts = pairs.facts(due_ms=pairs.NOW_MS, closing_ms=pairs.NOW_MS + 1)
+    facts = pairs.facts(due_ms=pairs.NOW_MS, expires_ms=pairs.NOW_MS + 1)
     _, decision = step(None, pairs.claim(), facts, now_ms=pairs.NOW_MS)
     assert decision == Moved()
 
@@ -261,7 +261,7 @@ def test_a_last_report_of_alive_blocks_attestation_unless_overridden() -> None:
     assert "pid 17687 is another program" in despite.evidence
     gone = kept_as(lives, pairs.cannot_tell(evidence="no process of it is alive now"))
     assert moved(gone, pairs.attest(row_revision=gone.revision)).state is AttemptState.QUIESCED
-    assert refusal(lost, pairs.attest(heard="worker w1 polled 1 s ago and lists it")) is Reason.STILL_ALIVE
+    assert refusal(lost, pairs.attest(sign_of_life="worker w1 polled 1 s ago and lists it")) is Reason.STILL_ALIVE
 
 
 def kept_as(attempt: Attempt, report: words.Command) -> Attempt:
@@ -280,8 +280,8 @@ def test_cancel_of_an_unknown_attempt_is_unresolved_at_once() -> None:
 
 def test_completion_wins_a_race_with_cancellation() -> None:
     finished = moved(pairs.unresolved(), pairs.finish(succeeded=False, tail="boom"))
-    assert (finished.state, finished.won, finished.unresolved) == (AttemptState.FAILED, True, False)
-    assert not moved(pairs.in_state(AttemptState.ACCEPTED), pairs.finish()).won
+    assert (finished.state, finished.outran_cancel, finished.unresolved) == (AttemptState.FAILED, True, False)
+    assert not moved(pairs.in_state(AttemptState.ACCEPTED), pairs.finish()).outran_cancel
 
 
 @pytest.mark.parametrize(

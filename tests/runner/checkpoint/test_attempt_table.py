@@ -98,7 +98,7 @@ def test_pair(state: str, command: str, cell: str) -> None:
         assert after is not None
         assert before is not None
         assert after.state is before.state
-        assert (after.unresolved, after.won) == (before.unresolved, before.won)
+        assert (after.unresolved, after.outran_cancel) == (before.unresolved, before.outran_cancel)
         assert len(after.evidence) > len(before.evidence)
 
 

@@ -132,7 +132,7 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
         lambda by: CancelJob(by, "demo", "job:Order-42"),
         lambda by: CancelOp(by, one),
         lambda by: Backfill(by, *other, schedule.definition_revision, (500,)),
-        lambda by: Trigger(by, *other, beside=True),
+        lambda by: Trigger(by, *other, concurrent=True),
         lambda by: SetEnabled(by, *other, enabled=False),
         lambda by: Delete(by, *other),
         lambda by: EnableEndpoint(by, "demo", "unused"),

@@ -45,7 +45,7 @@ def test_backfilled_runs_queue_oldest_first_behind_the_slot_holder(overlap: str)
     made = result.detail["runs"]
     assert (result.kind, result.detail["left"], len(made)) == ("done", [], 3)
     runs = [driver.run(each) for each in made]
-    assert [(run.scheduled_for_ms, run.state.value, run.beside) for run in runs] == [
+    assert [(run.scheduled_for_ms, run.state.value, run.concurrent) for run in runs] == [
         (at_ms, "Pending", False) for at_ms in (1_000, 2_000, 3_000)
     ]
     assert not {run.run_id for run in runs} & set(

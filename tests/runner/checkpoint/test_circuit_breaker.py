@@ -21,7 +21,7 @@ def failing(runs: int = 8, status: int = 503) -> tuple[CheckpointDriver, list[st
     for run_id in made[:5]:
         sent(driver, run_id)
     for n, run_id in enumerate(made[:5], 1):
-        assert row(driver).rests_until_ms is None, n
+        assert row(driver).next_probe_ms is None, n
         answered(driver, run_id, status)
     return driver, made
 
@@ -79,7 +79,7 @@ def test_the_first_2xx_makes_all_waiting_deliveries_due_once() -> None:
     sent(driver, probe)
     driver.execute_sql(f"UPDATE runs SET not_before_ms = {driver.now_ms + 999_000} WHERE state = 'Pending'")
     answered(driver, probe, 200)
-    assert (row(driver).failures, row(driver).rests_until_ms) == (0, None)
+    assert (row(driver).failures, row(driver).next_probe_ms) == (0, None)
     waiting = sorted(set(runs[:5]))
     assert driver.claimable() == waiting
     sent(driver, waiting[0], 2)
@@ -93,7 +93,7 @@ def test_a_single_run_never_opens_the_circuit_breaker() -> None:
     (run_id,) = due(driver, 1_000)
     for n in range(1, 10):
         tried(driver, run_id, 500, n)
-    assert (row(driver).failures, row(driver).rests_until_ms) == (9, None)
+    assert (row(driver).failures, row(driver).next_probe_ms) == (9, None)
     (other,) = due(driver, driver.now_ms + 1_000)
     tried(driver, other, 200)
     assert row(driver).failures == 0
@@ -179,14 +179,14 @@ def test_only_the_receivers_failures_count_toward_the_breaker(result):
     driver, untried = after_failures(*[UNSENT, result] * 4, UNSENT)
     assert driver.claimable() == [untried]
     fail(driver, untried, result)
-    assert row(driver).rests_until_ms == driver.now_ms + MINUTE_MS
+    assert row(driver).next_probe_ms == driver.now_ms + MINUTE_MS
 
 
 def test_a_delivery_fault_is_not_a_second_run_that_the_receiver_failed():
     driver, run_id = after_failures(UNSENT)
     for n in range(1, 10):
         tried(driver, run_id, 500, n)
-    assert row(driver).rests_until_ms is None
+    assert row(driver).next_probe_ms is None
 
 
 def test_cluster_version_2_counts_unsent_deliveries(monkeypatch):

@@ -134,10 +134,10 @@ def test_every_step_of_a_scan_is_an_index_seek() -> None:
     def plan(statement, given=values):
         return [row[3] for row in driver.db.execute(f"EXPLAIN QUERY PLAN {statement}", given)]
 
-    beside, heads = plan(waiting._CONCURRENT), plan(waiting._HEADS)
-    assert "runs_by_needs (<expr>=? AND (not_before_ms,run_id)>(?,?) AND (not_before_ms,run_id)<(?,?))" in beside[0]
+    concurrent, heads = plan(waiting._CONCURRENT), plan(waiting._HEADS)
+    assert "runs_by_needs (<expr>=? AND (not_before_ms,run_id)>(?,?) AND (not_before_ms,run_id)<(?,?))" in concurrent[0]
     assert sum("(schedule_id=? AND beside=? AND apart=?)" in step for step in heads) == 2, "the line is not walked"
-    steps = [*beside, *heads, *plan(waiting._NAMESPACES_WITH_LINES), *plan(waiting._NEXT_QUEUE, ("q",))]
+    steps = [*concurrent, *heads, *plan(waiting._NAMESPACES_WITH_LINES), *plan(waiting._NEXT_QUEUE, ("q",))]
     assert [step for step in steps if (step.startswith("SCAN") and step != "SCAN heads") or "TEMP B-TREE" in step] == []
 
 

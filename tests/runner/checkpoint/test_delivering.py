@@ -153,7 +153,9 @@ def test_triggered_and_backfilled_runs_are_ordinary_deliveries() -> None:
     past = Backfill(driver.operation(), "demo", "tick", schedule.definition_revision, (1_000, 2_000))
     made = driver.do(past).detail["runs"]
     assert driver.claimable() == sorted([waits, str(triggered["run_id"]), *made])
-    assert driver.run(made[0]).closes_ms == driver.now_ms + 24 * HOUR_MS + 1, "its deadline counts from the command"
+    assert driver.run(made[0]).start_deadline_ms == driver.now_ms + 24 * HOUR_MS + 1, (
+        "its deadline counts from the command"
+    )
 
 
 def test_an_endpoint_has_to_exist_and_stays_while_it_is_used() -> None:

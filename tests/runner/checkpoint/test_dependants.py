@@ -68,7 +68,7 @@ def test_an_upstream_success_creates_the_dependant_run_in_the_same_command() -> 
     assert record(driver) == [(1_000, "Pending", None)]
     made = ids.run_id(CLUSTER, "id of b", ids.format_timestamp(1_000), 1_000)
     assert f"run:{made}" in result.changed
-    assert driver.run(made).closes_ms == 2 * HOUR_MS + 10 * MINUTE_MS + 1, "its window counts from the success"
+    assert driver.run(made).start_deadline_ms == 2 * HOUR_MS + 10 * MINUTE_MS + 1, "its window counts from the success"
     assert driver.finish(run_id).kind in {"recorded", "evidence"}
     assert len(record(driver)) == 1, "a repeated report makes no second one"
 
@@ -324,8 +324,10 @@ def test_a_webhook_may_follow_and_be_followed() -> None:
     run_id = driver.admitted(1_000)
     driver.now_ms = HOUR_MS
     succeed(driver, run_id)
-    ((sent, closes_ms),) = driver.db.execute("SELECT run_id, closes_ms FROM runs WHERE schedule = 'b'").fetchall()
-    assert closes_ms == HOUR_MS + 10 * MINUTE_MS + 1, "its deadline counts from the success"
+    ((sent, start_deadline_ms),) = driver.db.execute(
+        "SELECT run_id, closes_ms FROM runs WHERE schedule = 'b'"
+    ).fetchall()
+    assert start_deadline_ms == HOUR_MS + 10 * MINUTE_MS + 1, "its deadline counts from the success"
     succeed(driver, sent)
     assert record(driver, "c") == [(1_000, "Pending", None)]
 

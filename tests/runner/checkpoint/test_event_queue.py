@@ -151,7 +151,7 @@ def test_a_condition_outlasts_a_notification_that_was_never_attempted(fate):
     stall_pools(driver, 1)
     page(driver, "d2")
     (first,) = pending(driver)
-    driver.now_ms = first.closes_ms
+    driver.now_ms = first.start_deadline_ms
     driver.do(CloseOp(first.run_id) if fate == "expires" else CancelOp(driver.operation(), first.run_id))
     assert driver.run(first.run_id).ended_ms is not None
     (line,) = lines(driver)

@@ -28,7 +28,11 @@ def test_a_run_takes_the_call_pool_and_retries_and_keeps_its_identity():
     assert edit_and_follow(driver, before.run_id, pool="other", retry=RETRY) == NEW
     after = driver.run(before.run_id)
     assert (after.needs, after.pool, after.attempts_allowed) == ("new", "other", 3)
-    assert (after.occurrence, after.closes_ms, after.holds_slot) == (before.occurrence, before.closes_ms, True)
+    assert (after.occurrence, after.start_deadline_ms, after.holds_slot) == (
+        before.occurrence,
+        before.start_deadline_ms,
+        True,
+    )
     assert queries.verified_target(driver.db, before.digest) is None
     assert driver.claim(before.run_id, authorities=("other",)).kind == "claimed"
 

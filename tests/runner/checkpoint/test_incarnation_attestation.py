@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import msgspec
 import pytest
 
 from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp
@@ -174,7 +175,7 @@ def test_the_attestable_query_agrees_with_the_attempt_table() -> None:
     for at, attempt in enumerate([*(pairs.in_state(state) for state in AttemptState), pairs.unresolved()]):
         run_id = f"r{at}"
         columns = [row[1] for row in driver.db.execute("PRAGMA table_info(attempts)")]
-        values = {**{name: getattr(attempt, name) for name in columns}, "run_id": run_id, "state": attempt.state.value}
+        values = {**msgspec.to_builtins(attempt), "run_id": run_id}
         driver.db.execute(
             f"INSERT INTO attempts VALUES ({', '.join('?' * len(columns))})", [values[c] for c in columns]
         )

@@ -82,7 +82,7 @@ def test_start_that_was_planned_before_a_rescheduling_does_nothing(driver):
     assert (driver.do(start).detail, submit(driver).detail["at"]) == ({"started": 0}, "1970-01-01T00:00:09Z")
     turn(driver, 9_000)
     run = driver.run(job(driver).run_id)
-    assert (run.scheduled_for_ms, run.not_before_ms, run.closes_ms) == (5_000, 9_000, 11_001)
+    assert (run.scheduled_for_ms, run.not_before_ms, run.start_deadline_ms) == (5_000, 9_000, 11_001)
 
 
 @pytest.mark.parametrize(

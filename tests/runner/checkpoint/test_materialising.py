@@ -159,7 +159,7 @@ def test_skips_may_be_interleaved_with_runs() -> None:
     assert [run.not_before_ms for run in found] == [1_500, 3_500, 70_001]
     assert [run.scheduled_for_ms for run in found] == [1_500, 3_000, 70_000]
     assert [run.caught_up for run in found] == ["all", "all", None]
-    assert [run.closes_ms for run in found] == [61_501, 63_001, 130_001], "no window is shorter than lateness"
+    assert [run.start_deadline_ms for run in found] == [61_501, 63_001, 130_001], "no window is shorter than lateness"
     driver.now_ms = 71_000
     driver.materialise(missed=(schedule_spec.Missed(71_000, 71_000, 1, "excluded"),))
     driver.now_ms = 73_000
@@ -211,7 +211,7 @@ def test_a_run_keeps_the_definition_it_was_created_from() -> None:
     assert after == before
     assert queries.target(driver.db, after.digest).argv == ("true",)
     assert run_id == ids.run_id(CLUSTER, SCHEDULE, "1970-01-01T00:00:01Z", 1_000)
-    assert after.closes_ms == 1_000 + HOUR_MS + 1, "exactly as late as the window still runs"
+    assert after.start_deadline_ms == 1_000 + HOUR_MS + 1, "exactly as late as the window still runs"
 
 
 def test_a_disabled_schedule_plans_nothing() -> None:

@@ -132,7 +132,7 @@ def test_a_run_whose_window_closes_in_a_freeze_cites_the_freeze() -> None:
     driver = checkpoint_with_rule("missed", body="events")
     run_id = driver.create_run(1_000)
     set_frozen(driver, 2_000, frozen=True)
-    driver.now_ms = driver.run(run_id).closes_ms
+    driver.now_ms = driver.run(run_id).start_deadline_ms
     assert driver.do(CloseOp(run_id)).kind == "done"
     set_frozen(driver, driver.now_ms + 1, frozen=False)
     (notice,) = notices(driver)
@@ -183,12 +183,12 @@ def test_an_undelivered_notification_marks_its_rule_without_notifying_again() ->
     driver = checkpoint_with_rule()
     ended(driver, 1_000, succeeded=False)
     (notice,) = notices(driver)
-    driver.now_ms = notice.closes_ms + 1
+    driver.now_ms = notice.start_deadline_ms + 1
     assert driver.do(CloseOp(notice.run_id)).detail["state"] == "Skipped"
     assert len(notices(driver)) == 1
     rule = queries.schedule_named(driver.db, "demo", "on-call")
     assert rule is not None
-    assert rule.troubled_by == "missed"
+    assert rule.problem == "missed"
     ended(driver, driver.now_ms + 1, succeeded=True)
     assert len(notices(driver)) == 2, "what is new gathers in a notice that can still go out"
 

@@ -40,8 +40,8 @@ def skipped(driver: CheckpointDriver) -> list[tuple[int, int, str]]:
     return [(one.first_ms, one.count, str(one.reason)) for one in reversed(found) if not hasattr(one, "run_id")]
 
 
-def trigger(driver: CheckpointDriver, *, beside: bool = False) -> OpResult:
-    result = driver.do(Trigger(driver.operation(), "demo", "tick", beside=beside))
+def trigger(driver: CheckpointDriver, *, concurrent: bool = False) -> OpResult:
+    result = driver.do(Trigger(driver.operation(), "demo", "tick", concurrent=concurrent))
     assert result.kind == "done", result
     return result
 
@@ -122,7 +122,7 @@ def test_allow_runs_concurrently_up_to_its_limit() -> None:
     assert skipped(driver) == [(3_000, 1, "overlap")]
     for run_id in (first, second):
         launched(driver, run_id)
-        assert (driver.run(run_id).beside, driver.run(run_id).holds_slot) == (True, False)
+        assert (driver.run(run_id).concurrent, driver.run(run_id).holds_slot) == (True, False)
     driver.lose(first)
     driver.cancel(second)
     assert due(driver, 4_000) == [], "Unknown and Cancelling count for as long as they last"
@@ -135,7 +135,7 @@ def test_under_allow_caught_up_runs_are_serial_and_on_time_runs_concurrent() -> 
     driver = policy("allow", max_concurrent=3, catch_up=schedule_spec.CatchUp(policy="all"))
     late, later, in_time = due(driver, 1_000, 2_000, 100_000, caught_up=2)
     assert [driver.run(each).caught_up for each in (late, later, in_time)] == ["all", "all", None]
-    assert [driver.run(each).beside for each in (late, later, in_time)] == [False, False, True]
+    assert [driver.run(each).concurrent for each in (late, later, in_time)] == [False, False, True]
     assert driver.claimable() == sorted([late, in_time])
     launched(driver, late)
     assert driver.claim(later).reason == "slot_held"
@@ -147,32 +147,32 @@ def test_under_allow_caught_up_runs_are_serial_and_on_time_runs_concurrent() -> 
 
 def test_a_caught_up_run_waits_while_max_concurrent_is_reached() -> None:
     driver = policy("allow", max_concurrent=1, catch_up=schedule_spec.CatchUp(policy="all"))
-    (beside,) = due(driver, 100_000)
+    (concurrent,) = due(driver, 100_000)
     driver.now_ms += 500_000
     (late,) = due(driver, 200_000, caught_up=1)
-    assert (driver.claimable(), driver.claim(late).reason) == ([beside], "slot_held")
+    assert (driver.claimable(), driver.claim(late).reason) == ([concurrent], "slot_held")
     assert due(driver, 600_500) == [], "nor does a newer one take the place that is free next"
-    driver.cancel(beside)
+    driver.cancel(concurrent)
     assert driver.claimable() == [late]
 
 
 def test_a_run_triggered_with_overlap_allow_is_ignored_by_the_policy() -> None:
     driver = policy("allow", max_concurrent=1)
     (first,) = due(driver, 1_000)
-    apart = [trigger(driver, beside=True).detail["run_id"] for _ in range(3)]
-    assert driver.claimable() == sorted([first, *apart])
-    assert all(driver.run(each).apart for each in apart)
+    overlap_exempt = [trigger(driver, concurrent=True).detail["run_id"] for _ in range(3)]
+    assert driver.claimable() == sorted([first, *overlap_exempt])
+    assert all(driver.run(each).overlap_exempt for each in overlap_exempt)
     driver.cancel(first)
     (second,) = due(driver, 2_000)
     edit(driver, "skip")
     driver.cancel(second)
-    for run_id in apart:
+    for run_id in overlap_exempt:
         launched(driver, run_id)
     (third,) = due(driver, 3_000)
     launched(driver, third)
     edit(driver, "cancel_previous")
     (fourth,) = due(driver, 4_000)
-    assert [driver.run(each).state for each in apart] == [RunState.ACTIVE] * 3
+    assert [driver.run(each).state for each in overlap_exempt] == [RunState.ACTIVE] * 3
     assert driver.states(third)[0] == "Cancelling"
     assert driver.run(fourth).state is RunState.PENDING
 

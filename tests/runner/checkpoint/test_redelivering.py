@@ -28,8 +28,8 @@ def test_a_failed_delivery_is_resent_with_the_same_key_and_a_new_day_long_deadli
     before, driver.now_ms = driver.run(run_id), 30 * HOUR_MS
     assert redeliver(driver, run_id).detail == {"runs": [run_id], "left": []}
     run = driver.run(run_id)
-    assert (run.ended_ms, run.closes_ms, run.reopened_after) == (None, 54 * HOUR_MS + 1, 1)
-    assert (run.holds_slot, run.beside, run.apart) == (False, True, True)
+    assert (run.ended_ms, run.start_deadline_ms, run.reopened_after) == (None, 54 * HOUR_MS + 1, 1)
+    assert (run.holds_slot, run.concurrent, run.overlap_exempt) == (False, True, True)
     assert driver.claimable() == [run_id]
     assert driver.claim(run_id, 2).kind == "claimed"
     keys = {idempotency_key(each.schedule_id, each.occurrence) for each in (before, run)}

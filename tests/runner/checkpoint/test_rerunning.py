@@ -86,7 +86,7 @@ def test_an_alive_report_after_attestation_blocks_a_rerun() -> None:
     driver.report(CannotTell, run_id, evidence="alive now: process(es) 20146", alive=True)
     refused = rerun(driver, run_id)
     assert (refused.reason, "20146" in refused.detail["reports"][0]["message"]) == ("still_alive", True)
-    assert driver.do(Rerun(driver.operation(), run_id, heard="a worker lists it")).reason == "still_alive"
+    assert driver.do(Rerun(driver.operation(), run_id, sign_of_life="a worker lists it")).reason == "still_alive"
     assert driver.do(Rerun(driver.operation(), run_id, despite="20146 was ended")).kind == "done"
     assert "20146 was ended" in (rendered_events(driver.db, run_id=run_id, limit=1)[0].why or "")
 

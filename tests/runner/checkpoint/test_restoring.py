@@ -277,7 +277,7 @@ def test_restored_deliveries_resume_with_a_day_long_deadline(end: str) -> None:
     driver.restore()
     attempts = {"waits": (), "cancelled": ("Cancelling",)}.get(end, ("Admitted",))
     assert driver.states(run_id)[1:] == attempts
-    assert driver.run(run_id).closes_ms == 54 * HOUR_MS + 1
+    assert driver.run(run_id).start_deadline_ms == 54 * HOUR_MS + 1
     if attempts:
         assert driver.lose(run_id, why="no_answer").reason == "may_be_answered"
         driver.now_ms += 61_000
@@ -293,4 +293,4 @@ def test_an_unrecorded_occurrence_is_delivered_with_a_deadline_from_the_restore(
     driver.now_ms = 30 * HOUR_MS
     driver.restore()
     (run_id,) = driver.materialise(1_000).detail["runs"]
-    assert driver.run(run_id).closes_ms == 54 * HOUR_MS + 1
+    assert driver.run(run_id).start_deadline_ms == 54 * HOUR_MS + 1

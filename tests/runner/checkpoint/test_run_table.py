@@ -25,12 +25,12 @@ def forfeited(n: int = 1) -> Attempt:
     return pairs.attempt_after(pairs.admit(), pairs.forfeit(), n=n)
 
 
-def won(n: int = 1, *, succeeded: bool = True) -> Attempt:
+def outran_cancel(n: int = 1, *, succeeded: bool = True) -> Attempt:
     return pairs.attempt_after(pairs.admit(), words.Cancel(), pairs.finish(succeeded=succeeded), n=n)
 
 
 def case(*attempts: Attempt, **changes: Any) -> RunHistory:
-    return RunHistory(**{"attempts": attempts, "closes_ms": CLOSES_MS, **changes})
+    return RunHistory(**{"attempts": attempts, "start_deadline_ms": CLOSES_MS, **changes})
 
 
 def delivery(*attempts: Attempt, **changes: Any) -> RunHistory:
@@ -61,7 +61,7 @@ def settled(before: RunHistory, command: words.Command, n: int = 1, now_ms: int 
     return moved(before, runs.Settle(attempt), now_ms)
 
 
-RESTORE = runs.Restore(run_id="r", n=2, pool="default", digest="d", generation=2, closes_ms=30 * CLOSES_MS)
+RESTORE = runs.Restore(run_id="r", n=2, pool="default", digest="d", generation=2, start_deadline_ms=30 * CLOSES_MS)
 UNKNOWN = pairs.in_state(A.UNKNOWN)
 ADMITTED = pairs.in_state(A.ADMITTED)
 
@@ -102,16 +102,16 @@ STANDINGS = [
     (case(pairs.in_state(A.CANCELLING), cancelled=True), R.CANCELLING, None),
     (case(pairs.in_state(A.CANCELLED), cancelled=True), R.CANCELLED, None),
     (case(pairs.in_state(A.QUIESCED), cancelled=True), R.QUIESCED, None),
-    (case(won(), cancelled=True), R.SUCCEEDED, None),
-    (case(won(succeeded=False), cancelled=True), R.FAILED, "exit"),
+    (case(outran_cancel(), cancelled=True), R.SUCCEEDED, None),
+    (case(outran_cancel(succeeded=False), cancelled=True), R.FAILED, "exit"),
     # Opened again, and nothing launched since: it stands as it did.
-    (case(won(succeeded=False), reopened_after=1, cancelled=True), R.FAILED, "exit"),
+    (case(outran_cancel(succeeded=False), reopened_after=1, cancelled=True), R.FAILED, "exit"),
     (case(pairs.in_state(A.SUCCEEDED), reopened_after=1, cancelled=True), R.SUCCEEDED, None),
     (case(pairs.in_state(A.SUCCEEDED), reopened_after=1, given_up="superseded"), R.SUCCEEDED, None),
     (case(pairs.in_state(A.CANCELLED), reopened_after=1, given_up="missed_window"), R.CANCELLED, None),
     (case(pairs.in_state(A.QUIESCED), forfeited(2), reopened_after=1, given_up="superseded"), R.QUIESCED, None),
     (case(pairs.in_state(A.SUCCEEDED), failed(2), reopened_after=1, given_up="superseded"), R.FAILED, "exit"),
-    (case(won(), pairs.in_state(A.CANCELLED, 2), reopened_after=1, cancelled=True), R.CANCELLED, None),
+    (case(outran_cancel(), pairs.in_state(A.CANCELLED, 2), reopened_after=1, cancelled=True), R.CANCELLED, None),
 ]
 
 
@@ -225,13 +225,13 @@ def test_restore_resumes_a_delivery_with_a_new_deadline(state: A) -> None:
     stays = {A.CANCELLING: (R.CANCELLING, A.CANCELLING)}.get(state, (R.ACTIVE, A.ADMITTED))
     assert (standing.state, after.attempts[0].state) == stays
     assert after.attempts[0].admitted_ms == 50_000, "a permit may have been given since the image"
-    assert after.closes_ms == RESTORE.closes_ms
+    assert after.start_deadline_ms == RESTORE.start_deadline_ms
     waiting, standing = moved(delivery(lost()), RESTORE)
     assert (standing.state, len(waiting.attempts)) == (R.PENDING, 1)
 
 
 def test_reopen_resets_a_run_only_if_no_attempt_is_uncertain() -> None:
-    ended = delivery(won(succeeded=False), cancelled=True)
+    ended = delivery(outran_cancel(succeeded=False), cancelled=True)
     after, standing = moved(ended, runs.Reopen(99 * CLOSES_MS))
     assert standing.state is R.PENDING
     assert expiry_ms(after) == 99 * CLOSES_MS

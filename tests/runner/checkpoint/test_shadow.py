@@ -49,7 +49,7 @@ def test_shadow_occurrences_are_not_notified() -> None:
     driver = webhook_checkpoint(spec(shadow=True), rows.rule("on-call", "missed", "overdue", "failed"))
     shadowed(driver, 1_000, 2_000)
     assert driver.db.execute("SELECT COUNT(*) FROM runs").fetchone() == (0,)
-    assert row(driver).troubled_by is None
+    assert row(driver).problem is None
 
 
 def test_the_overdue_timer_starts_when_shadow_mode_ends() -> None:

@@ -16,14 +16,14 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import drafts
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 from fencepost.runner.notification_text import render
-from fencepost.runner.schedule_spec import After, Missed, OnNews, PoolSpec, Retry
+from fencepost.runner.schedule_spec import After, Missed, OnEvents, PoolSpec, Retry
 from fencepost.worker.protocol import Accept, Acceptance, CannotTell, CommandTarget, Finish, TaskTarget, WebhookTarget
 from tests.support import rows
 from tests.support.checkpoint import CLUSTER, HOUR_MS, SCHEDULE, CheckpointDriver, spec, webhook_spec
 from tests.support.jobs import submit
 
 CATCH_ALL = replace(
-    rows.rule(), trigger=OnNews(("failed", "recovered", "unknown", "missed", "overdue"), all_namespaces=True)
+    rows.rule(), trigger=OnEvents(("failed", "recovered", "unknown", "missed", "overdue"), all_namespaces=True)
 )
 STARTED = Acceptance("process 7", 900)
 TOO_LATE_MS = MAX_TIMESTAMP_MS + 1

@@ -151,7 +151,7 @@ def test_an_interruption_notifies_as_a_failure_frees_the_schedule_and_keeps_the_
     scenario.report()
     assert [(event.kind, event.reason) for event in scenario.result.news] == [("failed", "interrupted")]
     schedule = queries.schedule_named(scenario.driver.db, "demo", "tick")
-    assert (schedule.troubled_by, schedule.slot_run_id, scenario.driver.claimable()) == ("failed", None, [])
+    assert (schedule.problem, schedule.slot_run_id, scenario.driver.claimable()) == ("failed", None, [])
     assert scenario.driver.attempt(scenario.run_id).ended_ms == 1_500
     assert scenario.rerun().reason == "has_succeeded"
 

@@ -266,7 +266,7 @@ def _other(draw: Any, driver: CheckpointDriver) -> ops.Op:
         DeleteEndpoint(operation, "demo", "ledger"),
         EnableEndpoint(operation, "demo", "ledger"),
         SetEnabled(operation=operation, **name, enabled=draw(st.booleans()), catch_up=draw(st.booleans())),
-        Trigger(operation=operation, **name, beside=draw(st.booleans())),
+        Trigger(operation=operation, **name, concurrent=draw(st.booleans())),
         _backfill(draw, driver, operation),
         AcceptClock(operation),
         NoteBackup(operation, draw(TEXTS), draw(INTS)),
@@ -309,9 +309,9 @@ def check(driver: CheckpointDriver, allowed: Counter[str]) -> None:
         assert all(a.token is None or not a.fenced for a in attempts)
         assert sum(holds_capacity(a) for a in attempts) <= 1
         assert run.holds_slot <= (run.state not in TERMINAL)
-        assert run.apart <= run.beside <= (not run.holds_slot)
-        if run.beside:
-            going_on[run.schedule] += run.state not in TERMINAL and not run.apart
+        assert run.overlap_exempt <= run.concurrent <= (not run.holds_slot)
+        if run.concurrent:
+            going_on[run.schedule] += run.state not in TERMINAL and not run.overlap_exempt
             continue  # nothing of the slot and its line is about it
         if run.state is not RunState.PENDING and run.state not in TERMINAL:
             # A restore makes runs that waited in line uncertain: the slot goes to them before anything is launched.

@@ -461,6 +461,6 @@ async def test_time_that_stands_still_keeps_no_circuit_breaker_open(one, worker)
     reporting(worker, Resources(free_inodes=0))
     one.clock.step_ms -= 3 * HOUR_MS
     await serve(worker, 400, http_status=503)
-    assert queries.endpoint(one.log.db, "demo", "pager").rests_until_ms is not None
+    assert queries.endpoint(one.log.db, "demo", "pager").next_probe_ms is not None
     assert len(await serve(worker, 180, http_status=503)) in {3, 4}, "one probe a minute"
     assert {("trigger", "clock_behind"), ("trigger", "worker_disk/w1")} <= set(alerts(await serve(worker, 70)))

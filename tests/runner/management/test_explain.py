@@ -104,7 +104,7 @@ def test_an_attested_attempt_still_has_an_unknown_result() -> None:
 
 def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
     run, attempt = unknown()
-    dead = replace(attempt, last_word="gone", execution_id="process 7", started_ms=NOW_MS)
+    dead = replace(attempt, reported_status="gone", execution_id="process 7", started_ms=NOW_MS)
     call = replace(run, needs="billing.close")
     explanation = unknown_because(call, [dead]) or ""
     assert (
@@ -120,7 +120,7 @@ def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
     released = unknown_because(replace(call, on_unknown="release"), [replace(dead, released=True)]) or ""
     assert "no report will come. " in released
     assert "A report from its worker can still resolve this" in unknown_because(run, [dead])
-    assert "A worker that is still running can report" in unknown_because(call, [replace(dead, last_word=None)])
+    assert "A worker that is still running can report" in unknown_because(call, [replace(dead, reported_status=None)])
 
 
 def test_a_pod_must_be_deleted_before_it_is_attested() -> None:
@@ -142,7 +142,7 @@ def test_a_pod_whose_stop_is_proved_needs_no_check_on_its_node(fields, reason, i
 def test_an_isolated_task_is_explained_like_a_command() -> None:
     command, attempt = unknown()
     kept = replace(attempt, reason="worker_out_of_contact", execution_id="3b0c5a52-6f0e-4c1d-9a57-0e2f6d1c8b44/71/905")
-    for each in (kept, replace(kept, last_word="gone")):
+    for each in (kept, replace(kept, reported_status="gone")):
         assert unknown_because(replace(command, needs="billing.close"), [each]) == unknown_because(command, [each])
 
 
@@ -159,7 +159,7 @@ def test_advice_suggests_restarting_the_worker_only_where_that_can_help() -> Non
         < explanation.index("fencepost attest")
     )
     assert first in (unknown_because(replace(run, needs="@remote"), [lost]) or "")
-    came_back, call = replace(lost, last_word="gone"), replace(run, needs="billing.close")
+    came_back, call = replace(lost, reported_status="gone"), replace(run, needs="billing.close")
     for cannot_tell in ((run, came_back), (run, attempt), (call, lost), (replace(run, endpoint="ledger"), lost)):
         assert first not in (unknown_because(cannot_tell[0], [cannot_tell[1]]) or "")
 

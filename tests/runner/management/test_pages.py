@@ -10,7 +10,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetDrained
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint, SetEnabled
 from fencepost.runner.management.api.resources.schedules import Filters, count_schedules, list_schedules
-from fencepost.runner.schedule_spec import At, CatchUp, Manual, OnNews, Retry
+from fencepost.runner.schedule_spec import At, CatchUp, Manual, OnEvents, Retry
 from fencepost.worker.protocol import Interruption, Quiet, TaskTarget, WebhookTarget
 from tests.runner.management.test_condition_monitor import HOUR_MS, MAIL, failing, submit
 from tests.support.clock import simulate
@@ -357,7 +357,7 @@ async def test_deleting_a_failing_endpoint_does_not_resolve_it(one, worker):
 
 @scenario
 async def test_deleting_a_rule_that_cannot_deliver_does_not_resolve_it(one, worker):
-    await one.apply(spec("email", OnNews(("failed",)), overlap="allow", retry=Retry(1)))
+    await one.apply(spec("email", OnEvents(("failed",)), overlap="allow", retry=Retry(1)))
     await submit(one, 1)
     assert alerts(await serve(worker, 330, failing(worker))) == [("trigger", "demo/notification/email")]
     await one.runner.submit(Delete(operation("delete"), "demo", "email"))
@@ -367,7 +367,7 @@ async def test_deleting_a_rule_that_cannot_deliver_does_not_resolve_it(one, work
 
 @scenario
 async def test_a_page_whose_command_failed_is_sent_again_until_it_arrives(one, worker):
-    await one.apply(spec("email", OnNews(("condition",)), overlap="allow", retry=Retry(1)), key="email")
+    await one.apply(spec("email", OnEvents(("condition",)), overlap="allow", retry=Retry(1)), key="email")
     await start(one, "payout")
     await serve(worker, 60, failing(worker))
     mails = []

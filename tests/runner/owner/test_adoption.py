@@ -221,7 +221,7 @@ def test_a_former_holder_can_report_the_result_but_not_lose_the_attempt():
             await s.adopt(s.worker())
             assert (await s.first.permit(s.claim)).reason == "already_permitted", "anything else means a rollback"
             await s.first.report(s.first.cannot_tell(s.claim))
-            assert (s.voter.states(), s.attempt.last_word) == (["Active"], None)
+            assert (s.voter.states(), s.attempt.reported_status) == (["Active"], None)
             for impostor in (s.worker(s.first.name, ledger="new disk"), s.worker("w3", ledger=s.first.ledger)):
                 await impostor.report(impostor.finish(s.claim))
             assert s.voter.states() == ["Active"]

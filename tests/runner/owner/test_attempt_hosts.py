@@ -7,7 +7,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestHostOp
-from fencepost.runner.schedule_spec import OnNews
+from fencepost.runner.schedule_spec import OnEvents
 from fencepost.worker.protocol import CommandTarget, PodTarget, RemoteTarget
 from tests.support.clock import simulate
 from tests.support.fake_node import FakeLog
@@ -80,7 +80,7 @@ def test_the_log_and_the_notification_of_an_unknown_run_name_its_host():
     async def scenario():
         one = voter()
         async with running(one):
-            rule = webhook("on-call", trigger=OnNews(("unknown",), body="events"))
+            rule = webhook("on-call", trigger=OnEvents(("unknown",), body="events"))
             await one.apply(tick(every_s=3_600), rule, endpoints=(endpoint(),))
             await trigger_run(one)
             worker = FakeWorker(one, host="web-1")

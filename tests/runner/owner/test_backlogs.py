@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schema import Lane
 from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.owner.turn_view import TurnQuery, read_view
-from fencepost.runner.schedule_spec import OnNews, PoolSpec
+from fencepost.runner.schedule_spec import OnEvents, PoolSpec
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.support.clock import simulate
@@ -37,7 +37,7 @@ async def cluster(*specs, limit=64, places=10, version=None):
 
 
 def rule(kind):
-    return RULES[kind]("on-call", trigger=OnNews(("failed", "unknown")))
+    return RULES[kind]("on-call", trigger=OnEvents(("failed", "unknown")))
 
 
 def worker_of(one, *tasks, **fields):
@@ -202,7 +202,7 @@ def test_a_notification_that_keeps_failing_does_not_keep_a_circuit_breaker_open(
             while one.states().count("Succeeded") < 3:
                 for claim in (await worker.poll(5.0)).claims:
                     await worker.permit(claim)
-                    is_open = queries.endpoint(one.log.db, "demo", "ledger").rests_until_ms is not None
+                    is_open = queries.endpoint(one.log.db, "demo", "ledger").next_probe_ms is not None
                     sent.append(is_open)
                     is_accepted = any(sent) and not claim.binding.is_notification
                     await worker.report(worker.http_result(claim, 200 if is_accepted else 503))

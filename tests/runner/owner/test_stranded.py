@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.tables import waiting
 from fencepost.runner.management.api.probes import status_query
 from fencepost.runner.management.api.status import workers_form
 from fencepost.runner.owner import stranded
-from fencepost.runner.schedule_spec import At, EndpointSpec, OnNews, PoolSpec, Retry
+from fencepost.runner.schedule_spec import At, EndpointSpec, OnEvents, PoolSpec, Retry
 from fencepost.worker.protocol import CommandTarget, Endpoint, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.support.clock import simulate
@@ -266,7 +266,7 @@ async def test_waiting_for_the_previous_run_of_a_schedule_is_not_a_wait_for_a_sl
 
 
 def rule(kinds, **options):
-    return spec("ops", OnNews(kinds, **options), target=WebhookTarget("chat", ""), overlap="allow", retry=Retry(None))
+    return spec("ops", OnEvents(kinds, **options), target=WebhookTarget("chat", ""), overlap="allow", retry=Retry(None))
 
 
 BEGUN = (

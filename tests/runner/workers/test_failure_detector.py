@@ -168,14 +168,14 @@ def test_a_handed_over_attempt_is_awaited_for_ten_minutes_under_any_owner() -> N
     """Its run stays Active, and a cancel waits for the worker's return."""
     before, minutes = contact(incarnation="i1", served_s=10.0), 60_000
     for state in (S.ADMITTED, S.ACCEPTED, S.CANCELLING):
-        row = attempt(state=state, handed_by="i1", handed_ms=1_000)
+        row = attempt(state=state, handed_over_by="i1", handed_over_ms=1_000)
         for known in (before, None):  # the owner that heard it last, and the next one
             assert why(row, by=known, served_s=500.0, now_ms=1_000 + 10 * minutes - 1) is None
             assert why(row, by=known, served_s=500.0, now_ms=1_000 + 10 * minutes) == (LoseOp, "worker_out_of_contact")
 
 
 def test_the_handover_grace_ends_when_the_worker_returns() -> None:
-    row = attempt(state=S.ACCEPTED, handed_by="i1", handed_ms=1_000)
+    row = attempt(state=S.ACCEPTED, handed_over_by="i1", handed_over_ms=1_000)
     back = contact(incarnation="i2", held=held(), served_s=100.0)
     assert why(row, by=back, served_s=129.0, now_ms=2_000) is None
     assert why(row, by=back, served_s=130.0, now_ms=2_000) == (LoseOp, "worker_out_of_contact")
@@ -183,7 +183,7 @@ def test_the_handover_grace_ends_when_the_worker_returns() -> None:
 
 
 def test_the_stop_deadline_counts_from_the_workers_return() -> None:
-    row = attempt(state=S.CANCELLING, handed_by="i1", handed_ms=1_000)
+    row = attempt(state=S.CANCELLING, handed_over_by="i1", handed_over_ms=1_000)
     back = contact(incarnation="i2", held=held(), since_s=400.0, served_s=439.0)
     assert why(row, by=back, since_s=0.0, served_s=439.0, now_ms=2_000) is None
     assert why(row, by=back, since_s=0.0, served_s=440.0, now_ms=2_000) == (LoseOp, "stop_deadline")

@@ -180,7 +180,7 @@ def test_a_process_may_narrow_the_pools_of_its_credential_and_never_adds_one(
 
 def test_a_worker_that_sees_or_has_yet_to_report_the_job_blocks_attestation() -> None:
     seen, unseen = (replace(in_state(AttemptState.UNKNOWN), run_id=run_id, worker="w1") for run_id in ("r1", "r2"))
-    reported_gone = replace(unseen, last_word="gone")
+    reported_gone = replace(unseen, reported_status="gone")
     known = WorkerRegistry()
     assert "w1 has not polled" in (liveness.why_any_may_be_running(known, [seen], 2.0, Timing()) or "")
     assert liveness.why_any_may_be_running(known, [seen], 30.0, Timing()) is None, "whoever lives would have been heard"

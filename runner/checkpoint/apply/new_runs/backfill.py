@@ -209,8 +209,8 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
     placement = NewRunPlacement(
         skipped=None,
         holds_slot=current is not None and current.slot_run_id is None and not is_webhook,
-        beside=is_webhook,
-        apart=is_webhook,
+        concurrent=is_webhook,
+        overlap_exempt=is_webhook,
         start_ms=start_at_once_ms(commit, at_ms),
         counts_from_ms=commit.now_ms,
         backlog=backlog,
@@ -219,7 +219,7 @@ def enqueue_past_run(commit: Commit, schedule: Schedule, at_ms: int, backlog: Ba
     if (found := run_with_history(commit, run.run_id)) is not None:
         skipped, history = found
         result = reopen_run(
-            commit, replace(skipped, backlog=backlog), history, Reopen(run.closes_ms, skipped=True), cause
+            commit, replace(skipped, backlog=backlog), history, Reopen(run.start_deadline_ms, skipped=True), cause
         )
         assert result.kind == "done", "only a Skipped run is selected"
         return run.run_id

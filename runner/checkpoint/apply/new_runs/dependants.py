@@ -123,8 +123,8 @@ def _create_or_skip_run(
     placement = NewRunPlacement(
         skipped=None,
         holds_slot=decision.holds_slot,
-        beside=decision.beside,
-        apart=decision.apart,
+        concurrent=decision.concurrent,
+        overlap_exempt=decision.overlap_exempt,
         start_ms=start_at_once_ms(commit, at_ms),
         counts_from_ms=commit.now_ms,
         backlog=decision.backlog,

@@ -235,9 +235,9 @@ def _create_run(commit: Commit, planning: _BatchState, due: _Due, decision: Plac
     placement = NewRunPlacement(
         skipped=None,
         holds_slot=decision.holds_slot,
-        beside=decision.beside,
-        apart=decision.apart,
-        caught_up=planning.schedule.spec.catch_up.policy if due.caught_up and not decision.apart else None,
+        concurrent=decision.concurrent,
+        overlap_exempt=decision.overlap_exempt,
+        caught_up=planning.schedule.spec.catch_up.policy if due.caught_up and not decision.overlap_exempt else None,
         start_ms=due.start_ms,
         backlog=decision.backlog,
         # Only webhook deliveries are created for times before a restore.

@@ -27,8 +27,8 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
     Attributes:
         skipped: the skip reason, or None for a Pending run.
         holds_slot: it takes its schedule's overlap slot.
-        beside: it runs concurrently, without the slot.
-        apart: it is also exempt from overlap limits.
+        concurrent: it runs concurrently, without the slot.
+        overlap_exempt: it is also exempt from overlap limits.
         caught_up: the policy that lets it run although it is late, or None.
         start_ms: its start time after jitter, if any.
         counts_from_ms: when its window and deadline start; None for its scheduled time.
@@ -37,8 +37,8 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
 
     skipped: str | None
     holds_slot: bool
-    beside: bool = False
-    apart: bool = False
+    concurrent: bool = False
+    overlap_exempt: bool = False
     caught_up: str | None = None
     start_ms: int | None = None
     counts_from_ms: int | None = None
@@ -111,9 +111,9 @@ def _build_run(
     spec, retry = schedule.spec, schedule.spec.retry
     skipped = placement.skipped is not None
     from_ms = at_ms if placement.counts_from_ms is None else placement.counts_from_ms
-    closes_ms = from_ms + max_lateness_ms(spec) + 1  # the first millisecond that is too late
+    start_deadline_ms = from_ms + max_lateness_ms(spec) + 1  # the first millisecond that is too late
     if placement.backlog is not None and not spec.is_delivery:
-        closes_ms = MAX_TIMESTAMP_MS
+        start_deadline_ms = MAX_TIMESTAMP_MS
     return Run(
         run_id=run_id(commit.head.cluster_id, schedule.schedule_id, occurrence, at_ms),
         schedule_id=schedule.schedule_id,
@@ -138,13 +138,13 @@ def _build_run(
         on_exit_codes=None if retry.on_exit_codes is None else ",".join(map(str, retry.on_exit_codes)),
         on_unknown=spec.on_unknown,
         not_before_ms=at_ms if placement.start_ms is None else placement.start_ms,
-        closes_ms=closes_ms,
-        closing_ms=None if skipped else closes_ms,
+        start_deadline_ms=start_deadline_ms,
+        expires_ms=None if skipped else start_deadline_ms,
         reopened_after=0,
         cancelled=False,
-        closed=skipped,
-        beside=placement.beside,
-        apart=placement.apart,
+        given_up=skipped,
+        concurrent=placement.concurrent,
+        overlap_exempt=placement.overlap_exempt,
         caught_up=placement.caught_up,
         backlog=placement.backlog,
         holds_slot=placement.holds_slot,

@@ -107,7 +107,9 @@ def _create_runs(commit: Commit, missed: MissedInstants, cause: Cause) -> list[s
     assert schedule is not None, "it was checked"
     assert skip is not None, "it was checked"
     skip_ranges.replace_range(commit, skip, _remainder(missed), cause)
-    placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, counts_from_ms=commit.now_ms)
+    placement = NewRunPlacement(
+        skipped=None, holds_slot=False, concurrent=True, overlap_exempt=True, counts_from_ms=commit.now_ms
+    )
     runs = [planned_run(commit, schedule, at_ms, placement) for at_ms in missed.instants]
     for run in runs:
         insert_run(commit, run, cause)

@@ -49,7 +49,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult | None:
         revision=commit.revision,
     )
     cache.put_attempt(attempt)
-    cache.put_run(replace(run, state=_ACTIVE, closing_ms=None, revision=commit.revision))
+    cache.put_run(replace(run, state=_ACTIVE, expires_ms=None, revision=commit.revision))
     commit.audit_routine(routine_events.CLAIMED, commit.voter, run.run_id, op.attempt)
     return OpResult("claimed", changed=(f"attempt:{run.run_id}.{op.attempt}", f"run:{run.run_id}"))
 
@@ -63,8 +63,8 @@ def _is_ready(commit: Commit, run: Run) -> bool:
         and run.timeout_ms is None
         and not run.is_delivery
         and not run.is_notification
-        and run.not_before_ms <= commit.now_ms < run.closes_ms
-        and (run.beside or (run.holds_slot and not cache.queue_counts(run.schedule_id).beside))
+        and run.not_before_ms <= commit.now_ms < run.start_deadline_ms
+        and (run.concurrent or (run.holds_slot and not cache.queue_counts(run.schedule_id).concurrent))
         and commit.has_free_slot(run.pool)
         and not cache.schedule_of(run).is_held
         and not commit.head.frozen

@@ -18,18 +18,18 @@ def materialise(commit: Commit, op: Materialise) -> OpResult | None:
     schedule = cache.schedule(schedule_id)
     if schedule is None or not _is_ordinary(schedule, op) or refusal_reason(commit, schedule, op) is not None:
         return None
-    at_ms, overlapping, beside = op.due[0], op.due[1:], schedule.spec.overlap == ALLOW
+    at_ms, overlapping, concurrent = op.due[0], op.due[1:], schedule.spec.overlap == ALLOW
     queue = cache.queue_counts(schedule_id)
-    if queue.queued or queue.beside >= concurrency_limit(schedule.spec) or at_ms <= queue.newest_ms:
+    if queue.queued or queue.concurrent >= concurrency_limit(schedule.spec) or at_ms <= queue.newest_ms:
         return None
     start_ms = op.starts_ms[0] if op.starts_ms else None
-    placement = NewRunPlacement(skipped=None, holds_slot=not beside, beside=beside, start_ms=start_ms)
+    placement = NewRunPlacement(skipped=None, holds_slot=not concurrent, concurrent=concurrent, start_ms=start_ms)
     run = planned_run(commit, schedule, at_ms, placement)
     cache.insert_run(run)
     commit.audit_routine(routine_events.MATERIALISED, commit.voter, run.run_id)
     cache.update_schedule(
         schedule_id,
-        slot_run_id=None if beside else run.run_id,
+        slot_run_id=None if concurrent else run.run_id,
         watermark_ms=op.until_ms,
         tail_skip_ms=overlapping[0] if overlapping else None,
         planned_runs=schedule.planned_runs + 1,

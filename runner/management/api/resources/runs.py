@@ -267,7 +267,7 @@ def _read_waiting_reason(
     endpoint = None if run.endpoint is None else queries.endpoint(db, run.namespace, run.endpoint)
     if endpoint is not None and (waits := endpoint_waiting_reason(endpoint, now_ms)) is not None:
         return waits
-    holder, first = (None, None) if run.beside or schedule is None else _blocker_and_queue_head(db, schedule, run)
+    holder, first = (None, None) if run.concurrent or schedule is None else _blocker_and_queue_head(db, schedule, run)
     problem = diagnose(None, run.pool, run.namespace)
     if problem is None and (target := queries.verified_target(db, run.digest)) is not None:
         problem = diagnose(target, run.pool, run.namespace)

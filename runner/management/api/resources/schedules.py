@@ -98,8 +98,8 @@ def post_apply(request: Request) -> ParsedRequest:
 @router.post(TRIGGER_SCHEDULE)
 def post_trigger(request: Request) -> ParsedRequest:
     body = namespaced_body(request, ManualBody)
-    beside = body.overlap == "allow"
-    return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, beside, body.params or UNSET))
+    concurrent = body.overlap == "allow"
+    return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, concurrent, body.params or UNSET))
 
 
 @router.post(DISABLE_SCHEDULE, precondition=protect_global_rules)
@@ -207,7 +207,7 @@ def count_schedules(db: sqlite3.Connection, principal: Principal, match: str, no
 
 def _count_stalls(db: sqlite3.Connection, counts: CountForm, suspects: list[str], now_ms: int) -> CountForm | Read:
     """Add the stalled schedules that are not yet counted as unhealthy, a slice in each read."""
-    rows = [row for row in schedule_lists.by_id(db, suspects[:STALLS_PER_READ]) if row.troubled_by is None]
+    rows = [row for row in schedule_lists.by_id(db, suspects[:STALLS_PER_READ]) if row.problem is None]
     counts = replace(counts, troubled=counts.troubled + len(stalls.kinds_among(db, rows, now_ms)))
     rest = suspects[STALLS_PER_READ:]
     return Read(partial(_count_stalls, counts=counts, suspects=rest, now_ms=now_ms)) if rest else counts
