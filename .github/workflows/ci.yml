@@ -21,7 +21,10 @@ jobs:
     # The tests need root on Debian 12, and create namespaces and mounts.
     container:
       image: debian:12
-      options: --privileged --init
+      # A worker accepts cgroups as proof only in the host's namespaces, and the tests expect it to.
+      options: --privileged --cgroupns=host --pid=host
+      volumes:
+        - /tmp # the test hosts' overlay mounts cannot write to the container's own overlay
     steps:
       - name: Install what the checkout and .ci/install need
         run: |
@@ -48,10 +51,11 @@ jobs:
           path: build/release-check
           key: release-check-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: release-check-${{ github.run_id }}-
-      - name: Release check
+      # The runner has only cgroup v2, and the tests' kubelet needs v1. The report lists each test left out.
+      - name: Release check without real Kubernetes nodes
         if: env.IS_RELEASE_CHECK == 'true'
         timeout-minutes: 340
-        run: make release-check
+        run: make release-check WITHOUT=real_node
       - uses: actions/cache/save@v4
         if: always() && env.IS_RELEASE_CHECK == 'true'
         with:

@@ -15,7 +15,7 @@ from tests.support.processes import HANG_S, ROOT, STABLE_OWNER, wait_for
 from tests.support.real_node import HOST_MOUNT, running_node
 from tests.support.system_calls import skip_unless_ci
 
-pytestmark = [pytest.mark.host, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(3600)]
 
 HOW_TO = (ROOT / "docs/jobs/deploy-an-application.md").read_text()
 FILES = {name: text for text, name in re.findall(r"(?s)```\w+\n(# (\S+)\n.*?)```", HOW_TO)}

@@ -15,7 +15,7 @@ from tests.support.real_node import HOST_MOUNT, IMAGE, inline_toml, running_node
 from tests.support.releases import export_source, release_build
 from tests.support.system_calls import skip_unless_ci
 
-pytestmark = [pytest.mark.host, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(2400)]
 
 HOW_TO = (ROOT / "docs/operate/kubernetes.md").read_text()
 LONG_S = 10 * HANG_S

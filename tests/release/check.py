@@ -1,4 +1,4 @@
-"""`make release-check`: runs the gate and every extended part on one commit, with every mutant.
+"""`make release-check`: runs the gate and every extended part on one commit, with every mutant and every pair.
 
 Each part keeps a journal in build/release-check, so repeating the command resumes it and retries what did not pass.
 """
@@ -8,14 +8,15 @@ import json
 import os
 import subprocess
 import sys
-from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.release.journal import read_outcomes
+from tests.release.journal import left_out_reason, read_outcomes
 
 ROOT = Path(__file__).parents[2]
 GATE = "gate"
+PAIRS = "pairs"
+ALL = "all"
 
 
 @dataclass(frozen=True)
@@ -26,62 +27,101 @@ class Part:
     commit: str | None
     exit_code: int | None
     outcomes: dict[str, tuple[str, str]]
+    pair_slice: str = ALL
 
     def tests(self, outcome):
         return {test: reason for test, (each, reason) in self.outcomes.items() if each == outcome}
 
 
 def load_part(folder, name):
-    status = folder / f"{name}.json"
-    commit, exit_code = json.loads(status.read_text()) if status.exists() else (None, None)
-    return Part(name, commit, exit_code, read_outcomes(folder / f"{name}.jsonl"))
+    status = folder / f"{name}.status"
+    stored = json.loads(status.read_text()) if status.exists() else {"commit": None, "exit_code": None}
+    return Part(name, outcomes=read_outcomes(folder / f"{name}.jsonl"), **stored)
 
 
-def run_part(folder, name, commit, command):
-    """Run a part, unless it has passed on this commit. Results from another commit are discarded."""
-    earlier, journal = load_part(folder, name), folder / f"{name}.jsonl"
-    if earlier.commit != commit:
+def run_part(folder, name, commit, command, *, without="", pair_slice=ALL):
+    """Run a part, unless it has passed. Results from another commit or another slice of the pairs are discarded."""
+    if name != PAIRS:
+        pair_slice = ALL
+    earlier = load_part(folder, name)
+    journal = folder / f"{name}.jsonl"
+    if earlier.commit != commit or earlier.pair_slice != pair_slice:
         journal.unlink(missing_ok=True)
     elif earlier.exit_code == 0 and not earlier.tests("skipped"):
         return
-    status, draft = folder / f"{name}.json", folder / "draft"
 
     def store(exit_code):
-        draft.write_text(json.dumps([commit, exit_code]))
-        draft.replace(status)
+        draft = folder / f"{name}.draft"
+        draft.write_text(json.dumps({"commit": commit, "exit_code": exit_code, "pair_slice": pair_slice}))
+        draft.replace(folder / f"{name}.status")
 
     store(None)
-    env = {**os.environ, "TEST_JOURNAL": str(journal), "MUTANT_SLICE": "all", "MAKEFLAGS": ""}
+    env = {
+        **os.environ,
+        "TEST_JOURNAL": str(journal),
+        "TEST_WITHOUT": without,
+        "MUTANT_SLICE": ALL,
+        "PAIR_SLICE": pair_slice,
+        "MAKEFLAGS": "",
+    }
     store(subprocess.run(command, cwd=ROOT, env=env, check=False).returncode)
 
 
-def summarize(parts, commit):
+def summarize(parts, commit, without=""):
     """Return the report's lines, and whether every part has passed.
 
-    A skipped test counts only if another part passed it, as the newest Python does for its own features.
+    A skipped test fails the check, unless it has the marker `without` or another part passed it, as the newest Python
+    does for its own features.
     """
     passed = {test for part in parts for test in part.tests("passed")}
     passed |= {test.partition("::")[0] for test in passed}  # a module that was skipped whole, and has since run
-    lines, problems = [f"commit {commit}"], []
+    lines = [f"commit {commit}"]
+    left_out = []
+    problems = []
     for part in parts:
-        counts = Counter(outcome for outcome, _ in part.outcomes.values())
-        found = [f"FAILED {test}" for test in part.tests("failed")]
-        found += [f"SKIPPED {test}: {why}" for test, why in part.tests("skipped").items() if test not in passed]
-        if part.exit_code is None:
-            found.append("not finished" if part.commit else "not run")
-        elif part.exit_code != 0 or not counts["passed"]:
-            found.append(f"exit code {part.exit_code}" if part.exit_code else "no test passed")
-        earlier = f", at the earlier commit {part.commit}" if part.commit not in {None, commit} else ""
-        totals = ", ".join(f"{counts[outcome]:,} {outcome}" for outcome in ("passed", "failed", "skipped"))
-        lines.append(f"{part.name:<8} {totals}{earlier}")
-        problems += [f"{part.name}: {each}" for each in found]
-    return [*lines, *problems, f"The release check {'did not pass' if problems else 'passed'}."], not problems
+        lines.append(describe_totals(part, commit))
+        problems += [f"{part.name}: {each}" for each in find_failures(part)]
+        if part.pair_slice != ALL:
+            left_out.append(f"{part.name}: LEFT OUT two thirds of the pairs (PAIR_SLICE={part.pair_slice})")
+        for test, reason in part.tests("skipped").items():
+            if test in passed:
+                continue
+            if reason == left_out_reason(without):
+                left_out.append(f"{part.name}: LEFT OUT {test}")
+            else:
+                problems.append(f"{part.name}: SKIPPED {test}: {reason}")
+    if problems:
+        verdict = "The release check did not pass."
+    elif left_out:
+        verdict = "A partial check passed. It does not cover the tests marked LEFT OUT."
+    else:
+        verdict = "The release check passed."
+    return [*lines, *left_out, *problems, verdict], not problems
+
+
+def describe_totals(part, commit):
+    totals = ", ".join(f"{len(part.tests(outcome)):,} {outcome}" for outcome in ("passed", "failed", "skipped"))
+    earlier = f", at the earlier commit {part.commit}" if part.commit not in {None, commit} else ""
+    return f"{part.name:<8} {totals}{earlier}"
+
+
+def find_failures(part):
+    failures = [f"FAILED {test}" for test in part.tests("failed")]
+    if part.exit_code is None:
+        failures.append("not finished" if part.commit else "not run")
+    elif part.exit_code != 0:
+        failures.append(f"exit code {part.exit_code}")
+    elif not part.tests("passed"):
+        failures.append("no test passed")
+    return failures
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("extended", nargs="+", help="every part of `make test-extended`")
     parser.add_argument("--only", nargs="*", help="run only these parts, and report the stored results of the others")
+    parser.add_argument("--without", default="", choices=["real_node"], help="leave out the tests with this marker")
+    parser.add_argument("--pair-slice", default=ALL, choices=[ALL, "0", "1", "2"], help="run this third of the pairs")
     options = parser.parse_args()
     names = [GATE, *options.extended]
     if unknown := set(options.only or ()) - set(names):
@@ -96,10 +136,11 @@ def main():
     folder.mkdir(parents=True, exist_ok=True)
     try:
         for name in options.only or names:
-            run_part(folder, name, commit, [".ci/run"] if name == GATE else ["make", f"extended-{name}"])
+            command = [".ci/run"] if name == GATE else ["make", f"extended-{name}"]
+            run_part(folder, name, commit, command, without=options.without, pair_slice=options.pair_slice)
     except KeyboardInterrupt:
         print("Interrupted. Repeat the command to resume.")
-    lines, has_passed = summarize([load_part(folder, name) for name in names], commit)
+    lines, has_passed = summarize([load_part(folder, name) for name in names], commit, options.without)
     print(*lines, sep="\n")
     return 0 if has_passed else 1
 

@@ -17,8 +17,23 @@ def read_outcomes(path: Path) -> dict[str, tuple[str, str]]:
     return outcomes
 
 
+def left_out_reason(marker: str) -> str:
+    """Return the reason with which `--without` skips a test."""
+    return f"left out by WITHOUT={marker}"
+
+
 def pytest_addoption(parser):
     parser.addoption("--journal", type=Path, help="record outcomes in this file, and resume from it")
+    parser.addoption(
+        "--without", metavar="MARKER", help="skip the tests with this marker, and build no fixture for them"
+    )
+
+
+def pytest_itemcollected(item):
+    # Skipped rather than deselected, so that the journal lists them.
+    marker = item.config.getoption("without")
+    if marker and item.get_closest_marker(marker):
+        item.add_marker(pytest.mark.skip(reason=left_out_reason(marker)))
 
 
 def pytest_configure(config):

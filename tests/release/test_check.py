@@ -1,10 +1,15 @@
 """The release check resumes where it stopped, and passes only if every test of every part has passed."""
 
+import json
+import os
+import shlex
+import subprocess
 import sys
 
 import pytest
+import yaml
 
-from tests.release.check import Part, load_part, run_part, summarize
+from tests.release.check import ROOT, Part, load_part, run_part, summarize
 from tests.release.journal import read_outcomes
 
 SUITE = """
@@ -32,15 +37,40 @@ def test_last():
     if not (HERE / "fixed").exists():
         os._exit(9)
 """
+SUITE_WITH_A_NODE = """
+import pytest
+
+@pytest.fixture(scope="module")
+def node():
+    pytest.skip("needs cgroup v1")
+
+def test_plain(): pass
+
+@pytest.mark.real_node
+def test_pod(node): pass
+"""
+PARTIAL = "A partial check passed. It does not cover the tests marked LEFT OUT."
 PASSED, FAILED, SKIPPED = ("passed", ""), ("failed", ""), ("skipped", "needs root")
+
+
+def suite_command(folder, suite, workers=0):
+    """Write a test file, and return a command that runs it with the options that the Makefile passes."""
+    (folder / "test_suite.py").write_text(suite)
+    plugins = "--disable-plugin-autoload -p xdist.plugin -p tests.release.journal -p no:cacheprovider"
+    options = f'-n {workers} --rootdir {folder} -c /dev/null --journal="$TEST_JOURNAL" --without="$TEST_WITHOUT"'
+    paths = f"--confcutdir {folder} --basetemp {folder}/temp {folder}"
+    return ["sh", "-c", f"{sys.executable} -m pytest {plugins} {options} {paths}"]
+
+
+def dry_run(command, **variables):
+    env = {"PATH": os.environ["PATH"], **variables}
+    return subprocess.check_output([*shlex.split(command), "--dry-run"], cwd=ROOT, env=env, text=True)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", [0, pytest.param(2, marks=pytest.mark.extended)])
 def test_a_part_resumes_on_its_commit_and_starts_again_on_another(tmp_path, workers):
-    (tmp_path / "test_suite.py").write_text(SUITE)
-    options = f"-n {workers} -p tests.release.journal -p no:cacheprovider --rootdir {tmp_path} -c /dev/null"
-    command = ["sh", "-c", f'{sys.executable} -m pytest {options} --journal="$TEST_JOURNAL" {tmp_path}']
+    command = suite_command(tmp_path, SUITE, workers)
 
     def run(commit):
         (tmp_path / "ran").write_text("")
@@ -69,8 +99,9 @@ def test_a_part_resumes_on_its_commit_and_starts_again_on_another(tmp_path, work
         (Part("host", "a", 1, {"g": FAILED}), "host: FAILED g"),
     ],
 )
-def test_anything_but_a_pass_fails_the_check(part, problem):
-    lines, has_passed = summarize([Part("gate", "a", 0, {"g": PASSED}), part], "a")
+@pytest.mark.parametrize("without", ["", "real_node"])
+def test_anything_but_a_pass_fails_the_check(part, problem, without):
+    lines, has_passed = summarize([Part("gate", "a", 0, {"g": PASSED}), part], "a", without)
     assert (problem in lines, has_passed) == (True, False)
 
 
@@ -84,6 +115,59 @@ def test_a_skipped_module_fails_the_check_until_its_tests_have_run():
     skipped = {"a.py::t": PASSED, "b.py": SKIPPED}
     assert not summarize([Part("host", "a", 0, skipped)], "a")[1]
     assert summarize([Part("host", "a", 0, skipped | {"b.py::t": PASSED})], "a")[1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [0, pytest.param(2, marks=pytest.mark.extended)])
+def test_tests_that_are_left_out_are_listed_and_fail_a_full_check(tmp_path, workers):
+    command = suite_command(tmp_path, SUITE_WITH_A_NODE, workers)
+
+    def report(without=""):
+        lines, has_passed = summarize([load_part(tmp_path, "host")], "a", without)
+        return lines[2:], has_passed
+
+    run_part(tmp_path, "host", "a", command, without="real_node")
+    assert report("real_node") == (["host: LEFT OUT test_suite.py::test_pod", PARTIAL], True)
+    skipped = "host: SKIPPED test_suite.py::test_pod"
+    assert report() == ([f"{skipped}: left out by WITHOUT=real_node", "The release check did not pass."], False)
+    run_part(tmp_path, "host", "a", command)
+    assert report() == ([f"{skipped}: needs cgroup v1", "The release check did not pass."], False)
+
+
+def test_a_third_of_the_pairs_is_reported_and_never_counts_as_all(tmp_path, monkeypatch):
+    monkeypatch.setenv("PAIR_SLICE", "2")
+    line = shlex.quote(json.dumps(["slice %s", *PASSED]) + "\n")
+    command = ["sh", "-c", f'printf {line} "$PAIR_SLICE" >> "$TEST_JOURNAL"']
+
+    def run(**options):
+        run_part(tmp_path, "pairs", "a", command, **options)
+        part = load_part(tmp_path, "pairs")
+        lines, _ = summarize([part], "a")
+        return [*part.outcomes, *lines[2:]]
+
+    assert run(pair_slice="1") == ["slice 1", "pairs: LEFT OUT two thirds of the pairs (PAIR_SLICE=1)", PARTIAL]
+    assert run() == ["slice all", "The release check passed."]
+
+
+def test_the_scheduled_job_leaves_out_real_nodes():
+    steps = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]["test"]["steps"]
+    (command,) = [step["run"] for step in steps if "release-check" in step.get("run", "")]
+    assert dry_run(command).split()[-2:] == ["--without", "real_node"]
+    assert "--without=real_node" in dry_run("make extended-host", TEST_WITHOUT="real_node")
+
+
+def test_the_environment_does_not_narrow_the_check():
+    narrowed = dry_run("make release-check", PART="gate", WITHOUT="real_node", PAIR_SLICE="1")
+    assert narrowed == dry_run("make release-check")
+
+
+def test_exactly_the_files_that_start_a_node_have_its_marker():
+    for path in (ROOT / "tests").rglob("test_*.py"):
+        if path.samefile(__file__):
+            continue
+        text = path.read_text()
+        starts_node = path.parent.name == "real_node" or "running_node(" in text
+        assert ("pytest.mark.real_node" in text) == starts_node, path
 
 
 def test_a_line_that_was_cut_short_is_ignored(tmp_path):

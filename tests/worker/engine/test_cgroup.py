@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.worker.engine import cgroup
 from tests.support.cgroups import CAN_CREATE_CGROUPS, delegated_cgroup
 
 ROOT = Path(__file__).parents[3]
@@ -96,11 +95,10 @@ def test_a_process_that_shares_its_cgroup_cannot_enter_a_new_one(unit: Path) -> 
     one.kill()
 
 
-def test_the_root_cgroup_is_not_a_dedicated_cgroup() -> None:
-    if Path("/proc/self/cgroup").read_text().splitlines()[-1] != "0::/":
-        pytest.skip("this process is in another one")
-    with pytest.raises(OSError, match="not in a dedicated cgroup"):
-        cgroup.enter_new_cgroup()
+def test_the_root_cgroup_is_not_a_dedicated_cgroup(unit: Path) -> None:
+    in_root = Life(unit.parent)
+    assert in_root.ask("enter") == "refused: this process is not in a dedicated cgroup v2"
+    in_root.kill()
 
 
 CONFINED = """

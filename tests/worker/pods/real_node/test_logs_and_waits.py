@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.processes import events, wait_for
 
-pytestmark = pytest.mark.host
+pytestmark = [pytest.mark.host, pytest.mark.real_node]
 HANG = "sleep 900 & wait"
 FLOOD = f"yes {'x' * 129} | head -n 90000"  # more than the 10 MiB at which the kubelet rotates
 MISSING_SECRET = {"volumes": [{"name": "keys", "secret": {"secretName": "absent"}}]}

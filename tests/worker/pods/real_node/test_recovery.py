@@ -12,7 +12,7 @@ from tests.support.pod_scenarios import RETRY, WAIT, exits_on_sigterm, running_s
 from tests.support.processes import HANG_S, wait_for
 from tests.support.real_node import running_node
 
-pytestmark = [pytest.mark.host, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(400)]
 RUNBOOK = Path(__file__).parents[4] / "docs/recovery.md"
 CTR = ("exec", "ctr", "--namespace", "k8s.io")
 ONCE = [["job"]]

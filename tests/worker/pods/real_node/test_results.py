@@ -5,7 +5,7 @@ import pytest
 from tests.support.pod_scenarios import RETRY, WAIT, exits_on_sigterm, running_scenarios
 from tests.support.processes import wait_for
 
-pytestmark = [pytest.mark.host, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(300)]
 ONCE, TWICE, NEVER = [["job"]], [["job"], ["job"]], [[]]
 CONFIRMED = "the kubelet confirmed that the pod has stopped, but its result is unknown"
 UNSTARTABLE = {

@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.processes import wait_for
 
-pytestmark = [pytest.mark.host, pytest.mark.gate]
+pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.gate]
 
 
 def test_each_pod_starts_once_and_gets_its_result_across_a_worker_crash(jobs):

@@ -10,7 +10,7 @@ from tests.support.helm import CHART
 from tests.support.processes import HANG_S, ROOT, wait_for
 from tests.support.real_node import running_node
 
-pytestmark = [pytest.mark.host, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.host, pytest.mark.real_node, pytest.mark.timeout(900)]
 
 WAIT = "until [ -e /host/go ]; do sleep 0.2; done"
 ON_NODE2 = {"nodeSelector": {"kubernetes.io/hostname": "node2"}}
