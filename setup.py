@@ -6,6 +6,7 @@ checkouts turn them into plain files.
 """
 
 import runpy
+import shutil
 from pathlib import Path
 
 from setuptools import setup
@@ -26,6 +27,9 @@ class BuildWithManual(build_py):
 
     def run(self) -> None:
         """Copy the modules, then the manual."""
+        if not self.editable_mode:
+            # pip builds in the checkout, where an earlier build may have left modules that no longer exist.
+            shutil.rmtree(Path(self.build_lib, "fencepost"), ignore_errors=True)
         super().run()
         if not self.editable_mode:
             MANUAL["write"](Path(self.build_lib, "fencepost", "manual", "files"))

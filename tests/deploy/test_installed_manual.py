@@ -18,11 +18,15 @@ def test_the_wheel_has_a_searchable_manual_without_broken_links(tmp_path):
     source, installed = tmp_path / "source", tmp_path / "installed"
     ignored = shutil.ignore_patterns(".*", "build", "dist", "*.egg-info", "__pycache__", "releases", "saved")
     shutil.copytree(ROOT, source, symlinks=True, ignore=ignored)
+    leftover = source / "build/lib/fencepost/removed_module.py"
+    leftover.parent.mkdir(parents=True)
+    leftover.touch()
     build = "import sys, setuptools.build_meta as backend; backend.build_wheel(sys.argv[1])"
     subprocess.run([sys.executable, "-c", build, tmp_path], cwd=source, check=True, capture_output=True)
     shutil.rmtree(source)
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         wheel.extractall(installed)
+    assert not (installed / "fencepost/removed_module.py").exists(), "files of an earlier build are not packaged"
 
     def docs(*words):
         return subprocess.check_output([sys.executable, "-m", "fencepost", "docs", *words], cwd=installed, text=True)

@@ -31,15 +31,19 @@ def wheel() -> Path:
 
 
 @pytest.fixture(scope="module")
-def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, str]:
-    """Install the command with pipx, in the versions that the lock names; return the environment of its user."""
+def installed(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, str]:
+    """Run the README's pipx command in a clean clone, with the locked versions; return the environment of its user."""
     home = tmp_path_factory.mktemp("home")
     (home / "pins.txt").write_text("\n".join(PINS))
     known = {name: value for name, value in os.environ.items() if name.startswith(("PIP_", "SSL_", "REQUESTS_"))}
     env = {**known, "HOME": str(home), "PATH": f"{home}/.local/bin:/usr/bin:/bin"}
+    pipx_path = os.environ.get("PYTHONPATH", "").split(os.pathsep)  # relative to this checkout
+    (command,) = re.findall(r"^\$ (pipx .*)", README, re.MULTILINE)
+    run("git", "clone", ROOT, home / "source")
     subprocess.run(
-        [sys.executable, "-m", "pipx", "install", "--pip-args", f"--constraint {home}/pins.txt", str(wheel)],
-        env={**env, "PYTHONPATH": os.environ.get("PYTHONPATH", "")},
+        [sys.executable, "-m", *command.split(), "--pip-args", f"--constraint {home}/pins.txt"],
+        cwd=home / "source",
+        env={**env, "PYTHONPATH": os.pathsep.join(str(Path(each).resolve()) for each in pipx_path)},
         check=True,
     )
     return env
@@ -83,7 +87,7 @@ def test_the_command_prints_the_version_of_the_wheel(installed: Mapping[str, str
     assert done.stdout.split()[-1] == wheel.name.split("-")[1]
 
 
-def test_the_wheel_runs_a_schedule(installed, tmp_path):
+def test_a_pipx_install_runs_a_schedule(installed, tmp_path):
     assert_runs_the_readme_schedule(installed, tmp_path)
 
 
