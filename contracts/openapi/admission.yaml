@@ -1565,7 +1565,7 @@ components:
           maxProperties: 100
           default: {}
     PodTarget:
-      description: A Kubernetes pod, given as an image or as a full pod spec. Needs cluster version 2.
+      description: A Kubernetes pod, given as an image or as a full pod spec.
       type: object
       required:
       - kind

@@ -4799,7 +4799,7 @@ components:
           items:
             type: string
         may_have_run:
-          description: how many of them need `force`, because they may already have run; from cluster version 5.
+          description: how many of them need `force`, because they may already have run.
           type: integer
     Backfilled:
       description: The created runs and the omitted occurrences.
@@ -5998,7 +5998,7 @@ components:
           - integer
           - 'null'
         changes:
-          description: the values that changed; recorded from cluster version 5.
+          description: the values that changed, if they were recorded.
           type:
           - array
           - 'null'
@@ -7133,7 +7133,7 @@ components:
           - string
           - 'null'
     PodTarget:
-      description: A Kubernetes pod, given as an image or as a full pod spec. Needs cluster version 2.
+      description: A Kubernetes pod, given as an image or as a full pod spec.
       type: object
       required: []
       additionalProperties: false
@@ -8213,8 +8213,7 @@ components:
           description: it was already deleted.
           type: boolean
         pending_runs:
-          description: how many of `open_runs` wait for their first or next attempt; absent before cluster version
-            3.
+          description: how many of `open_runs` wait for their first or next attempt.
           type: integer
     ScheduleForm:
       description: A schedule's status and its non-default `ScheduleBody` settings, without the target.
@@ -8519,8 +8518,7 @@ components:
         until:
           type: string
         pending_runs:
-          description: how many of `open_runs` wait for their first or next attempt; absent before cluster version
-            3.
+          description: how many of `open_runs` wait for their first or next attempt.
           type: integer
         held:
           description: none of its runs starts until it is enabled.
@@ -10033,7 +10031,7 @@ components:
           - integer
           - 'null'
         namespaces:
-          description: namespaces that it serves; null for all. Voters before 0.5 omit it.
+          description: namespaces that it serves; null for all.
           type:
           - array
           - 'null'

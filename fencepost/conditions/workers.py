@@ -132,7 +132,7 @@ def _in_contact_by_credential(status: StatusForm) -> dict[str, list[WorkerForm]]
     subject="host",
     cause=f"A worker's data directory has less than {LOW_DISK_BYTES >> 20} MiB or {LOW_INODES:,} inodes free. Without"
     " space it accepts no work, and without inodes it cannot start commands.",
-    next_step="Free space or files on that file system, or enlarge it. Workers since 0.4.0 evict their old output first,"
+    next_step="Free space or files on that file system, or enlarge it. Workers evict their old output first,"
     " so look for other data.",
     notify_after_s=SOON_S,
 )
@@ -152,7 +152,7 @@ def _worker_disk(status: StatusForm) -> Iterator[Finding]:
     "warning",
     subject="worker credential",
     cause=f"The certificate that a worker will use at its next start expires within {health.CERTIFICATE_WARNING_DAYS}"
-    " days. Renewal failed, or its result is not kept and a proxy or an older voter would refuse the expired one.",
+    " days. Renewal failed, or its result is not kept and a proxy or voter would refuse the expired one.",
     next_step=f"Check its log for renewal errors, or deploy a new certificate; see {cite('docs/operate/tls.md')}.",
 )
 def _worker_certificate(status: StatusForm) -> Iterator[Finding]:

@@ -115,7 +115,7 @@ class WorkerForm(Struct, frozen=True):
         free_bytes: in its data directory; null if it does not report it.
         free_inodes: likewise.
         certificate_days: until the certificate that its next start will use expires; null likewise.
-        namespaces: namespaces that it serves; null for all. Voters before 0.5 omit it.
+        namespaces: namespaces that it serves; null for all.
     """
 
     name: str

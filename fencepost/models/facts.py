@@ -33,7 +33,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         reason: a reason code that refines `code`.
         name: of the schedule, endpoint, credential, pool or voter.
         keys: the keys of a definition that changed.
-        changes: the values that changed; recorded from cluster version 5.
+        changes: the values that changed, if they were recorded.
         limits: the new limit of each pool.
         run_id: the run that caused or blocked the change.
         key: idempotency key of a manual trigger.

@@ -261,7 +261,7 @@ class ScheduleSwitched(Decided):
 
     Attributes:
         unchanged: it was already in this state.
-        pending_runs: how many of `open_runs` wait for their first or next attempt; absent before cluster version 3.
+        pending_runs: how many of `open_runs` wait for their first or next attempt.
         held: none of its runs starts until it is enabled.
     """
 
@@ -279,7 +279,7 @@ class ScheduleDeleted(Decided):
 
     Attributes:
         unchanged: it was already deleted.
-        pending_runs: how many of `open_runs` wait for their first or next attempt; absent before cluster version 3.
+        pending_runs: how many of `open_runs` wait for their first or next attempt.
     """
 
     schedule_id: str
@@ -337,7 +337,7 @@ class BackfillForm(Struct, frozen=True, kw_only=True):
     Attributes:
         creates: the occurrences that would get a run, oldest first.
         before_creation: how many of them predate the schedule.
-        may_have_run: how many of them need `force`, because they may already have run; from cluster version 5.
+        may_have_run: how many of them need `force`, because they may already have run.
     """
 
     dry_run: Literal[True] = True

@@ -49,6 +49,14 @@ def test_the_readme_states_the_production_warnings() -> None:
     ]
 
 
+def test_each_release_opens_with_at_most_five_highlights():
+    _, *releases, _first_release = (ROOT / "CHANGELOG.md").read_text().split("\n## ")
+    assert releases
+    for release in releases:
+        heading, opening = release.split("\n\n")[:2]
+        assert 1 <= len(re.findall(r"(?m)^- ", opening)) <= 5, f"{heading} opens with one to five highlights"
+
+
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the lines are for curl")
 def test_curl_examples_use_a_valid_idempotency_key(tmp_path: Path) -> None:
     text = (ROOT / "docs" / "reference" / "authentication.md").read_text()

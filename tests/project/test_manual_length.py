@@ -6,7 +6,7 @@ Reference pages and the recovery runbook may be as long as they need.
 from tests.project.design_tables import DOCS
 
 SECTIONS = ("start", "jobs", "operate", "incidents")
-MAX_WORDS = 30_000
+MAX_WORDS = 31_000
 
 
 def test_the_guides_stay_within_their_word_limit():

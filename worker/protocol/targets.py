@@ -131,7 +131,7 @@ class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="k
 
 
 class PodTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="pod"):
-    """A Kubernetes pod, given as an image or as a full pod spec. Needs cluster version 2.
+    """A Kubernetes pod, given as an image or as a full pod spec.
 
     Attributes:
         image: the image of the pod's only container.
