@@ -23,7 +23,6 @@ from bench.scenarios import (
     filtered_lists,
     idle,
     idle_workers,
-    large_burst,
     listing,
     next_run,
     overload,
@@ -33,12 +32,14 @@ from bench.scenarios import (
     restart,
     retained,
     run_cost,
+    schedule_burst,
     schedules,
     second_namespace,
     soak,
     stalls,
-    submissions,
+    submit_cost,
     submit_many,
+    submit_to_result,
     task_starts,
     throughput,
     tls,
@@ -48,6 +49,7 @@ from bench.scenarios import (
 )
 from bench.support import builds, host, rig
 from bench.support.budget import time_limit
+from bench.support.clients import Submission
 from bench.support.delays import THREE_ZONES, Condition
 from bench.support.jobs import Workload
 from bench.support.processes import Failed
@@ -65,11 +67,15 @@ TARGET_SCENARIOS = (
     "submit-to-start",
     "few-slots",
     "many-slots",
+    "schedule-burst",
     "undelayed",
     "realistic",
 )
-SCALING_SCENARIOS = ("filtered-lists", "blocked-work", "submit-many", "large-burst")
+SCALING_SCENARIOS = ("filtered-lists", "blocked-work", "submit-scaling", "large-burst")
+SUBMISSION_SCENARIOS = ("submit-cost", "submit-many", "submit-to-result")
 OPTIONAL_SCENARIOS = (
+    "submissions",
+    *SUBMISSION_SCENARIOS,
     "scaling",
     *SCALING_SCENARIOS,
     "targets",
@@ -90,7 +96,6 @@ OPTIONAL_SCENARIOS = (
     "cold-start",
     "worker-start",
     "soak",
-    "submissions",
     "retained",
     "run-cost",
     "waiting",
@@ -120,7 +125,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--retained", type=int, default=1_000_000, help="retained: number of stored runs")
     parser.add_argument("--admissions", type=int, default=1_000, help="retained: admissions per round")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of path and other comparisons, within --budget")
-    parser.add_argument("--burst", type=int, default=3_000, help="path, tls, large-burst: jobs due at once")
+    parser.add_argument("--burst", type=int, default=3_000, help="path, tls, *-burst: jobs due at once")
     parser.add_argument("--many", type=int, default=10_000, help="path: size of the larger burst; 0 skips it")
     parser.add_argument("--late", type=int, default=10, help="path, webhooks: seconds per latency measurement")
     parser.add_argument("--load", type=int, default=800, help="consoles, each-second: jobs per second")
@@ -135,7 +140,6 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
     parser.add_argument("--idle", type=int, default=20, help="idle, waiting, pods: seconds to measure")
-    parser.add_argument("--pending", type=int, default=100_000, help="submissions: jobs to submit")
     parser.add_argument("--matches", type=int, default=10_000, help="bulk: jobs to cancel, and to rerun")
     parser.add_argument("--due", type=int, default=10_000, help="backlog: jobs due at once")
     parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
@@ -143,13 +147,14 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--budget", type=int, default=590, help="overall timeout in seconds; 0 for none")
     parser.add_argument("--folder", help="working directory on a real disk, instead of the temporary directory")
     parser.add_argument("--no-etcd", action="store_true", help="skip etcd")
-    parser.add_argument("--no-peers", action="store_true", help="path, realistic: skip all peers")
-    parser.add_argument("--peers", nargs="+", choices=comparison.NAMES, default=comparison.NAMES, help="path: peers")
+    parser.add_argument("--no-peers", action="store_true", help="path, submissions: skip all peers")
+    parser.add_argument("--peers", nargs="+", choices=comparison.NAMES, default=comparison.NAMES, help="peers to run")
     parser.add_argument("--peer-timeout", type=int, default=240, help="path: seconds allowed per peer and round")
     parser.add_argument("--runs", type=int, nargs="+", default=[200_000], help="cold-start: numbers of retained runs")
     parser.add_argument("--listed", type=int, default=100_000, help="listing: number of schedules")
     parser.add_argument("--ledger-rows", type=int, default=1_000_000, help="worker-start: rows in the ledger")
     _add_target_arguments(parser)
+    _add_submission_arguments(parser)
     options = parser.parse_args()
     if not set(options.scenarios) <= {*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS}:
         parser.error(f"unknown scenario; choose from {', '.join((*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS))}")
@@ -157,8 +162,14 @@ def parse_arguments() -> Namespace:
 
 
 def _add_target_arguments(parser: ArgumentParser) -> None:
-    parser.add_argument("--against", metavar="COMMIT", help="submit-to-start, *-slots, undelayed: compare with it")
-    parser.add_argument("--build", metavar="COMMIT", help="targets, large-burst, failover: measure this commit")
+    parser.add_argument(
+        "--against",
+        metavar="COMMIT",
+        help="submit-cost, submit-to-*, *-slots, schedule-burst, undelayed: compare with this commit",
+    )
+    parser.add_argument(
+        "--build", metavar="COMMIT", help="targets, submit-*, large-burst, failover: measure this commit"
+    )
     outages = [fault for fault in failover.Fault if fault is not failover.Fault.NONE]
     names = ", ".join(fault.value for fault in outages)
     parser.add_argument("--outages", nargs="+", type=failover.Fault, default=outages, help=f"failover: any of {names}")
@@ -170,8 +181,21 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
         type=Condition.parse,
         default=realistic.CONDITIONS,
         metavar="FSYNC_MS/ROUND_TRIP_MS",
-        help="realistic: added delays; the peers run under the first",
+        help="realistic: added delays",
     )
+
+
+def _add_submission_arguments(parser: ArgumentParser) -> None:
+    calls = ("batch", "single")
+    parser.add_argument("--jobs", type=int, default=10_000, help="submissions, submit-scaling: jobs to submit")
+    parser.add_argument("--calls", nargs="+", choices=calls, default=calls, help="submit-to-result: ways to submit")
+    parser.add_argument("--clients", type=int, default=CLIENTS, help="submit-to-result: processes for single calls")
+
+
+def _builds(options: Namespace) -> list[builds.Build]:
+    """Return the measured build, followed by that of any --against."""
+    build = builds.export(options.build) if options.build else builds.CHECKOUT
+    return [build, builds.export(options.against)] if options.against else [build]
 
 
 def measure(options: Namespace, folder: Path) -> None:
@@ -211,6 +235,7 @@ def measure(options: Namespace, folder: Path) -> None:
         )
         worker_start.run(folder, options.ledger_rows, options.rounds)
     _measure_failover(options, folder)
+    _measure_submissions(options, folder)
     _measure_targets(options, folder)
     _measure_scaling(options, folder)
     _measure_end_to_end(options, folder)
@@ -220,14 +245,33 @@ def measure(options: Namespace, folder: Path) -> None:
 def _measure_failover(options: Namespace, folder: Path) -> None:
     if "failover" in options.scenarios:
         print_line("\n## Failover: the longest delays that users see, in seconds\n")
-        failover.run(folder, builds.export(options.build) if options.build else builds.CHECKOUT, options.outages)
+        failover.run(folder, _builds(options)[0], options.outages)
+
+
+def _measure_submissions(options: Namespace, folder: Path) -> None:
+    """Run those requested of `SUBMISSION_SCENARIOS`, or all of them for `submissions`."""
+    compared = _builds(options)
+    rounds, jobs = options.rounds, options.jobs
+    peers = () if options.no_peers else options.peers
+    systems = submit_to_result.Systems(compared, peers, options.slots or SLOTS)
+    by_call = {"batch": Submission(jobs), "single": Submission(jobs, options.clients, batched=False)}
+    submissions = [by_call[each] for each in options.calls]
+    runs = {
+        "submit-cost": lambda: submit_cost.run(folder, rounds, compared, jobs),
+        "submit-many": lambda: submit_many.run(folder, rounds, compared[0], jobs, peers),
+        "submit-to-result": lambda: submit_to_result.run(folder, rounds, systems, submissions),
+    }
+    for name in SUBMISSION_SCENARIOS:
+        if {name, "submissions"} & set(options.scenarios):
+            print_line(f"\n## {name}: median (min-max) of {rounds} rounds\n")
+            runs[name]()
 
 
 def _measure_targets(options: Namespace, folder: Path) -> None:
     """Run those requested of `TARGET_SCENARIOS`, or all of them for `targets`."""
     scenarios = TARGET_SCENARIOS if "targets" in options.scenarios else options.scenarios
-    build, rounds = builds.export(options.build) if options.build else builds.CHECKOUT, options.rounds
-    compared = [build, builds.export(options.against)] if options.against else [build]
+    compared = _builds(options)
+    build, rounds = compared[0], options.rounds
     runs = {
         "second-namespace": lambda: second_namespace.run(folder, rounds, build, THREE_ZONES),
         "idle-workers": lambda: idle_workers.run(folder, rounds, build),
@@ -236,8 +280,9 @@ def _measure_targets(options: Namespace, folder: Path) -> None:
         "submit-to-start": lambda: against.run_submit_to_start(folder, rounds, compared),
         "few-slots": lambda: against.run_slots(folder, rounds, compared, rig.DEFAULT_SLOTS),
         "many-slots": lambda: against.run_slots(folder, rounds, compared, rig.MANY_SLOTS),
+        "schedule-burst": lambda: schedule_burst.run(folder, rounds, compared, options.burst),
         "undelayed": lambda: against.run_undelayed(folder, rounds, compared),
-        "realistic": lambda: realistic.run(folder, rounds, build, options.conditions, with_peers=not options.no_peers),
+        "realistic": lambda: realistic.run(folder, rounds, build, options.conditions),
     }
     for name in TARGET_SCENARIOS:
         if name in scenarios:
@@ -247,12 +292,12 @@ def _measure_targets(options: Namespace, folder: Path) -> None:
 
 def _measure_scaling(options: Namespace, folder: Path) -> None:
     """Run those requested of `SCALING_SCENARIOS`, or all of them for `scaling`."""
-    build, rounds = builds.export(options.build) if options.build else builds.CHECKOUT, options.rounds
+    build, rounds = _builds(options)[0], options.rounds
     runs = {
         "filtered-lists": lambda: filtered_lists.run(folder, rounds),
         "blocked-work": lambda: blocked_work.run(folder, rounds, options.blocked),
-        "submit-many": lambda: submit_many.run(folder, rounds),
-        "large-burst": lambda: large_burst.run(folder, rounds, build, options.burst),
+        "submit-scaling": lambda: submit_cost.run_scaling(folder, rounds, build, options.jobs),
+        "large-burst": lambda: schedule_burst.run_scaling(folder, rounds, build, options.burst),
     }
     for name in SCALING_SCENARIOS:
         if {name, "scaling"} & set(options.scenarios):
@@ -261,7 +306,7 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
 
 
 def _measure_end_to_end(options: Namespace, folder: Path) -> None:
-    """Run those requested of path, overload, listing, submissions, cold-start, tls, run-cost, pods and consoles."""
+    """Run those requested of path, overload, listing, cold-start, tls, run-cost, pods and consoles."""
     scenarios = options.scenarios
     if "path" in scenarios:
         print_line("\n## End to end: median (min-max) of alternating rounds")
@@ -276,9 +321,6 @@ def _measure_end_to_end(options: Namespace, folder: Path) -> None:
     if "listing" in scenarios:
         print_line(f"\n## Listing {options.listed:,} schedules: median (min-max) of {options.rounds}\n")
         listing.run(folder, options.listed, options.rounds)
-    if "submissions" in scenarios:
-        print_line(f"\n## One-off jobs from {CLIENTS} clients")
-        submissions.run(folder, options.pending)
     if "cold-start" in scenarios:
         print_line("\n## Cold start and voter replacement\n")
         cold_start.run(folder, options.runs)

@@ -1,8 +1,6 @@
 """Times one DBOS process on a backlog of queued workflows without steps. Runs in the peers' environment.
 
-Usage: python -m bench.peers.dbos_burst SOCKET_DIRECTORY JOBS [PORT PROXY_PORT CONCURRENCY POLL_MS]
-
-It prints seconds. With `PROXY_PORT`, workflows are inserted through the socket, and run through the proxy.
+Usage: python -m bench.peers.dbos_burst SOCKET_DIRECTORY JOBS. Prints seconds.
 """
 
 import sys
@@ -27,24 +25,17 @@ def launch(url: str, queues: list[str]) -> None:
     DBOS.launch()
 
 
-def drain_s(
-    socket_folder: str,
-    jobs: int,
-    port: int = 5432,
-    proxy_port: int | None = None,
-    concurrency: int | None = None,
-    poll_ms: int = 50,  # DBOS's default is a second
-) -> float:
+def drain_s(socket_folder: str, jobs: int) -> float:
     """Enqueue workflows, then run them; return the seconds from the first start to the last recorded success."""
     workflow = DBOS.workflow()(record_start)
-    url = f"postgresql://postgres@localhost:{port}/postgres?host={socket_folder}"
+    url = f"postgresql://postgres@localhost/postgres?host={socket_folder}"
     launch(f"{url}&options=-csynchronous_commit%3Doff", [])  # insertion is not measured
-    queue = DBOS.register_queue(QUEUE, worker_concurrency=concurrency, polling_interval_sec=poll_ms / 1000)
+    queue = DBOS.register_queue(QUEUE, polling_interval_sec=POLL_S)  # the default is a second
     for _ in range(jobs):
         queue.enqueue(workflow)
     DBOS.destroy()
     assert not started_s, "workflows ran during insertion"
-    launch(f"postgresql://postgres@127.0.0.1:{proxy_port}/postgres?sslmode=disable" if proxy_port else url, [QUEUE])
+    launch(url, [QUEUE])
     while len(started_s) < jobs or DBOS.list_workflows(status="PENDING", limit=1):
         time.sleep(POLL_S)
     elapsed_s = time.time() - started_s[0]
@@ -55,4 +46,4 @@ def drain_s(
 
 
 if __name__ == "__main__":
-    print(drain_s(sys.argv[1], *map(int, sys.argv[2:])))
+    print(drain_s(sys.argv[1], int(sys.argv[2])))

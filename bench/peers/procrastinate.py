@@ -4,7 +4,6 @@ import math
 import subprocess
 import time
 from collections.abc import Mapping
-from contextlib import AbstractContextManager
 from typing import Final
 
 import msgspec
@@ -25,9 +24,6 @@ COUNT_SUCCEEDED: Final = (
 INSERT: Final = (
     "SELECT cardinality(procrastinate_defer_jobs_v1(array_agg(ROW('default', 'noop', 0, NULL, NULL, '{}',"
     " to_timestamp(due))::procrastinate_job_to_defer_v1 ORDER BY due)))"
-)
-FIRST_START_TO_LAST_EVENT: Final = (
-    "SELECT extract(epoch FROM max(at) - min(at) FILTER (WHERE type = 'started')) FROM procrastinate_events"
 )
 START_DELAYS: Final = (
     "SELECT extract(epoch FROM at - scheduled_at) FROM procrastinate_events e JOIN procrastinate_jobs j"
@@ -67,6 +63,7 @@ class Procrastinate:
 
     Attributes:
         config: the worker configuration for throughput; may change between measurements.
+        processes: the workers.
     """
 
     def __init__(self, database: Postgres, python: str) -> None:
@@ -76,7 +73,7 @@ class Procrastinate:
         script = "from procrastinate.schema import SchemaManager; print(SchemaManager.get_schema())"
         schema = subprocess.run([python, "-c", script], capture_output=True, text=True, check=True).stdout
         database.query(schema)
-        self._processes = Processes(database.folder)
+        self.processes = Processes(database.folder)
         self._running_config: WorkerConfig | None = None
         self.config = WORKER_CONFIGS[0]
 
@@ -95,7 +92,7 @@ class Procrastinate:
         Its own periodic tasks are inserted half a second late, by design.
         First switches the workers to the `LOW_LATENCY` configuration.
         """
-        self._start_workers(LOW_LATENCY)
+        self.start_workers(LOW_LATENCY)
         first_s = math.ceil(time.time() + 1)
         with subprocess.Popen(
             self._database.client_argv(), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True
@@ -113,7 +110,7 @@ class Procrastinate:
 
     def burst_s(self, jobs: int) -> float:
         """Start workers as in `config`, insert jobs due at once, and return the seconds until the last succeeds."""
-        self._start_workers(self.config)
+        self.start_workers(self.config)
         due_s = math.ceil(time.time() + 1 + jobs / 2_000)
         self._insert_ahead(jobs, due_s, 1)
         start_s = max(due_s, time.time())  # slow insertion does not count against it
@@ -122,23 +119,9 @@ class Procrastinate:
         last = "SELECT extract(epoch FROM max(at)) FROM procrastinate_events WHERE type = 'succeeded'"
         return float(self._database.query(last)) - start_s
 
-    def drain_s(self, jobs: int, config: WorkerConfig, delays: AbstractContextManager[None]) -> float:
-        """Run a burst from empty tables inside `delays`; return the seconds from its first start to its last success."""
-        self._database.query("TRUNCATE procrastinate_jobs CASCADE")
-        self._start_workers(config)
-        due_s = math.ceil(time.time() + 0.5)
-        self._insert_ahead(jobs, due_s, 1)
-        if time.time() > due_s:  # some ran without the delays
-            self._wait_for_idle()
-            return self.drain_s(jobs, config, delays)
-        with delays:
-            time.sleep(max(0.0, due_s - time.time()) + POLL_S)
-            self._wait_for_idle()
-        return float(self._database.query(FIRST_START_TO_LAST_EVENT))
-
     def steady(self, offered_per_s: int, window_s: float) -> Steady:
         """Start workers as in `config`, queue `offered_per_s` jobs per second; measure rate and CPU for `window_s`."""
-        self._start_workers(self.config)
+        self.start_workers(self.config)
         first_s = math.ceil(time.time() + offered_per_s / 500)
         self._insert_ahead(offered_per_s, first_s, math.ceil(SETTLE_S + window_s) + 1)
         time.sleep(max(0.0, first_s - time.time()) + SETTLE_S)
@@ -148,7 +131,7 @@ class Procrastinate:
 
     def stop(self) -> None:
         """Stop the workers. Idempotent."""
-        self._processes.stop()
+        self.processes.stop()
         self._running_config = None
 
     def _insert_ahead(self, jobs: int, first_s: int, seconds: int) -> None:
@@ -156,7 +139,7 @@ class Procrastinate:
         self._database.query(_insert_sql(jobs, first_s, seconds))
         self._database.query("VACUUM ANALYZE procrastinate_jobs")
 
-    def _start_workers(self, config: WorkerConfig) -> None:
+    def start_workers(self, config: WorkerConfig) -> None:
         """Replace the running workers, unless they already match, and wait until the new ones register.
 
         The old workers' registrations are deleted from the database.
@@ -169,8 +152,8 @@ class Procrastinate:
         conninfo = self._database.conninfo
         argv = [self._python, "-m", "bench.peers.procrastinate_worker", conninfo, str(config.concurrency), mode]
         for n in range(config.workers):
-            self._processes.start(f"worker{n}", argv)
-        self._processes.wait_for(
+            self.processes.start(f"worker{n}", argv)
+        self.processes.wait_for(
             f"{config.workers} Procrastinate workers",
             lambda: int(self._database.query("SELECT count(*) FROM procrastinate_workers")) == config.workers,
         )
@@ -179,7 +162,7 @@ class Procrastinate:
     def _reading(self) -> Reading:
         """Return the time, the number of succeeded jobs, and the CPU seconds of PostgreSQL and of all workers."""
         at, done = self._database.query(COUNT_SUCCEEDED).split("|")
-        workers = sum(self._processes.cpu_s(f"worker{n}") for n in range(self.config.workers))
+        workers = sum(self.processes.cpu_s(f"worker{n}") for n in range(self.config.workers))
         return Reading(
             float(at), int(done), {"PostgreSQL": self._database.processes.cpu_s("postgres"), "workers": workers}
         )
@@ -187,7 +170,7 @@ class Procrastinate:
     def _wait_for_idle(self) -> None:
         """Poll until no job is queued or running; raise `Failed` after `TIMEOUT_S`."""
         unfinished = "SELECT count(*) FROM procrastinate_jobs WHERE status IN ('todo', 'doing')"
-        self._processes.wait_for(
+        self.processes.wait_for(
             "all jobs to finish", lambda: self._database.query(unfinished) == "0", TIMEOUT_S, POLL_S
         )
 

@@ -1,96 +1,127 @@
 """Procrastinate and DBOS on PostgreSQL with a synchronous standby, under the same delays as Fencepost."""
 
-import subprocess
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from bench.peers import packages, postgres
-from bench.peers.comparison import time_program
 from bench.peers.packages import MissingPrerequisite
 from bench.peers.procrastinate import Procrastinate, WorkerConfig
+from bench.support import clients
 from bench.support.delays import DIRECT_OFFSET, Condition
-from bench.support.processes import ENVIRON, Failed
-from bench.support.rig import DEFAULT_SLOTS, MANY_SLOTS
-from bench.support.table import print_line, print_progress
+from bench.support.job_queue import JobQueue
+from bench.support.processes import Processes
+from bench.support.table import print_line
 
-T = TypeVar("T")
-
-ONE_PROCESS: Final = WorkerConfig(1, DEFAULT_SLOTS)
-"""The counterpart of one default Fencepost worker."""
-PROCRASTINATE_CONFIGS: Final = {
-    DEFAULT_SLOTS: (WorkerConfig(2, 4), WorkerConfig(4, 2), WorkerConfig(8, 1)),
-    MANY_SLOTS: (WorkerConfig(4, 50), WorkerConfig(10, 5), WorkerConfig(10, 20), WorkerConfig(20, 5)),
-}
-"""Each process fetches one job per commit, so with delays the number of processes matters most."""
-JOBS_PER_PROCESS: Final = 70
-MAX_JOBS: Final = 800
+NAMES: Final = ("procrastinate", "dbos")
+LOW_CONCURRENCY: Final = 5
+DBOS_PROCESSES: Final = (1, 2)
 DBOS_POLLS_MS: Final = (50, 10)
-DBOS_JOBS: Final = {DEFAULT_SLOTS: 160, MANY_SLOTS: 1_000}
+"""The default is a second."""
+PROCRASTINATE_RESULTS: Final = (
+    "SELECT count(*), extract(epoch FROM max(at)) FROM procrastinate_events WHERE type = 'succeeded'"
+)
+DBOS_RESULTS: Final = "SELECT count(*), max(completed_at) / 1000.0 FROM dbos.workflow_status WHERE status = 'SUCCESS'"
+
+StartQueue = Callable[[], AbstractContextManager[JobQueue]]
 
 
 class ReplicatedPeers:
-    """Measures no-op jobs per second, from the first start to the last recorded result."""
+    """Runs one peer at a time. Each leaves no workers and no rows, so that polls and vacuums disturb no other."""
 
-    def __init__(self, database: postgres.ReplicatedPostgres, python: str, condition: Condition) -> None:
+    def __init__(self, database: postgres.ReplicatedPostgres, python: str) -> None:
         """`python` is the interpreter that has the peers' packages."""
-        self._database, self._python, self._condition = database, python, condition
-        self._queue = Procrastinate(database, python)
+        self._database = database
+        self._python = python
+        self._procrastinate = Procrastinate(database, python)
 
-    def procrastinate_per_s(self, config: WorkerConfig) -> float:
-        """Start the workers, run a burst, and stop them so that their polls do not disturb other measurements."""
-        jobs = min(JOBS_PER_PROCESS * config.workers, MAX_JOBS)
-        try:
-            return jobs / self._queue.drain_s(jobs, config, self._database.delays.applied(self._condition))
-        finally:
-            self._queue.stop()
-
-    def batch_defer_s(self, jobs: int) -> float:
-        """Return the seconds that Procrastinate's client takes to store jobs in empty tables."""
+    def batch_defer_s(self, jobs: int, condition: Condition) -> float:
+        """Return the seconds that Procrastinate's client takes to store jobs, without a worker."""
+        with self._database.delays.applied(condition):
+            timing = clients.submit(self._client("procrastinate"), clients.Submission(jobs))
         self._database.query("TRUNCATE procrastinate_jobs CASCADE")
-        argv = [self._python, "-m", "bench.peers.procrastinate_defer", self._database.conninfo, str(jobs)]
-        with self._database.delays.applied(self._condition):
-            process = subprocess.run(argv, capture_output=True, text=True, env=ENVIRON, check=False)
-        if process.returncode != 0:
-            raise Failed(f"batch_defer: {process.stderr[-800:]}")
-        return float(process.stdout)
+        return timing.elapsed_s
 
-    def dbos_per_s(self, slots: int, poll_ms: int) -> float:
-        """Run a burst in one new process, from empty tables."""
-        self._database.query("DROP SCHEMA IF EXISTS dbos CASCADE")
-        port, jobs = self._database.port, DBOS_JOBS[slots]
-        with self._database.delays.applied(self._condition):
-            arguments = (port, port - DIRECT_OFFSET, slots, poll_ms)
-            return jobs / time_program(self._python, "dbos_burst", jobs, arguments, self._database)
+    def configurations(self, name: str, slots: int) -> dict[str, StartQueue]:
+        """Return the configurations to try for one of `NAMES`, by title. None runs more than `slots` jobs at once."""
+        return self._dbos_configurations(slots) if name == "dbos" else self._procrastinate_configurations(slots)
 
-    def tune(self, slots: int) -> dict[str, Callable[[], float]]:
-        """Try each peer's configurations with at most `slots` jobs at once; return the fastest measurements, by title."""
-        config = _fastest({each: partial(self.procrastinate_per_s, each) for each in PROCRASTINATE_CONFIGS[slots]})
-        poll_ms = _fastest({each: partial(self.dbos_per_s, slots, each) for each in DBOS_POLLS_MS})
-        configs = (ONE_PROCESS, config) if slots == DEFAULT_SLOTS else (config,)
-        return {
-            **{f"Procrastinate, {_describe(each)}": partial(self.procrastinate_per_s, each) for each in configs},
-            "DBOS": partial(self.dbos_per_s, slots, poll_ms),
-        }
+    def _procrastinate_configurations(self, slots: int) -> dict[str, StartQueue]:
+        """Each process fetches one job per commit, so with delays the number of processes matters most."""
+        found: dict[str, StartQueue] = {}
+        most = min(slots, 20)
+        for processes in (max(1, most // 2), most):
+            share = slots // processes
+            for concurrency in (share, min(share, LOW_CONCURRENCY)):
+                config = WorkerConfig(processes, concurrency)
+                found[f"Procrastinate, {config}"] = partial(self._running_procrastinate, config)
+        return found
 
+    def _dbos_configurations(self, slots: int) -> dict[str, StartQueue]:
+        found: dict[str, StartQueue] = {}
+        for processes in DBOS_PROCESSES[:slots]:
+            config = WorkerConfig(processes, slots // processes)
+            for poll_ms in DBOS_POLLS_MS:
+                found[f"DBOS, {config}, polling every {poll_ms} ms"] = partial(self._running_dbos, config, poll_ms)
+        return found
 
-def _describe(config: WorkerConfig) -> str:
-    return "one process" if config.workers == 1 else f"{config.workers} processes"
+    @contextmanager
+    def _running_procrastinate(self, config: WorkerConfig) -> Iterator[JobQueue]:
+        try:
+            self._procrastinate.start_workers(config)
+            yield JobQueue(
+                client=self._client("procrastinate"),
+                workers=self._procrastinate.processes,
+                delays=self._database.delays,
+                last_result_s=partial(self._last_result_s, PROCRASTINATE_RESULTS),
+                analyze=partial(self._database.query, "ANALYZE procrastinate_jobs"),
+            )
+        finally:
+            self._procrastinate.stop()
+        self._database.query("TRUNCATE procrastinate_jobs CASCADE")
 
+    @contextmanager
+    def _running_dbos(self, config: WorkerConfig, poll_ms: int) -> Iterator[JobQueue]:
+        url = f"postgresql://postgres@127.0.0.1:{self._database.port - DIRECT_OFFSET}/postgres?sslmode=disable"
+        program = [self._python, "-m", "bench.peers.dbos_worker", url]
+        workers = Processes(self._database.folder)
+        try:
+            for number in range(config.workers):  # one at a time, since the first creates the schema
+                name = f"dbos{number}"
+                workers.start(name, [*program, name, str(config.concurrency), str(poll_ms)])
+                ready = workers.folder / f"{name}.ready"
+                workers.wait_for("DBOS to start", ready.exists)
+                ready.unlink()
+            yield JobQueue(
+                client=self._client("dbos"),
+                workers=workers,
+                delays=self._database.delays,
+                last_result_s=partial(self._last_result_s, DBOS_RESULTS),
+                analyze=partial(self._database.query, "ANALYZE dbos.workflow_status"),
+            )
+        finally:
+            workers.stop()
+        self._database.query("DROP SCHEMA dbos CASCADE")
 
-def _fastest(trials: Mapping[T, Callable[[], float]]) -> T:
-    rates = {}
-    for config, measure in trials.items():
-        rates[config] = measure()
-        print_progress(f"  trial with {config}: {rates[config]:,.0f}/s")
-    return max(rates, key=rates.__getitem__)
+    def _client(self, name: str) -> clients.Program:
+        return clients.Program(self._python, f"bench.peers.{name}_client", self._database.conninfo)
+
+    def _last_result_s(self, sql: str, jobs: int) -> float | None:
+        succeeded, last_s = self._database.query(sql).split("|")
+        return float(last_s) if int(succeeded) == jobs else None
 
 
 @contextmanager
-def running(folder: Path, condition: Condition) -> Iterator[ReplicatedPeers | None]:
-    """Start the two servers and always stop them on exit; or print the missing prerequisite and yield None."""
+def running(folder: Path, names: Collection[str]) -> Iterator[ReplicatedPeers | None]:
+    """Start the two servers and always stop them on exit.
+
+    Yields None if `names` selects no peer, or after printing a missing prerequisite.
+    """
+    if not names:
+        yield None
+        return
     try:
         if postgres.find_bin_directory() is None:
             raise MissingPrerequisite(postgres.MISSING)  # noqa: TRY301 - reported like a missing package
@@ -101,4 +132,6 @@ def running(folder: Path, condition: Condition) -> Iterator[ReplicatedPeers | No
         return
     folder.parent.chmod(0o711)  # the postgres user must reach its data directory
     with postgres.running(folder, postgres.ReplicatedPostgres) as database:
-        yield ReplicatedPeers(database, python, condition)
+        peers = ReplicatedPeers(database, python)
+        database.delays.check_disks(["postgres", "standby"])
+        yield peers

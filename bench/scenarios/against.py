@@ -14,15 +14,13 @@ from bench.support.builds import Build
 from bench.support.delays import SLOW_DISKS, THREE_REGIONS, THREE_ZONES, Condition
 from bench.support.figures import MS
 from bench.support.product import Product
-from bench.support.rounds import Comparison, Target, alternate, at_least, at_most, print_comparisons
+from bench.support.rounds import NOISE, Comparison, Target, alternate, at_least, at_most, print_comparisons
 from bench.support.submit import RATE_LIMIT
 
 BURST: Final = 3_000
 FAULTS: Final = 2
 DELAY_WINDOW_S: Final = 7
 """The runs of one second start together, so each second gives one independent sample."""
-NOISE: Final = 0.1
-"""A smaller difference between two builds is not significant."""
 _UNDELAYED: Final = (
     (f"{BURST:,} one-off jobs due at once, runs/s", at_least(1 - NOISE)),
     (f"{BURST:,} schedules due at once, runs/s", at_least(1 - NOISE)),

@@ -82,6 +82,12 @@ class Delays:
             self.disks[name] = _map_control_file(path, DiskControl)
         return {"LD_PRELOAD": str(self._library), "BENCH_DISK": str(path)}
 
+    def check_disks(self, names: Iterable[str]) -> None:
+        """Raise `Failed` unless each of these processes has synced through its slow disk."""
+        unaffected = [name for name in names if not self.disks[name].syncs]
+        if unaffected:
+            raise Failed(f"the syncs of {', '.join(unaffected)} bypass slow_disk.c, so their disks cannot be slowed")
+
     def proxy_argv(self, ports: Iterable[int]) -> list[str]:
         """Return the command line of a proxy from each advertised port to the server's own."""
         routes = (f"{port}:{port + DIRECT_OFFSET}" for port in ports)

@@ -5,6 +5,7 @@ import time
 from pathlib import Path
 from typing import Final
 
+from bench.support import effects
 from fencepost import Run, task
 
 WORKER: Final = ("-m", "fencepost", "worker", "--tasks", __name__, "--config")
@@ -15,6 +16,12 @@ CANARY_LOG: Final = "canary-starts.txt"
 @task("bench.noop")
 async def noop(_: Run) -> None:
     """Return at once."""
+
+
+@task("bench.charge")
+async def charge(_: Run, order: int) -> None:
+    """Record that the job ran."""
+    effects.record(order)
 
 
 @task("bench.fails_once")

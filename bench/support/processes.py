@@ -29,19 +29,19 @@ class Processes:
 
     def __init__(self, folder: Path, environ_of: Callable[[str], Mapping[str, str]] = lambda _: ENVIRON) -> None:
         """Use `folder` for the logs and as the working directory. `environ_of` maps a name to its environment."""
-        self._folder, self._environ_of = folder, environ_of
+        self.folder, self._environ_of = folder, environ_of
         self._running: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(self, name: str, argv: Sequence[str], user: str | None = None) -> None:
         """Start a process under an unused name, appending its output to NAME.log. Only root can set `user`."""
         assert name not in self._running
-        with (self._folder / f"{name}.log").open("ab") as log:
+        with (self.folder / f"{name}.log").open("ab") as log:
             self._running[name] = subprocess.Popen(
                 argv,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                cwd=self._folder,
+                cwd=self.folder,
                 env=self._environ_of(name),
                 start_new_session=True,
                 user=user,
@@ -105,7 +105,7 @@ class Processes:
 
     def log_tail(self, name: str) -> str:
         """Read the last 800 characters of a process's log."""
-        return (self._folder / f"{name}.log").read_text(errors="replace")[-800:]
+        return (self.folder / f"{name}.log").read_text(errors="replace")[-800:]
 
 
 def _cpu_s(pid: int) -> float:

@@ -42,14 +42,22 @@ class Product:
     """A cluster with one worker, as a `jobs.System`."""
 
     def __init__(
-        self, voters: runners.Runners, slots: int, worker: Sequence[str], settings: str = "", target: str = COMMAND
+        self,
+        voters: runners.Runners,
+        slots: int,
+        worker: Sequence[str],
+        settings: str = "",
+        target: str = COMMAND,
+        *,
+        limit_pool: bool = True,
     ) -> None:
-        """Set `slots` in worker.toml and as the default pool's limit, start a worker and wait until it connects.
+        """Set `slots` in worker.toml, start a worker and wait until it connects.
 
         Args:
             worker: Python arguments, to which the configuration path is appended.
             settings: extra lines for worker.toml.
             target: each schedule's target, as TOML.
+            limit_pool: also make `slots` the default pool's limit.
         """
         self._voters = voters
         self._target = tomllib.loads(target)
@@ -63,7 +71,8 @@ class Product:
             re.sub(r"(?m)^slots = \d+$", f"slots = {slots}{settings}", config.read_text(encoding="utf-8"))
         )
         voters.processes.start("worker", [sys.executable, *worker, str(config)])
-        voters.post("/v1/apply", {"pools": [{"name": "default", "limit": slots}]})
+        if limit_pool:
+            voters.post("/v1/apply", {"pools": [{"name": "default", "limit": slots}]})
         self._owner = leader_of(voters)
         self._epoch = self._status()["epoch"]
         voters.processes.wait_for("the worker to connect", self.worker_count)
@@ -125,8 +134,15 @@ class Product:
         if late_s >= 0:
             print_progress(f"  the burst was stored {late_s:.1f} s late, and will be repeated")
             return None
+        return self._last_event_s() - due_s
+
+    def last_result_s(self, jobs: int) -> float | None:
+        """Return the Unix time of the last result if `jobs` runs have succeeded in total, otherwise None."""
+        return self._last_event_s() if self._succeeded_count() == jobs else None
+
+    def _last_event_s(self) -> float:
         last: str = self._get_from_owner("/v1/events?limit=1")[0]["at"]
-        return datetime.fromisoformat(last).timestamp() - due_s
+        return datetime.fromisoformat(last).timestamp()
 
     def burst(self, jobs: int) -> Steady:
         """Run a burst and return its throughput and CPU cost, including the cost of applying its schedules."""

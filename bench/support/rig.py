@@ -62,8 +62,7 @@ class Rig:
         self.product = Product(voters, slots, worker, target=noop_tasks.TARGET)
         voters.post("/v1/apply", {"pools": [{"name": "default", "limit": POOL_LIMIT}]})
         self.product.job_burst_s(DEFAULT_SLOTS * 2)
-        if unaffected := [name for name in (*voters.ports, "worker") if not self.delays.disks[name].syncs]:
-            raise Failed(f"the syncs of {', '.join(unaffected)} bypass slow_disk.c, so their disks cannot be slowed")
+        self.delays.check_disks([*voters.ports, "worker"])
 
     def runs_per_s(self, task: Task, condition: Condition) -> float:
         """Return the rate of a burst of one-off jobs, from their due time until the last result is recorded."""

@@ -2,13 +2,19 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from statistics import median
-from typing import NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from bench.support.figures import spread
 from bench.support.table import print_progress, table
 
 K = TypeVar("K")
 T = TypeVar("T")
+
+NOISE: Final = 0.1
+"""A smaller difference between two builds is not significant."""
+
+Figures = dict[str, float]
+"""The results of one measurement, by row title."""
 
 
 class Target(NamedTuple):
@@ -46,7 +52,7 @@ class Comparison(NamedTuple):
     def cells(self) -> list[str]:
         """Return the row of `print_comparisons`. The verdict is on the median of the rounds' ratios."""
         cells = [self.title, spread(self.ours, self.digits), spread(self.theirs, self.digits)]
-        if not self.theirs:
+        if not self.theirs or 0 in self.theirs:  # a tiny workload can take less than one CPU tick
             return [*cells, "", "", ""]
         ratios = [a / b for a, b in zip(self.ours, self.theirs, strict=True)]
         verdict = [str(self.target), self.target.verdict(median(ratios))] if self.target else ["", ""]
@@ -56,6 +62,18 @@ class Comparison(NamedTuple):
 def print_comparisons(ours: str, theirs: str, comparisons: Sequence[Comparison]) -> None:
     """Print a table with the column headings `ours` and `theirs`."""
     table(["metric", ours, theirs, "ratio", "target", "met"], [each.cells() for each in comparisons])
+
+
+def print_figures(results: Mapping[str, Sequence[Figures]], targets: Mapping[str, Target]) -> None:
+    """Print every figure of the first of `alternate`'s results, compared with that of the second if there is one."""
+    ours, *others = results
+    theirs = others[0] if others else "no --against"
+    rows = []
+    for title in results[ours][0]:
+        our_rounds = [each[title] for each in results[ours]]
+        their_rounds = [each[title] for each in results.get(theirs, [])]
+        rows.append(Comparison(title, our_rounds, their_rounds, targets.get(title)))
+    print_comparisons(ours, theirs, rows)
 
 
 def alternate(rounds: int, measurements: Mapping[K, Callable[[], T]]) -> dict[K, list[T]]:

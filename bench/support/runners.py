@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
-from bench.support import wire
+from bench.support import clients, wire
 from bench.support.builds import CHECKOUT, Build
 from bench.support.delays import DIRECT_OFFSET, Delays
 from bench.support.member import leader_of, request_json
@@ -94,6 +94,11 @@ class Runners:
         config = str(self.cluster / f"{name}.toml")
         program = [self._setup.probe, str(self.probe_path(name))] if self._setup.probe else ["fencepost"]
         self.processes.start(name, [sys.executable, "-m", *program, "runner", "--config", config])
+
+    def default_client(self) -> clients.Program:
+        """Return the client program of the cluster's own build. Its requests have any added network delay."""
+        config = str(self.cluster / "operator.toml")
+        return clients.Program(sys.executable, "bench.support.default_client", config, self._setup.build.environ)
 
     def term(self) -> int:
         """Wait for the cluster to settle, and return its Raft term."""

@@ -1,0 +1,31 @@
+"""Procrastinate's client program for `clients.submitting`. Runs in the peers' environment."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from procrastinate import App, SyncPsycopgConnector
+
+from bench.support import clients
+
+
+@contextmanager
+def connect(conninfo: str) -> Iterator[clients.Calls]:
+    """Connect for `defer` and `batch_defer`. The jobs have no queueing lock, so they are not deduplicated."""
+
+    def submit_one(order: int) -> None:
+        task.defer(order=order)
+
+    def submit_batch(orders: range) -> None:
+        stored = task.batch_defer(*({"order": order} for order in orders))
+        assert len(stored) == len(orders)
+
+    # In autocommit mode, a call needs no round trips for BEGIN and COMMIT.
+    connector = SyncPsycopgConnector(conninfo=conninfo, min_size=1, kwargs={"autocommit": True})
+    app = App(connector=connector)
+    with app.open():
+        task = app.configure_task("charge")
+        yield clients.Calls(submit_one, submit_batch)
+
+
+if __name__ == "__main__":
+    clients.main(connect)
