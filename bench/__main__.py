@@ -402,4 +402,5 @@ def main() -> int:
 
 
 if __name__ == "__main__":
+    builds.compile_checkout()
     sys.exit(main())

@@ -32,6 +32,12 @@ def cache_folder() -> Path:
     return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "fencepost-bench"
 
 
+def compile_checkout() -> None:
+    """Write bytecode, as `export` does. With PYTHONDONTWRITEBYTECODE, every process would compile the source again."""
+    for package in (*PACKAGES, "bench"):
+        compileall.compile_dir(ROOT / package, quiet=1)
+
+
 def export(revision: str) -> Build:
     """Return the build of a commit, exporting it to the user's cache on first use. Raises `Failed`."""
     commit = _git("rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}").decode().strip()
