@@ -1,4 +1,17 @@
-"""Applies claims, permits and fences through the attempt state machine."""
+"""Applies claims, permits and fences: the cluster's half of the guarantee that an attempt launches at most once.
+
+- A *claim* creates a run's next attempt and assigns it to one *incarnation*, a single lifetime of a worker process.
+  It allows no launch.
+- The worker stores a *reservation* in its ledger and requests the attempt's *permit*, which allows one launch.
+- A *fence* records that the attempt has no permit and never will, so that the run can safely be claimed again.
+
+A permit and a fence both require the state Claimed. Every voter applies commands one at a time and in the same order,
+so only the first of the two succeeds. The *owner*, the leading voter, proposes them as *ops*, many to a command.
+An earlier op may have changed the rows that it read, so every condition is checked again here.
+
+`states.attempt` makes the decisions; this module gathers their inputs and stores their results. `commit.has(feature)`
+keeps an old command on the rules of its cluster version, because replaying it must write the same rows.
+"""
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -30,9 +43,9 @@ AWAITS_REPORT = "awaits_report"
 
 
 def binding_of(head: Head, run: Run, attempt: Attempt) -> Binding:
-    """Return the identity that a permit is bound to: the cluster, run, attempt, worker, ledger and target digest.
+    """Return the values that a permit request must match, so that a permit covers no other worker, attempt or target.
 
-    Owner and epoch are those at the time of the claim, even after a failover.
+    The owner and epoch are those of the claim, not the current ones, so a claim stays valid after a failover.
     """
     return Binding(
         cluster_id=head.cluster_id,
@@ -53,22 +66,77 @@ def binding_of(head: Head, run: Run, attempt: Attempt) -> Binding:
 
 
 def claim(commit: Commit, op: ClaimOp) -> OpResult:
-    """Bind a Pending run's next attempt to an incarnation, or deny it; take the overlap slot and audit the claim.
-
-    A notification's first claim fixes its text. Claiming a probe of a failing endpoint delays the next probe.
-    """
+    """Assign a Pending run's next attempt to an incarnation. A denied or repeated claim writes nothing."""
     found = run_with_history(commit, op.run_id)
     if found is None:
         return OpResult("denied", NO_SUCH_RUN)
     run, history = found
-    endpoint = None if run.endpoint is None else commit.cache.endpoint(run.namespace, run.endpoint)
-    if endpoint is None and run.is_delivery:
-        return OpResult("denied", "no_such_endpoint")
-    assert commit.head.owner is not None, "the machine applies nothing before an Acquire"
+
+    endpoint = None
+    if run.endpoint is not None:
+        endpoint = commit.cache.endpoint(run.namespace, run.endpoint)
+        if endpoint is None:
+            return OpResult("denied", "no_such_endpoint")
+
+    # A notification collects events until its first claim, which fixes its text. That claim is denied if an event
+    # arrived after the owner rendered the text, because the event would go unreported. Any other claim gets None.
     notification = notification_runs.target_for_claim(commit, run, op)
     if isinstance(notification, OpResult):
         return notification
-    command = commands.Claim(
+
+    digest = _digest_for(commit, run, op) if notification is None else target_digest(notification)
+    command = _claim_command(commit, run, op, endpoint, digest)
+    facts = _claim_facts(commit, run, history, op, endpoint)
+    existing = find_attempt(history.attempts, op.attempt)
+    claimed, decision = attempt_states.step(existing, command, facts, now_ms=commit.now_ms)
+    if not isinstance(decision, Moved):
+        return _denied_result(decision)
+    assert claimed is not None
+    if existing is not None:
+        # An existing attempt accepts only a repetition of its own claim, whose effects are already stored.
+        return OpResult("claimed", again=True)
+
+    after, status = run_states.step(history, run_states.Start(claimed), now_ms=commit.now_ms)
+    assert status is not None, "a Pending run can start"
+    if not run.holds_slot and not run.concurrent:
+        # The overlap slot is free, or the claim would have been denied. Taking it makes the next run wait.
+        commit.set_slot_holder(run.schedule_id, run.run_id)
+        run = replace(run, holds_slot=True)
+    if notification is not None:
+        run = notification_runs.finalize_target(commit, run, notification, op)
+    if endpoint is not None:
+        # If the circuit breaker is open, this claim is its probe, and the other deliveries must wait for the next one.
+        commit.cache.put_endpoint(endpoint_states.after_claim(endpoint, commit.now_ms))
+        # A retry may be claimed early (`_due_ms`). With its old due time, its permit would be denied as not due.
+        run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))
+
+    # With `STORED_FACTS`, the audit log reads these details from the attempt's row (`tables.events`).
+    fact = None if commit.has(Feature.STORED_FACTS) else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
+    write_transition(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))
+    return OpResult("claimed")
+
+
+def _digest_for(commit: Commit, run: Run, op: ClaimOp) -> str:
+    """Return the digest of the target that the claim's worker will get, so that the permit covers exactly that work.
+
+    That is the run's stored target, unless a rerun replaced its timeout or the claim asks for an older call format.
+    """
+    if not op.without_unset and not run.timeout_ms:
+        return run.digest
+    stored = queries.verified_target(commit.tables, run.digest)
+    if stored is None:
+        # The stored target is corrupt. A digest computed from it would make it pass as genuine.
+        return run.digest
+    target = run.with_timeout(stored)
+    if op.without_unset and isinstance(target, TaskTarget):
+        target = for_older_release(target)
+    return target_digest(target)
+
+
+def _claim_command(commit: Commit, run: Run, op: ClaimOp, endpoint: Endpoint | None, digest: str) -> commands.Claim:
+    """Return the values of the new attempt, with the pools and namespaces that its worker's credential allows."""
+    assert commit.head.owner is not None, "the machine applies nothing before an Acquire"
+    return commands.Claim(
         run_id=op.run_id,
         n=op.attempt,
         worker=op.worker,
@@ -78,86 +146,109 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         epoch=commit.head.epoch,
         generation=commit.head.generation,
         pool=run.pool,
-        digest=_digest_for(commit, run, op) if notification is None else target_digest(notification),
+        digest=digest,
         authorities=frozenset(op.authorities),
         namespace=run.namespace,
         namespaces=_optional_set(op.namespaces),
+        # Copied, so that editing the endpoint cannot shorten the time for which this request counts as in flight.
         timeout_ms=None if endpoint is None else endpoint.spec.timeout_ms,
         kind=run.kind,
         exempt=_is_exempt(commit, run),
         host=op.host or None,
     )
-    existing = find_attempt(history.attempts, op.attempt)
-    facts = _claim_facts(commit, run, history, op, endpoint)
-    claimed, decision = attempt_states.step(existing, command, facts, now_ms=commit.now_ms)
-    if not isinstance(decision, Moved):
-        return _denied_result(decision)
-    assert claimed is not None
-    if existing is not None:
-        return OpResult("claimed", again=True)
-    after, status = run_states.step(history, run_states.Start(claimed), now_ms=commit.now_ms)
-    assert status is not None, "a Pending run can start"
-    if not run.holds_slot and not run.concurrent:
-        commit.set_slot_holder(run.schedule_id, run.run_id)
-        run = replace(run, holds_slot=True)
-    if notification is not None:
-        run = notification_runs.finalize_target(commit, run, notification, op)
-    if endpoint is not None:
-        commit.cache.put_endpoint(endpoint_states.after_claim(endpoint, commit.now_ms))
-        run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))
-    fact = None if commit.has(Feature.STORED_FACTS) else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
-    write_transition(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))
-    return OpResult("claimed")
 
 
-def _digest_for(commit: Commit, run: Run, op: ClaimOp) -> str:
-    """Return the digest of the target that the claim's worker will get."""
-    stored = queries.verified_target(commit.tables, run.digest) if op.without_unset or run.timeout_ms else None
-    if stored is None:
-        return run.digest
-    target = run.with_timeout(stored)
-    return target_digest(for_older_release(target) if op.without_unset and isinstance(target, TaskTarget) else target)
+def _claim_facts(
+    commit: Commit, run: Run, history: run_states.RunHistory, op: ClaimOp, endpoint: Endpoint | None
+) -> commands.Facts:
+    """Collect the current state that can deny a claim."""
+    return commands.Facts(
+        run_state=run.state,
+        # Only this number can be claimed, so a stale claim cannot reuse one that had a permit.
+        next_n=next_attempt_number(commit.head, run, history.attempts),
+        # An unfinished attempt may be running, and another would repeat its work.
+        attempt_open=any(attempt_states.holds_capacity(attempt) for attempt in history.attempts),
+        slot_free_or_own=run.concurrent or _may_take_slot(commit, run),
+        capacity_free=_is_exempt(commit, run) or commit.has_free_slot(run.pool),
+        due_ms=_due_ms(run, history, endpoint),
+        endpoint=None if endpoint is None else endpoint_states.denial_reason(endpoint, commit.now_ms),
+        expires_ms=run_states.expiry_ms(history),
+        # An incarnation that was attested as stopped gets no more work, even if it returns.
+        retired=commit.cache.is_retired(op.worker, op.incarnation),
+        # Operators must still be alerted during a freeze.
+        frozen=commit.head.frozen and not run.is_notification,
+        schedule_held=_is_held(commit, run),
+    )
+
+
+def _may_take_slot(commit: Commit, run: Run) -> bool:
+    """Return whether a run may start under its schedule's overlap slot, which admits one run at a time."""
+    schedule = commit.cache.schedule_of(run)
+    if schedule.slot_run_id not in {None, run.run_id}:
+        return False
+    # Runs that were created under `overlap = "allow"` hold no slot, and continue after that policy is edited.
+    # The slot alone would let this run overlap them, or exceed `max_concurrent`.
+    concurrent_runs = commit.cache.queue_counts(run.schedule_id).concurrent
+    return concurrent_runs < concurrency_limit(schedule.spec)
+
+
+def _is_exempt(commit: Commit, run: Run) -> bool:
+    """Return whether a run bypasses its pool's limit. A pool full of Unknown runs must not block the alert about them."""
+    return run.is_notification and commit.has(Feature.EXEMPT_NOTIFICATIONS)
+
+
+def _due_ms(run: Run, history: run_states.RunHistory, endpoint: Endpoint | None) -> int:
+    """Return the earliest time of a claim. A webhook retry skips the rest of its backoff once its endpoint recovers."""
+    if endpoint is None:
+        return run.not_before_ms
+    return endpoint_states.due_ms(run, endpoint, was_tried=bool(history.attempts))
 
 
 def admit(commit: Commit, op: AdmitOp) -> OpResult:
-    """Grant the one permit of an attempt, or deny it with a reason; a repeated reservation gets the same permit again.
-
-    A new permit takes the next fencing token and is audited. A rerun gets none while the polls contradict it.
-    """
+    """Grant the one permit of an attempt, or deny it with a reason."""
     admitted = decide_permit(commit, op)
     if isinstance(admitted, OpResult):
         return admitted
-    if op.earlier is not UNSET and (denial := _recheck_rerun(commit, op)) is not None:
-        return denial
-    claimed = find_attempt(commit.cache.attempts(admitted.run_id), admitted.n)
+    # Only a new permit is rechecked: one that was already granted cannot be taken back.
+    if op.earlier is not UNSET:
+        denial = _recheck_rerun(commit, op)
+        if denial is not None:
+            return denial
+
+    # The counter advances in the command that stores the permit, so no two permits share a fencing token.
     commit.head = replace(commit.head, token_counter=commit.head.token_counter + 1)
-    fact = None if commit.has(Feature.STORED_FACTS) else Fact("permitted", token=admitted.token)  # see `SELECT_EVENTS`
-    put_attempt(commit, claimed, admitted, Cause(op.worker, "admit", fact=fact))  # the run stays Active
+    claimed = find_attempt(commit.cache.attempts(admitted.run_id), admitted.n)
+    # With `STORED_FACTS`, the audit log reads the token from the attempt's row (`tables.events`).
+    fact = None if commit.has(Feature.STORED_FACTS) else Fact("permitted", token=admitted.token)
+    # The run has been Active since the claim, so only the attempt changes.
+    put_attempt(commit, claimed, admitted, Cause(op.worker, "admit", fact=fact))
     return OpResult("granted", token=admitted.token)
 
 
-def _recheck_rerun(commit: Commit, op: AdmitOp) -> OpResult | None:
-    """Deny a permit until an earlier attempt is reported, or withdraw the rerun if that is running without an override."""
-    if op.earlier == "unreported":
-        return OpResult("denied", AWAITS_REPORT)  # its worker fences the attempt, and the run is claimed again
-    run_id = op.binding.run_id
-    withdraw_if_refused(commit, run_id, commit.cache.attempts(run_id), is_listed=True)
-    decided = decide_permit(commit, op)
-    return decided if isinstance(decided, OpResult) else None
+def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:  # noqa: PLR0911 - one return per check
+    """Decide a permit request without writing anything.
 
-
-def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:
-    """Return the attempt with the next fencing token, or the result of a denied or repeated request. Writes nothing."""
+    Returns:
+        For a new permit, the Admitted attempt; the caller must store it and advance the token counter.
+        For a denied or repeated request, its final result.
+    """
     run = commit.cache.run(op.binding.run_id)
-    attempt = None if run is None else find_attempt(commit.cache.attempts(run.run_id), op.binding.attempt)
-    if run is None or attempt is None:
+    if run is None:
         return OpResult("denied", NO_SUCH_RUN)
-    if op.worker != attempt.worker or attempt.adopted_from is not None:
-        # After an adoption, `worker_differs` would tell the first worker that the cluster has lost its permit.
-        reason = commands.Reason.WORKER_DIFFERS if attempt.adopted_from is None else commands.Reason.ALREADY_PERMITTED
-        return OpResult("denied", reason.value)
+    attempt = find_attempt(commit.cache.attempts(run.run_id), op.binding.attempt)
+    if attempt is None:
+        return OpResult("denied", NO_SUCH_RUN)
+    if attempt.adopted_from is not None:
+        # Another worker has taken over work that already has its permit. This check comes first, because the original
+        # worker could take `worker_differs` as evidence that the cluster has lost its permit in a rollback.
+        return OpResult("denied", commands.Reason.ALREADY_PERMITTED.value)
+    if op.worker != attempt.worker:
+        # `op.worker` is authenticated, whereas the binding is only what the worker sent.
+        return OpResult("denied", commands.Reason.WORKER_DIFFERS.value)
     if _missed_deadline(commit, run):
+        # The worker then fences the attempt, which expires the run.
         return OpResult("denied", commands.Reason.WINDOW_PASSED.value)
+
     command = commands.Admit(
         requested=op.binding,
         stored=binding_of(commit.head, run, attempt),
@@ -166,6 +257,7 @@ def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:
         pools=_optional_set(op.pools),
         namespaces=_optional_set(op.namespaces),
     )
+    # Any of these may have changed since the claim, and the permit is the cluster's last chance to prevent the launch.
     retired = commit.cache.is_retired(attempt.worker, attempt.incarnation)
     frozen = commit.head.frozen and not run.is_notification
     facts = commands.Facts(
@@ -179,90 +271,82 @@ def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:
     if not isinstance(decision, Granted):
         return _denied_result(decision)
     if decision.again:
+        # The first reply may have been lost. Repeating it is safe: the request names the same reservation, and the
+        # worker's ledger lets a reservation launch only once.
         return OpResult("granted", token=decision.token, again=True)
     assert admitted is not None
     return admitted
 
 
 def _missed_deadline(commit: Commit, run: Run) -> bool:
-    """Return whether a claimed run is too late to start. A freeze or an outage can outlast its start deadline.
-
-    Its worker then fences the attempt, which expires the run.
-    """
-    feature = Feature.DEADLINE_AT_PERMIT if run.is_job and not run.is_delivery else Feature.EVERY_DEADLINE_AT_PERMIT
-    if commit.now_ms < run.start_deadline_ms or not commit.has(feature):
+    """Return whether a run that was claimed in time is now too late to start, as after a freeze or an outage."""
+    if commit.now_ms < run.start_deadline_ms:
         return False
-    return run_states.expiry_ms(history_of(run, commit.cache.attempts(run.run_id), commit.version)) is not None
+    # One-off tasks got this check one cluster version before all other runs.
+    is_one_off_task = run.is_job and not run.is_delivery
+    feature = Feature.DEADLINE_AT_PERMIT if is_one_off_task else Feature.EVERY_DEADLINE_AT_PERMIT
+    if not commit.has(feature):
+        return False
+    # Except for webhooks, the deadline limits only the first launch. It must not deny a retry, or the repeated
+    # request for a permit that was granted in time.
+    history = history_of(run, commit.cache.attempts(run.run_id), commit.version)
+    return run_states.expiry_ms(history) is not None
+
+
+def _recheck_rerun(commit: Commit, op: AdmitOp) -> OpResult | None:
+    """Return a denial if a rerun could repeat the work of an earlier attempt; None if it may have its permit.
+
+    That attempt's worker may have reconnected since the rerun was accepted. Polls are not replicated, so the owner
+    passes what they show in `op.earlier`.
+    """
+    if op.earlier == "unreported":
+        # The outstanding report may be a success. The rerun is only delayed: its worker fences the denied attempt,
+        # and the run is claimed again.
+        return OpResult("denied", AWAITS_REPORT)
+
+    # The earlier attempt is running. Unless the operator overrode that, this withdraws the rerun and fences its
+    # attempt, so the permit must be decided again.
+    run_id = op.binding.run_id
+    withdraw_if_refused(commit, run_id, commit.cache.attempts(run_id), is_listed=True)
+    decided = decide_permit(commit, op)
+    return decided if isinstance(decided, OpResult) else None
 
 
 def fence(commit: Commit, op: FenceOp) -> OpResult:
-    """Permanently rule out a permit for an attempt, or report that it already has one.
-
-    Fencing is audited and updates the run, which normally becomes Pending again.
-    """
+    """Permanently rule out a permit for an attempt, at the request of its worker or after the owner's deadline."""
     found = run_with_history(commit, op.run_id)
-    attempt = None if found is None else find_attempt(found[1].attempts, op.attempt)
-    if found is None or attempt is None:
+    if found is None:
         return OpResult("no_such_run")
     run, history = found
+    attempt = find_attempt(history.attempts, op.attempt)
+    if attempt is None:
+        return OpResult("no_such_run")
+
     command = commands.Fence(why=op.why, worker=op.worker)
     fenced, decision = attempt_states.step(attempt, command, commands.NO_FACTS, now_ms=commit.now_ms)
     if isinstance(decision, PermitExists):
+        # The permit came first, so the work may have launched. Only its worker can prove that it did not.
         return OpResult("permit_exists", detail={"state": decision.state.value})
     if isinstance(decision, Denied):
         return _denied_result(decision)
     assert fenced is not None
     if fenced == attempt:
         return OpResult("fenced", again=True)
+
+    # Nothing launched, so this uses no retry. The run normally becomes Pending again.
     after, _ = run_states.step(history, run_states.Settle(fenced), now_ms=commit.now_ms)
-    write_transition(commit, run, history, after, Cause(op.worker or commit.voter, "fence", op.why))
+    cause = Cause(actor=op.worker or commit.voter, op="fence", why=op.why)
+    write_transition(commit, run, history, after, cause)
     return OpResult("fenced")
 
 
-def _claim_facts(
-    commit: Commit, run: Run, history: run_states.RunHistory, op: ClaimOp, endpoint: Endpoint | None
-) -> commands.Facts:
-    """Collect the state that decides a claim: the run, its slot, pool capacity, due time, endpoint and freeze."""
-    return commands.Facts(
-        run_state=run.state,
-        next_n=next_attempt_number(commit.head, run, history.attempts),
-        attempt_open=any(attempt_states.holds_capacity(attempt) for attempt in history.attempts),
-        slot_free_or_own=run.concurrent or _may_take_slot(commit, run),
-        capacity_free=_is_exempt(commit, run) or commit.has_free_slot(run.pool),
-        due_ms=_due_ms(run, history, endpoint),
-        endpoint=None if endpoint is None else endpoint_states.denial_reason(endpoint, commit.now_ms),
-        expires_ms=run_states.expiry_ms(history),
-        retired=commit.cache.is_retired(op.worker, op.incarnation),
-        frozen=commit.head.frozen and not run.is_notification,
-        schedule_held=_is_held(commit, run),
-    )
-
-
-def _is_exempt(commit: Commit, run: Run) -> bool:
-    """Return whether a run neither waits for a slot of its pool nor takes one."""
-    return run.is_notification and commit.has(Feature.EXEMPT_NOTIFICATIONS)
-
-
 def _is_held(commit: Commit, run: Run) -> bool:
+    """Return whether `disable --hold` keeps the runs of this run's schedule from starting."""
     return commit.cache.schedule_of(run).is_held
 
 
-def _due_ms(run: Run, history: run_states.RunHistory, endpoint: Endpoint | None) -> int:
-    """Return the run's `not_before_ms`, or 0 for a webhook retry whose endpoint recovered since its last attempt."""
-    if endpoint is None:
-        return run.not_before_ms
-    return endpoint_states.due_ms(run, endpoint, was_tried=bool(history.attempts))
-
-
-def _may_take_slot(commit: Commit, run: Run) -> bool:
-    """Return whether the overlap slot is free or held by this run, and the concurrency limit allows a start."""
-    schedule = commit.cache.schedule_of(run)
-    has_slot = schedule.slot_run_id in {None, run.run_id}
-    return has_slot and commit.cache.queue_counts(run.schedule_id).concurrent < concurrency_limit(schedule.spec)
-
-
 def _optional_set(names: tuple[str, ...] | None) -> frozenset[str] | None:
-    """Return the names as a set, preserving None (unrestricted)."""
+    """Return a credential's pools or namespaces as a set. None allows all, whereas an empty set would allow none."""
     return None if names is None else frozenset(names)
 
 

@@ -1,5 +1,18 @@
-"""Applies worker reports and missed deadlines. Every report gets a final result, so the worker can stop resending it."""
+"""Applies reports on attempts, so that their states reflect only confirmed evidence.
 
+A report comes from a worker, or from the *owner*, the leading voter, when it loses or regains contact with the work.
+It may be late, repeated, or from a worker that never had the attempt. `states.attempt` decides whether it changes the
+attempt's state, and accepts a result only from a worker's ledger that observed the work. A late or unproven report is
+kept as *evidence*: it changes no state, but can block an attestation or a rerun. Every report gets a final result, so
+that its worker can stop resending it.
+
+Restoring a backup starts a new *generation* and loses the attempts made after that backup. Their workers may still
+report on them. Such reports are kept too, because they can be the only sign that a rerun would repeat work.
+
+`commit.has(feature)` keeps an old command on the rules of its cluster version: replaying it must write the same rows.
+"""
+
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec import UNSET
@@ -35,7 +48,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION, f
 from fencepost.runner.checkpoint.states.completion import result_in
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED, report_fact
 from fencepost.runner.checkpoint.states.former_holders import former_workers
-from fencepost.runner.checkpoint.states.retry_backoff import RequestedDelay
+from fencepost.runner.checkpoint.states.retry_backoff import NO_REQUEST, RequestedDelay
 from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables import lost_successes
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
@@ -56,199 +69,232 @@ from fencepost.worker.protocol import (
 )
 
 MAX_NOT_STARTED: Final = 10
-"""How many unstarted attempts a run keeps: its first, and the latest ones. The backoff counts up to eight."""
+"""How many unstarted attempts a run keeps. Their number sets the backoff, so this must let that reach its maximum."""
 
 AttemptReport = AnyReport | Lose | Resume
-_REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED_STOPPED}
+_AUDIT_REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED_STOPPED}
 _FINAL_REPORTS: Final = (Finish, ConfirmStopped)
 
 
 def report(commit: Commit, op: ReportOp) -> OpResult:
-    """Apply a worker's report, or keep it as evidence if it changes no state.
+    """Apply a worker's report, or keep it as evidence if it changes no state."""
+    sent = op.report
+    if op.rejected_by is not UNSET and isinstance(sent, Finish) and sent.reason == REFUSED:
+        # The worker's code refused the call before starting it, and the owner found that another code version may
+        # accept it. `not_started` uses no retry, so the run does not fail in the middle of a rolling deployment.
+        not_started = replace(sent, reason=NOT_STARTED)
+        return _apply_reports(
+            commit, sent.run_id, sent.attempt, [not_started], worker=op.worker, rejected_by=op.rejected_by
+        )
+    if not isinstance(sent, _FINAL_REPORTS) or sent.accepted is None:
+        return _apply_reports(commit, sent.run_id, sent.attempt, [sent], worker=op.worker)
 
-    An acceptance embedded in a final report is applied first.
-    """
-    last = op.report
-    if op.rejected_by is not UNSET and isinstance(last, Finish) and last.reason == REFUSED:
-        last = replace(last, reason=NOT_STARTED)
-        return _apply_reports(commit, last.run_id, last.attempt, op.worker, last, rejected_by=op.rejected_by)
-    if not isinstance(last, _FINAL_REPORTS) or last.accepted is None:
-        return _apply_reports(commit, last.run_id, last.attempt, op.worker, last)
-    # Apply the embedded acceptance first, as if it had been sent separately.
+    # Short work reports its start together with its result. The start must be applied first: a finished attempt
+    # would keep it only as evidence, and have no execution ID or start time.
     accept = Accept(
-        run_id=last.run_id,
-        attempt=last.attempt,
-        incarnation=last.incarnation,
-        ledger=last.ledger,
-        execution_id=last.accepted.execution_id,
-        started_ms=last.accepted.started_ms,
+        run_id=sent.run_id,
+        attempt=sent.attempt,
+        incarnation=sent.incarnation,
+        ledger=sent.ledger,
+        execution_id=sent.accepted.execution_id,
+        started_ms=sent.accepted.started_ms,
     )
-    return _apply_reports(commit, last.run_id, last.attempt, op.worker, accept, last)
+    return _apply_reports(commit, sent.run_id, sent.attempt, [accept, sent], worker=op.worker)
 
 
 def mark_lost(commit: Commit, op: LoseOp) -> OpResult:
-    """Mark an attempt Unknown, or its stop unresolved, and update its run. A webhook attempt finishes instead."""
-    return _apply_reports(commit, op.run_id, op.attempt, None, Lose(op.why, op.evidence, op.last_poll or None))
+    """Record that the owner can no longer confirm an attempt's outcome.
+
+    The work may still be running, so the attempt becomes Unknown, or stays Cancelling and becomes unresolved. Neither is
+    retried. Only a webhook, which may be sent twice, finishes instead, once its request can no longer be in flight.
+    """
+    lose = Lose(why=op.why, evidence=op.evidence, last_poll=op.last_poll or None)
+    return _apply_reports(commit, op.run_id, op.attempt, [lose], worker=None)
 
 
 def resume(commit: Commit, op: ResumeOp) -> OpResult:
-    """Record that a worker monitors an attempt again after a restart or lost contact; Unknown becomes active again."""
-    return _apply_reports(commit, op.run_id, op.attempt, op.worker, Resume(op.incarnation, op.ledger))
+    """Record that an attempt's own worker monitors it again, after a restart or lost contact.
+
+    An Unknown attempt can become active again. That launches nothing: the worker follows work that it already has.
+    """
+    resumed = Resume(incarnation=op.incarnation, ledger=op.ledger)
+    return _apply_reports(commit, op.run_id, op.attempt, [resumed], worker=op.worker)
 
 
 def _apply_reports(
-    commit: Commit, run_id: str, n: int, worker: str | None, *reports: AttemptReport, rejected_by: str | None = None
+    commit: Commit,
+    run_id: str,
+    n: int,
+    reports: Sequence[AttemptReport],
+    *,
+    worker: str | None,
+    rejected_by: str | None = None,
 ) -> OpResult:
-    """Apply reports in order to attempt `n`, store any change, and return the result of the last report.
+    """Apply one or more reports in order to attempt `n`, store any change, and return the result of the last report.
 
-    A missing attempt, or another worker's, yields `no_such_run`. `worker` is None for the owner's own reports.
-    A change of state is audited and also updates the run and, for a webhook, its endpoint's health.
+    Args:
+        worker: the authenticated sender; None for the owner.
+        rejected_by: the code version that refused the call, which the run's later attempts avoid.
     """
     found = run_with_history(commit, run_id)
-    first = None if found is None else find_attempt(found[1].attempts, n)
-    if found is None or first is None:
+    if found is None:
         _record_success_for_backfill(commit, run_id, reports[-1])
-        if found is not None and worker is not None:
-            _keep_report_of_lost_attempt(commit, *found, worker, reports[-1])
         return OpResult("no_such_run")
-    (run, history), attempt = found, first
-    if worker not in {None, attempt.worker} and attempt.worker and worker not in former_workers(attempt):
-        # Hide the attempt from other workers. A placeholder created by a restore has no worker, so
-        # any worker may report it.
+    run, history = found
+    stored = find_attempt(history.attempts, n)
+    if stored is None:
+        _record_success_for_backfill(commit, run_id, reports[-1])
+        if worker is not None:
+            _keep_report_of_lost_attempt(commit, run, history, worker, reports[-1])
         return OpResult("no_such_run")
+    if not _may_report(worker, stored):
+        # The same answer as for a missing attempt, so that a worker learns nothing about the work of others.
+        return OpResult("no_such_run")
+
+    facts = _report_facts(commit, run, n, worker)
+    attempt = stored
+    changed_by: AttemptReport | None = None
+    for each in reports:
+        before = attempt
+        reported, decision = attempt_states.step(before, each, facts, now_ms=commit.now_ms)
+        assert reported is not None, "a report never deletes an attempt"
+        attempt = _with_node(reported, each, facts)
+        if attempt != before:
+            changed_by = each
+    # A refusal that was repeated, or only kept as evidence, must not rule out a code version.
+    if rejected_by is not None and attempt.state is not stored.state:
+        attempt = replace(attempt, rejected_by=rejected_by)
+
+    # A report that changed nothing writes nothing, so resending one is harmless.
+    if changed_by is not None:
+        cause = _audit_cause(commit, worker, changed_by)
+        _store_reported(commit, run, history, attempt, report=changed_by, cause=cause)
+        if run.reopened_after:
+            # A rerun may be waiting. It must not launch if the earlier work turns out to be running or complete.
+            withdraw_if_refused(commit, run_id, history.attempts)
+    return _result_of(decision, before, attempt)
+
+
+def _may_report(worker: str | None, attempt: Attempt) -> bool:
+    """Return whether a sender's report is considered at all. The state machine then decides what it proves."""
+    if worker is None or worker == attempt.worker:
+        return True
+    if not attempt.worker:
+        # A restore created this placeholder for a launch that may have followed the backup, on any worker.
+        return True
+    # A worker whose attempt another has adopted may only have been partitioned, and may have seen the result.
+    return worker in former_workers(attempt)
+
+
+def _report_facts(commit: Commit, run: Run, n: int, worker: str | None) -> Facts:
+    """Collect the state outside attempt `n` that decides what a report on it proves."""
+    # A host's proof shows that the work has stopped, not what it did. It replaces an attestation only by this policy.
     accepts_host_proof = run.on_unknown == "prove"
+    # A webhook's late success can make a waiting retry unnecessary. It must not cancel a rerun requested since.
     awaited = run.state is RunState.PENDING and n > run.reopened_after
-    facts = Facts(
+    return Facts(
         generation=commit.head.generation,
         worker=worker,
         accepts_host_proof=accepts_host_proof,
         awaited=awaited,
         version=commit.version,
     )
-    changed_by: AttemptReport | None = None
-    for each in reports:
-        before = attempt
-        reported, decision = attempt_states.step(before, each, facts, now_ms=commit.now_ms)
-        assert reported is not None, "a report makes no attempt disappear"
-        attempt = _with_node(reported, each, facts)
-        if attempt != before:
-            changed_by = each
-    if rejected_by is not None and attempt.state is not first.state:
-        attempt = replace(attempt, rejected_by=rejected_by)
-    if changed_by is not None:
-        _store_reported(commit, run, history, attempt, changed_by, _audit_cause(commit, worker, changed_by))
-        if run.reopened_after:
-            withdraw_if_refused(commit, run_id, history.attempts)
-    return _result_of(decision, before, attempt)
-
-
-def _is_lost_success(commit: Commit, report: AttemptReport) -> bool:
-    """Return whether a report on a missing attempt is a success, under a number that an earlier generation could use."""
-    if commit.head.restored_ms is None or not isinstance(report, Report):
-        return False
-    return report.attempt <= (commit.head.generation - 1) * PER_GENERATION and result_in(report) == SUCCEEDED
-
-
-def _record_success_for_backfill(commit: Commit, run_id: str, report: AttemptReport) -> None:
-    """Remember that an occurrence from before a restore succeeded, whether or not it has a run."""
-    if commit.has(Feature.BACKFILL_EVIDENCE) and _is_lost_success(commit, report):
-        first_later_id = RunCursor((commit.head.restored_ms or 0) + 1, 0, "").first_run_id
-        if run_id < first_later_id:
-            lost_successes.record(commit.tables, run_id)
-
-
-def _keep_report_of_lost_attempt(
-    commit: Commit, run: Run, history: RunHistory, worker: str, report: AttemptReport
-) -> None:
-    """Keep a report on an attempt that a restore lost as evidence of the run's last attempt in the backup."""
-    restored = [each for each in history.attempts if each.generation < commit.head.generation]
-    if not commit.has(Feature.RESTORED_EVIDENCE) or run.is_delivery or not isinstance(report, Report):
-        return
-    if not restored:
-        _keep_lost_success(commit, run, history, report)
-        return
-    facts = Facts(generation=commit.head.generation, worker=worker, version=commit.version)
-    kept = attempt_states.keep_report(restored[-1], report, facts, commit.now_ms)
-    if kept != restored[-1]:
-        put_attempt(commit, restored[-1], kept, _audit_cause(commit, worker, report))
-        withdraw_if_refused(commit, run.run_id, history.attempts)
-
-
-def _keep_lost_success(commit: Commit, run: Run, history: RunHistory, report: AnyReport) -> None:
-    """Record the success of a lost attempt, of a run that has no attempt in the backup."""
-    if run.lost_result is None and _is_lost_success(commit, report):
-        # The revision stays, because it shows that the run's state comes from the backup.
-        commit.db.execute("UPDATE runs SET lost_result = ? WHERE run_id = ?", (SUCCEEDED, run.run_id))
-        commit.mark_changed(f"run:{run.run_id}")
-        if run.reopened_after or run.backlog == "forced":
-            withdraw_if_refused(commit, run.run_id, history.attempts)
 
 
 def _with_node(attempt: Attempt, report: AttemptReport, facts: Facts) -> Attempt:
-    """Return a pod's attempt with the node that its worker reports. A pod never moves, so the first one stays."""
-    if attempt.kind != "pod" or attempt.host is not None or not isinstance(report, Report) or report.host is UNSET:
+    """Return a pod's attempt with the Kubernetes node that its worker reports, which is not known at the claim."""
+    if attempt.kind != "pod":
         return attempt
-    return replace(attempt, host=report.host) if is_from_its_ledger(attempt, report, facts) else attempt
+    if attempt.host is not None:
+        return attempt  # a pod never moves
+    if not isinstance(report, Report) or report.host is UNSET:
+        return attempt
+    if not is_from_its_ledger(attempt, report, facts):
+        # Attesting that a host is down covers its attempts, so a wrong node could get a running pod attested.
+        return attempt
+    return replace(attempt, host=report.host)
+
+
+def _store_reported(
+    commit: Commit, run: Run, history: RunHistory, reported: Attempt, *, report: AttemptReport, cause: Cause
+) -> None:
+    """Store an attempt that `report` changed, with the effects on its run and on a webhook's endpoint."""
+    stored = find_attempt(history.attempts, reported.n)
+    assert stored is not None, "the reported attempt comes from this history"
+    if reported.state is stored.state and reported.unresolved == stored.unresolved:
+        # Only evidence or details changed. The run is left alone: it may have finished, and would refuse a step.
+        put_attempt(commit, stored, reported, cause)
+        return
+
+    requested = _requested_delay(commit, run, report)
+    if requested.exactly_ms is not None and commit.has(Feature.POSTPONED_ATTEMPTS):
+        # The task chose to wait, which must not lengthen the backoff of its later failures.
+        reported = replace(reported, postponed=True)
+    after, status = run_states.step(history, run_states.Settle(reported), now_ms=commit.now_ms)
+    assert status is not None, "a run accepts every change of an attempt's state"
+    write_transition(commit, run, history, after, cause, requested=requested)
+
+    # Only a result counts toward the circuit breaker. A lost worker shows nothing about the endpoint.
+    if run.is_delivery and isinstance(report, Finish):
+        endpoints.record_delivery_result(commit, run, reported)
+    retries_failed_start = reported.reason == NOT_STARTED and status.state is RunState.PENDING
+    if retries_failed_start and commit.has(Feature.BOUNDED_ATTEMPTS):
+        _drop_repeated_failures(commit, run.run_id)
+
+
+def _requested_delay(commit: Commit, run: Run, report: AttemptReport) -> RequestedDelay:
+    """Return the retry delay that the work asked for. It affects when a retry starts, never whether there is one."""
+    if not isinstance(report, Finish):
+        return NO_REQUEST
+    # A `Retry-After` header sets a minimum. Cluster version 1 honours it only for webhooks, not for remote jobs.
+    at_least_ms = 0
+    if run.is_delivery or commit.has(Feature.REMOTE_RETRY_AFTER):
+        at_least_ms = report.retry_after_ms or 0
+    # A task that raises `RetryLater` replaces the backoff.
+    exactly_ms = None if report.retry_in_ms is UNSET else report.retry_in_ms
+    return RequestedDelay(at_least_ms=at_least_ms, exactly_ms=exactly_ms)
+
+
+def _drop_repeated_failures(commit: Commit, run_id: str) -> None:
+    """Delete a run's `not_started` attempts beyond `MAX_NOT_STARTED`. They use no retry, so nothing else limits them.
+
+    None of them began its work, so no record of a launch is lost.
+    """
+    numbers = []
+    for attempt in commit.cache.attempts(run_id):
+        failed_to_start = attempt.state is AttemptState.FAILED and attempt.reason == NOT_STARTED
+        # An attempt with `rejected_by` stays, because it names a code version that the run must avoid.
+        if failed_to_start and attempt.rejected_by is None:
+            numbers.append(attempt.n)
+
+    # The first shows when the problem began. The newest determines the next attempt number, so none is reused.
+    newest_kept = MAX_NOT_STARTED - 1
+    for n in numbers[1:-newest_kept]:
+        commit.cache.delete_attempt(run_id, n)
+        commit.mark_changed(f"attempt:{run_id}.{n}")
 
 
 def _result_of(decision: Decision, before: Attempt, attempt: Attempt) -> OpResult:
+    """Return the answer to a report, given the decision on it and the attempt before and after it."""
     match decision:
         case Moved() | Granted() | PermitExists():
             return OpResult("recorded", again=attempt == before)
         case Denied(reason, _):
             return OpResult("denied", reason.value, detail={"state": before.state.value})
         case Kept() if attempt.kind == "pod" and attempt.state in attempt_states.TERMINAL:
+            # A worker keeps the pod of an uncertain attempt. This one is finished or attested, so it may be deleted.
             return OpResult("evidence", RESOLVED)
         case Kept(why):
             return OpResult("evidence", None if why is None else why.value)
 
 
-def _store_reported(
-    commit: Commit, run: Run, history: RunHistory, reported: Attempt, report: AttemptReport, cause: Cause
-) -> None:
-    """Store the attempt; if its status changed, update the run and, for a finished delivery, endpoint health.
-
-    A retry waits at least the `retry_after_ms` of the report. Its `retry_in_ms` replaces the backoff.
-    """
-    attempt = find_attempt(history.attempts, reported.n)
-    assert attempt is not None, "it was read a moment ago"
-    if (reported.state, reported.unresolved) == (attempt.state, attempt.unresolved):
-        put_attempt(commit, attempt, reported, cause)  # the run's state is unaffected
-        return
-    chosen_ms = report.retry_in_ms if isinstance(report, Finish) and report.retry_in_ms is not UNSET else None
-    if chosen_ms is not None and commit.has(Feature.POSTPONED_ATTEMPTS):
-        reported = replace(reported, postponed=True)
-    after, status = run_states.step(history, run_states.Settle(reported), now_ms=commit.now_ms)
-    assert status is not None, "a run follows its attempts"
-    is_delivery = run.is_delivery
-    honours_retry_after = is_delivery or commit.has(Feature.REMOTE_RETRY_AFTER)  # version 1 ignores it for remote jobs
-    retry_after_ms = report.retry_after_ms if isinstance(report, Finish) and honours_retry_after else None
-    write_transition(commit, run, history, after, cause, requested=RequestedDelay(retry_after_ms or 0, chosen_ms))
-    if is_delivery and isinstance(report, Finish):
-        endpoints.record_delivery_result(commit, run, reported)
-    if reported.reason == NOT_STARTED and status.state is RunState.PENDING and commit.has(Feature.BOUNDED_ATTEMPTS):
-        _drop_repeated_failures(commit, run.run_id)
-
-
-def _drop_repeated_failures(commit: Commit, run_id: str) -> None:
-    """Delete a run's `not_started` attempts beyond `MAX_NOT_STARTED`. They use no retry, so nothing else limits them.
-
-    None of them began its work, and the newest attempt stays, so no number is reused.
-    Attempts with `rejected_by` stay too, because they name the code versions that the run must avoid.
-    """
-    failures = [
-        each.n
-        for each in commit.cache.attempts(run_id)
-        if (each.state, each.reason, each.rejected_by) == (AttemptState.FAILED, NOT_STARTED, None)
-    ]
-    for n in failures[1 : 1 - MAX_NOT_STARTED]:
-        commit.cache.delete_attempt(run_id, n)
-        commit.mark_changed(f"attempt:{run_id}.{n}")
-
-
 def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> Cause:
-    """Build the actor, operation and details with which a report is audited. Nothing is written."""
-    actor, op = worker or commit.voter, str(report.__struct_config__.tag)
+    """Return the actor, operation and details of a report's audit event, without writing it.
+
+    Audit events are compared between voters, so changing any of these values requires a new `Feature`.
+    """
+    actor = worker or commit.voter
+    op = str(report.__struct_config__.tag)  # the report's name in the worker protocol
     match report:
         case Finish(succeeded=False):
             code = "failed" if report.http_status is None else "http_failed"
@@ -261,9 +307,73 @@ def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> C
         case Quiet(interrupted=Interruption(ended_ms=ended_ms)):
             fact = replace(report_fact(report), ended_at=format_timestamp(ended_ms))
         case CannotTell() | Lose():
-            op, fact = "lose", report_fact(report)
+            op = "lose"
+            fact = report_fact(report)
         case Resume():
-            op, fact = "resume", Fact("resumed", worker=worker, incarnation=report.incarnation)
+            op = "resume"
+            fact = Fact("resumed", worker=worker, incarnation=report.incarnation)
         case _:
-            return Cause(actor, op, _REASONS.get(type(report)), report.evidence or None)
-    return Cause(actor, op, fact.reason, fact=fact)
+            return Cause(actor, op, why=_AUDIT_REASONS.get(type(report)), evidence=report.evidence or None)
+    return Cause(actor, op, why=fact.reason, fact=fact)
+
+
+def _is_lost_success(commit: Commit, report: AttemptReport) -> bool:
+    """Return whether a report on a missing attempt is the success of one that a restore may have lost."""
+    if commit.head.restored_ms is None or not isinstance(report, Report):
+        return False
+    # Each generation adds a block of attempt numbers. One in the current block was not issued before the restore.
+    highest_earlier_number = (commit.head.generation - 1) * PER_GENERATION
+    if report.attempt > highest_earlier_number:
+        return False
+    return result_in(report) == SUCCEEDED
+
+
+def _record_success_for_backfill(commit: Commit, run_id: str, report: AttemptReport) -> None:
+    """Remember a success that a restore lost, so that a forced backfill does not repeat the occurrence.
+
+    The run may have no row. Its ID is derived from the occurrence, so the backfill can still look it up.
+    """
+    if not commit.has(Feature.BACKFILL_EVIDENCE) or not _is_lost_success(commit, report):
+        return
+    assert commit.head.restored_ms is not None, "only a restore loses a success"
+    # Run IDs sort by scheduled time. An occurrence after the restore is not one that the restore lost.
+    first_later_id = RunCursor(at_ms=commit.head.restored_ms + 1, rank=0, id="").first_run_id
+    if run_id < first_later_id:
+        lost_successes.record(commit.tables, run_id)
+
+
+def _keep_report_of_lost_attempt(
+    commit: Commit, run: Run, history: RunHistory, worker: str, report: AttemptReport
+) -> None:
+    """Keep a report on an attempt that a restore lost, as evidence on the run's last attempt from before the restore.
+
+    The lost permit cannot be verified, so the report finishes no attempt. It can only warn against repeating the work.
+    """
+    if not commit.has(Feature.RESTORED_EVIDENCE) or not isinstance(report, Report):
+        return
+    if run.is_delivery:
+        return  # a webhook may be sent twice, so a restore simply retries it
+    restored = [attempt for attempt in history.attempts if attempt.generation < commit.head.generation]
+    if not restored:
+        _keep_lost_success(commit, run, history, report)
+        return
+
+    last_restored = restored[-1]
+    facts = Facts(generation=commit.head.generation, worker=worker, version=commit.version)
+    kept = attempt_states.keep_report(last_restored, report, facts, commit.now_ms)
+    if kept != last_restored:
+        put_attempt(commit, last_restored, kept, _audit_cause(commit, worker, report))
+        # A rerun may be waiting that was requested without this evidence.
+        withdraw_if_refused(commit, run.run_id, history.attempts)
+
+
+def _keep_lost_success(commit: Commit, run: Run, history: RunHistory, report: AnyReport) -> None:
+    """Record a lost attempt's success on a run with no attempt to keep it, so that a rerun needs an override."""
+    if run.lost_result is not None or not _is_lost_success(commit, report):
+        return
+    # The row keeps its revision, which shows that the run's state comes from the backup and may be out of date.
+    commit.db.execute("UPDATE runs SET lost_result = ? WHERE run_id = ?", (SUCCEEDED, run.run_id))
+    commit.mark_changed(f"run:{run.run_id}")
+    if run.reopened_after or run.backlog == "forced":
+        # A rerun or forced backfill that is still waiting would repeat the work.
+        withdraw_if_refused(commit, run.run_id, history.attempts)

@@ -1,6 +1,17 @@
-"""Stores the decisions of the run state machine, and passes the overlap slot on."""
+"""Converts stored runs to the input of the run state machine, and stores its decisions.
+
+A run's state is derived from its *history*: its attempts, its retry policy, and whether it was cancelled or given up.
+`write_transition` stores the attempts and the derived state in one command, so the two never disagree.
+
+Each schedule has one *overlap slot*, and its queued runs start only while they hold it. A run keeps the slot between
+attempts, and while it is Cancelling or Unknown, because its work may still be running. It passes the slot on when it
+finishes, or when it is *released*: Unknown under `on_unknown = "release"`, which accepts the risk of an overlap.
+
+Checks of a `Feature` keep an old command on the rules of its cluster version: replaying it must write the same rows.
+"""
 
 from collections.abc import Sequence
+from itertools import zip_longest
 from typing import Final
 
 from msgspec.structs import replace
@@ -17,12 +28,38 @@ from fencepost.runner.checkpoint.states.run import RunHistory, RunStatus
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
+# A module constant is faster to look up than a member of an enum.
 _PENDING: Final = RunState.PENDING
 _SKIPPED: Final = RunState.SKIPPED
 
 
+def run_with_history(commit: Commit, run_id: str) -> tuple[Run, RunHistory] | None:
+    """Return a run and its history, including this command's earlier writes; None if there is no such run."""
+    run = commit.cache.run(run_id)
+    if run is None:
+        return None
+    attempts = commit.cache.attempts(run_id)
+    return run, history_of(run, attempts, commit.version)
+
+
 def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) -> RunHistory:
-    """Return a stored run as input for the run state machine."""
+    """Return the history from which the run state machine derives a stored run's state, under a cluster version."""
+    if run.state is _SKIPPED:
+        given_up = run.reason
+    elif run.given_up:
+        # The row holds the result of the last launch, not why the run was given up. Any reason derives that result.
+        given_up = run_states.MISSED_WINDOW
+    else:
+        given_up = None
+
+    # An upgrade must change no result, and the strict rule could turn a run that is already Cancelled into Quiesced.
+    strict_cancel = Feature.STRICT_CANCEL.is_in(version) and run.state is not RunState.CANCELLED
+
+    # A retry that was queued without a deadline before the upgrade is not in the index of expiring runs.
+    # If it gained a deadline now, it could be neither claimed nor expired after that time.
+    waits_without_deadline = run.state is _PENDING and run.expires_ms is None
+    expires_after_refusal = run.is_job and Feature.DEADLINE_AFTER_REFUSAL.is_in(version) and not waits_without_deadline
+
     return RunHistory(
         attempts=tuple(attempts),
         attempts_allowed=run.attempts_allowed,
@@ -31,23 +68,20 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
         releases=run.on_unknown == "release",
         reopened_after=run.reopened_after,
         cancelled=run.cancelled,
-        given_up=run.reason if run.state is _SKIPPED else run_states.MISSED_WINDOW if run.given_up else None,
+        given_up=given_up,
         retried_codes=retried_exit_codes(run),
-        strict_cancel=Feature.STRICT_CANCEL.is_in(version)
-        and run.state is not RunState.CANCELLED,  # an upgrade changes no result
-        # A retry that was queued without a deadline before the upgrade is not in the index of expiring runs.
-        expires_after_refusal=run.is_job
-        and Feature.DEADLINE_AFTER_REFUSAL.is_in(version)
-        and (run.state is not _PENDING or run.expires_ms is not None),
+        strict_cancel=strict_cancel,
+        expires_after_refusal=expires_after_refusal,
     )
 
 
 def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
-    """Insert a run with its audit event, and record it as the slot holder if it is one."""
+    """Insert a new run with its audit event. The caller has applied the overlap policy, which decides `holds_slot`."""
     commit.cache.insert_run(run)
     commit.mark_changed(f"run:{run.run_id}")
     commit.audit(cause, run_id=run.run_id, to_state=run.state.value)
     if run.holds_slot:
+        # The holder is stored only in the schedule's row, so there can never be two.
         commit.set_slot_holder(run.schedule_id, run.run_id)
 
 
@@ -60,23 +94,26 @@ def write_transition(
     *,
     requested: RequestedDelay = NO_REQUEST,
 ) -> RunStatus:
-    """Store a run's attempts, row, audit events and slot holder, notify matching rules, and return its new status.
-
-    This is atomic, so the slot is never free while a run is queued.
-    A retry gets its backoff, and a finished scheduled run is queued in `commit` to trigger its dependants.
+    """Store and audit a step that the run state machine has allowed, and return the run's new status.
 
     Args:
+        run: the row, still in its state from before the step.
         requested: what the failed work asked of the delay before a retry.
     """
     status = run_states.derive_status(after)
     new_state = None if status.state is run.state else status.state.value
+
+    # A step only replaces or appends attempts, so the two histories match by position.
     is_audited = False
-    known = len(before.attempts)
-    for index, attempt in enumerate(after.attempts):
-        earlier = before.attempts[index] if index < known else None
-        if attempt != earlier:
-            is_audited |= put_attempt(commit, earlier, attempt, cause, new_state)
+    for stored, attempt in zip_longest(before.attempts, after.attempts):
+        if attempt == stored:
+            continue
+        if put_attempt(commit, stored, attempt, cause, run_state=new_state):
+            is_audited = True
+
     _put_run(commit, run, after, status, requested)
+    # An attempt's event also records the run's new state. Without one, as when a Pending run expires, the change
+    # would be missing from the audit log.
     if new_state is not None and not is_audited:
         commit.audit(cause, run_id=run.run_id, from_state=run.state.value, to_state=new_state)
     return status
@@ -87,69 +124,104 @@ def put_attempt(
 ) -> bool:
     """Store an attempt. If its state changed, write an audit event and return True.
 
+    The run's row is not updated, so use `write_transition` for any change that can affect the run's state.
+
     Args:
+        before: the stored attempt; None for a new one.
         run_state: the run's new state for that event; None if unchanged.
     """
+    # An attestation names the revision that its author saw. A new revision voids any that missed this change.
     commit.put_attempt(replace(after, revision=commit.revision))
-    from_state, to_state = None if before is None else _state_label(before), _state_label(after)
+    from_state = None if before is None else _state_label(before)
+    to_state = _state_label(after)
     if from_state == to_state:
         return False
-    states = {"from_state": from_state, "to_state": to_state, "run_state": run_state}
-    commit.audit(cause, run_id=after.run_id, attempt=after.n, **states)
+    commit.audit(
+        cause, run_id=after.run_id, attempt=after.n, from_state=from_state, to_state=to_state, run_state=run_state
+    )
     return True
 
 
-def pass_slot_to_next_run(commit: Commit, schedule_id: str) -> None:
-    """Give a schedule's overlap slot to its next queued run, or free it if none is queued."""
-    commit.set_slot_holder(schedule_id, commit.cache.next_queued_run(schedule_id))
+def _state_label(attempt: Attempt) -> str:
+    """Return an attempt's state for the audit log. Becoming released or unresolved is audited as a change of state."""
+    state = attempt.state._value_  # faster than the `value` property
+    # `released` stays set after the attempt finishes, when it no longer matters.
+    if attempt.released and attempt.state not in TERMINAL:
+        return f"{state} released"
+    if attempt.unresolved:
+        return f"{state} unresolved"
+    return state
 
 
 def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, requested: RequestedDelay) -> None:
-    """Store the run's status and retry delay; as needed, notify, queue it for dependants and pass its slot on."""
+    """Store a run's new status, with its effects on notifications, dependent schedules and the overlap slot."""
+    is_pending = status.state is _PENDING
     not_before_ms = run.not_before_ms
-    if status.state is _PENDING and run.state is not _PENDING:
-        delay_ms = retry_delay_ms(run, history.attempts, requested)
-        has_been_due = commit.has(Feature.DUE_AFTER_REWIND) and any(each.token for each in history.attempts)
-        not_before_ms = max(0 if has_been_due else not_before_ms, commit.now_ms + delay_ms)
+    # The backoff starts once, when the run returns to Pending. Later writes must not extend it.
+    if is_pending and run.state is not _PENDING:
+        not_before_ms = _next_attempt_due_ms(commit, run, history, requested)
     ended = run_states.is_finished_or_released(history, status)
-    keeps_end_time = (run.state in run_states.TERMINAL) == (status.state in run_states.TERMINAL)
     after = replace(
         run,
         state=status.state,
         reason=status.reason,
         not_before_ms=not_before_ms,
         start_deadline_ms=history.start_deadline_ms,
-        expires_ms=run_states.expiry_ms(history) if status.state is _PENDING else None,
+        expires_ms=run_states.expiry_ms(history) if is_pending else None,
         cancelled=history.cancelled,
         given_up=history.given_up is not None,
-        ended_ms=(run.ended_ms if run.ended_ms is not None and keeps_end_time else commit.now_ms) if ended else None,
+        ended_ms=_end_time_ms(commit, run, status) if ended else None,
         revision=commit.revision,
     )
+    # This must precede passing the slot on, or a finished run would still be first in the queue.
     commit.cache.put_run(after)
     commit.mark_changed(f"run:{run.run_id}")
-    if (after.state, after.reason) != (run.state, run.reason):
+
+    if after.state is not run.state or after.reason != run.reason:
         notifications.on_run_changed(commit, after, history.attempts, run.state)
+        # Dependent schedules follow these runs at the end of the op. A manual run has no occurrence to follow.
         if status.state in run_states.TERMINAL and run.scheduled_for_ms is not None:
             commit.finished_runs.append(after)
+
     if ended and run.holds_slot:
         pass_slot_to_next_run(commit, run.schedule_id)
     elif _retries_after_release(run, status) and queries.slot_holder_id(commit.tables, run.schedule_id) is None:
-        pass_slot_to_next_run(commit, run.schedule_id)  # possibly to this run
+        # The run gave up the slot when it was released. It is queued again, and there is no holder to pass it on.
+        pass_slot_to_next_run(commit, run.schedule_id)
+
+
+def _next_attempt_due_ms(commit: Commit, run: Run, history: RunHistory, requested: RequestedDelay) -> int:
+    """Return when a run that has become Pending again may next be claimed."""
+    retry_ms = commit.now_ms + retry_delay_ms(run, history.attempts, requested)
+    had_permit = any(attempt.token for attempt in history.attempts)
+    if had_permit and commit.has(Feature.DUE_AFTER_REWIND):
+        # A permit proves that the run was due. After a clock rewind, its stored due time can be far in the future.
+        return retry_ms
+    # A run that never had a permit may not be due yet, and must not start early.
+    return max(run.not_before_ms, retry_ms)
+
+
+def _end_time_ms(commit: Commit, run: Run, status: RunStatus) -> int:
+    """Return `ended_ms` for a run that is finished or released in its new status."""
+    if run.ended_ms is None:
+        return commit.now_ms
+    was_finished = run.state in run_states.TERMINAL
+    is_finished = status.state in run_states.TERMINAL
+    if was_finished != is_finished:
+        # A released run has got its result. The stored time is only that of its release.
+        return commit.now_ms
+    return run.ended_ms
 
 
 def _retries_after_release(run: Run, status: RunStatus) -> bool:
-    """Return whether a released Unknown run is about to be retried."""
-    return run.ended_ms is not None and run.state is RunState.UNKNOWN and status.state is _PENDING
+    """Return whether a released run is about to be retried, because a late report proved that its attempt failed."""
+    was_released = run.state is RunState.UNKNOWN and run.ended_ms is not None
+    return was_released and status.state is _PENDING
 
 
-def _state_label(attempt: Attempt) -> str:
-    """Return an attempt's state for the audit log, including `released` or `unresolved`."""
-    if attempt.released and attempt.state not in TERMINAL:
-        return f"{attempt.state.value} released"
-    return f"{attempt.state.value} unresolved" if attempt.unresolved else attempt.state._value_  # hot path
+def pass_slot_to_next_run(commit: Commit, schedule_id: str) -> None:
+    """Give a schedule's overlap slot to its next queued run, or free it if none is queued.
 
-
-def run_with_history(commit: Commit, run_id: str) -> tuple[Run, RunHistory] | None:
-    """Return a run with its history, or None."""
-    run = commit.cache.run(run_id)
-    return None if run is None else (run, history_of(run, commit.cache.attempts(run_id), commit.version))
+    Any current holder must be finished or released. The slot is never free in between, so no new run can jump the queue.
+    """
+    commit.set_slot_holder(schedule_id, commit.cache.next_queued_run(schedule_id))
