@@ -158,7 +158,7 @@ def test_a_confirmed_failure_is_retried_as_often_as_the_schedule_says() -> None:
     assert driver.run(run_id).not_before_ms == driver.now_ms + 1_000
     assert driver.claim(run_id, n=2).reason == "not_due"
     driver.now_ms += 2 * HOUR_MS
-    assert driver.claim(run_id, n=2).kind == "claimed", "a retry knows no window"
+    assert driver.claim(run_id, n=2).kind == "claimed", "the start deadline does not apply to a retry"
     driver.admit(run_id, n=2)
     driver.finish(run_id, n=2, succeeded=False)
     assert driver.states(run_id) == ("Failed", "Failed", "Failed")

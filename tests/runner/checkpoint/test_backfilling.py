@@ -50,7 +50,7 @@ def test_backfilled_runs_queue_oldest_first_behind_the_slot_holder(overlap: str)
     ]
     assert not {run.run_id for run in runs} & set(
         queries.expired_pending_run_ids(driver.db, CREATED_MS + 9_999 * HOUR_MS, 9)
-    ), "they never expire"
+    ), "backfilled runs never expire"
     assert (row(driver).planned_runs, row(driver).watermark_ms) == (0, CREATED_MS)
     assert driver.claimable() == [holder]
     driver.cancel(holder)
@@ -135,12 +135,12 @@ def test_enabling_with_catch_up_plans_from_where_it_was_disabled() -> None:
     switch(driver, enabled=False)
     driver.apply(spec(overlap="allow"))
     switch(driver, enabled=True, catch_up=True)
-    assert row(driver).watermark_ms == CREATED_MS + 1_000, "an edit that leaves the calendar alone loses nothing"
+    assert row(driver).watermark_ms == CREATED_MS + 1_000, "an edit outside the calendar keeps the watermark"
     switch(driver, enabled=False)
     driver.now_ms += 60 * 24 * HOUR_MS
     driver.do(Prune(SCHEDULE, driver.now_ms - 40 * 24 * HOUR_MS, 10))
     switch(driver, enabled=True, catch_up=True)
-    assert row(driver).watermark_ms == CREATED_MS + 1_000, "nor does pruning"
+    assert row(driver).watermark_ms == CREATED_MS + 1_000, "pruning keeps the watermark"
 
 
 def test_accepting_the_clock_changes_no_row_and_is_audited() -> None:

@@ -54,7 +54,7 @@ def test_each_schedule_costs_a_fixed_number_of_statements() -> None:
 def test_each_pool_costs_one_statement_at_most() -> None:
     driver = owned_checkpoint()
     assert traced(driver, of=pools(50)).total() <= 50 + 7
-    assert traced(driver, of=pools(50)).total() <= 6, "nothing changed, nothing is written"
+    assert traced(driver, of=pools(50)).total() <= 6, "unchanged pools are not written"
 
 
 def test_more_pools_or_schedules_than_one_apply_may_name_are_refused_whole() -> None:
@@ -85,7 +85,7 @@ def test_an_edit_keeps_slot_state_and_position_and_freezes_a_new_target() -> Non
     assert (row.slot_run_id, row.enabled, row.spec.target) == (run_id, False, other)
     digests = [digest for (digest,) in driver.db.execute("SELECT digest FROM schedules")]
     assert queries.target(driver.db, digests[0]) == other
-    assert queries.target(driver.db, driver.run(run_id).digest).argv == ("true",), "what a run froze stays"
+    assert queries.target(driver.db, driver.run(run_id).digest).argv == ("true",), "an existing run keeps its target"
 
 
 RUNS = 50
@@ -119,7 +119,7 @@ def test_a_run_costs_few_statements_and_bytes(made: Callable[[], CheckpointDrive
     later, _ = cost_of_runs(driver, 2_000)
     assert later.total() <= 12 * RUNS, later
     reads = sum(count for statement, count in later.items() if statement.startswith("SELECT"))
-    assert reads <= 3, "this test reads the head before each command; a schedule in use is in memory"
+    assert reads <= 3, "only the head is read; the schedule is cached"
 
 
 def test_the_rows_of_a_run_cost_sqlite_few_steps() -> None:
@@ -130,7 +130,9 @@ def test_the_rows_of_a_run_cost_sqlite_few_steps() -> None:
     cost_of_runs(driver, 2_000)
     driver.db.set_progress_handler(None, 1)
     limit = 1_500 if sqlite3.sqlite_version_info < (3, 41) else 1_570  # SQLite 3.54 takes 4% more steps than 3.40
-    assert next(steps) <= limit * RUNS, "every row pays for an index's condition, even one that the index omits"
+    assert next(steps) <= limit * RUNS, (
+        "a run stays within its step budget, including the conditions of partial indexes"
+    )
 
 
 def cost_of_runs(driver: CheckpointDriver, at_ms: int) -> tuple[Counter[str], int]:

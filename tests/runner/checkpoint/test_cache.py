@@ -90,7 +90,7 @@ def test_an_uncommitted_claim_is_not_published(tmp_path: Path) -> None:
         driver.cancel(first)
         db.execute("ROLLBACK TO trial")
         driver.machine.clear_caches()
-        assert open_run_ids() == [first], "the claim before it stays, and is not committed yet"
+        assert open_run_ids() == [first], "the uncommitted claim is not published"
         db.execute("COMMIT")
         driver.machine.committed()
         assert open_run_ids() == [first, second]

@@ -85,7 +85,7 @@ def test_an_unknown_run_becomes_unresolved_and_holds_the_slot_until_attested() -
     assert (driver.run(first).state, driver.run(first).reason) == (RunState.CANCELLING, "unresolved")
     assert slot(driver) == first
     third = due(driver, 3_000)
-    assert "cancelled" not in third.detail, "cancelled once"
+    assert "cancelled" not in third.detail, "a run is not cancelled twice"
     assert third.detail["displaced"] == [second]
     assert slot(driver) == first
     driver.attest(first)
@@ -102,7 +102,7 @@ def test_a_newer_batch_displaces_a_whole_queued_batch() -> None:
     assert [driver.states(run_id) for run_id in result.detail["runs"]] == [("Pending",), ("Pending",)]
     assert slot(driver) == first
     driver.finish(first)
-    assert driver.states(first)[0] == "Succeeded", "completion won"
+    assert driver.states(first)[0] == "Succeeded", "a success that beats the cancellation counts"
     assert slot(driver) == result.detail["runs"][0]
 
 

@@ -39,7 +39,7 @@ def test_an_unresponsive_endpoint_leaves_slots_for_others() -> None:
     assert next_of(8) == runs[:4]
     for run_id in runs[:4]:
         sent(driver, run_id)
-    assert next_of(4) == [], "what is left is for others"
+    assert next_of(4) == [], "the remaining slots are kept for other endpoints"
     assert next_of(6) == [runs[4]]
 
 
@@ -49,7 +49,7 @@ def test_five_failures_across_runs_open_the_breaker_to_one_probe_a_minute() -> N
     assert driver.claim(runs[5]).reason == "endpoint_rests"
     driver.now_ms += MINUTE_MS
     (probe,) = driver.claimable()
-    assert probe == runs[5], "its last try is oldest: it never had one"
+    assert probe == runs[5], "a delivery without any attempt is the first probe"
     sent(driver, probe)
     assert (driver.claimable(), driver.claim(runs[6]).reason) == ([], "endpoint_rests")
     answered(driver, probe, 500)
@@ -83,9 +83,9 @@ def test_the_first_2xx_makes_all_waiting_deliveries_due_once() -> None:
     waiting = sorted(set(runs[:5]))
     assert driver.claimable() == waiting
     sent(driver, waiting[0], 2)
-    assert driver.run(waiting[0]).not_before_ms <= driver.now_ms, "its permit and its worker go by that"
+    assert driver.run(waiting[0]).not_before_ms <= driver.now_ms, "an early claim makes the run due"
     answered(driver, waiting[0], 500, 2)
-    assert driver.claimable() == waiting[1:], "once: from now on its own pauses count"
+    assert driver.claimable() == waiting[1:], "a new failure waits for its backoff again"
 
 
 def test_a_single_run_never_opens_the_circuit_breaker() -> None:
@@ -114,10 +114,10 @@ def test_consecutive_410s_from_two_runs_disable_the_endpoint() -> None:
     first, second, third = due(driver, 1_000, 2_000, 3_000)
     tried(driver, first, 410)
     tried(driver, first, 410, 2)
-    assert not row(driver).off, "one run alone does not"
+    assert not row(driver).off, "410s from a single run do not disable the endpoint"
     tried(driver, second, 500)
     tried(driver, first, 410, 3)
-    assert not row(driver).off, "not in a row"
+    assert not row(driver).off, "only consecutive 410s disable the endpoint"
     tried(driver, second, 410, 2)
     assert row(driver).off
     driver.now_ms += 10 * MINUTE_MS

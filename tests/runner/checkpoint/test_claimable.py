@@ -52,7 +52,7 @@ def test_concurrent_runs_are_offered_individually_up_to_a_bound(monkeypatch: pyt
     driver.now_ms = 8_000
     made = driver.materialise(*range(1_000, 9_000, 1_000)).detail["runs"]
     first, second = seen(driver, {"default": None}, 2)
-    assert [one.run_id for one in first] == [one.run_id for one in second] == made[:5], "those due longest first"
+    assert [one.run_id for one in first] == [one.run_id for one in second] == made[:5], "the oldest due runs come first"
     for run_id in made[:5]:
         driver.claim(run_id)
     assert [[one.run_id for one in look] for look in seen(driver, {"default": None}, 1)] == [made[5:]]
@@ -109,7 +109,7 @@ def test_namespaces_beyond_one_scans_limit_are_visited_in_turn(monkeypatch: pyte
     looks = seen(driver, {"default": None}, 3)
     assert [len(look) for look in looks] == [6, 6, 6]
     assert len({one.namespace for look in looks[:2] for one in look}) == 8
-    assert looks[2][0].namespace == "n0004", "round and round"
+    assert looks[2][0].namespace == "n0004", "the scan wraps around"
 
 
 def test_a_run_that_is_not_due_closed_or_held_is_not_offered() -> None:
@@ -118,7 +118,7 @@ def test_a_run_that_is_not_due_closed_or_held_is_not_offered() -> None:
     run_id = driver.materialise(1_000).detail["runs"][0]
     assert driver.claimable() == [run_id]
     driver.now_ms = 2 * HOUR_MS
-    assert driver.claimable() == [], "its window is over"
+    assert driver.claimable() == [], "a run past its start deadline is not offered"
     driver.now_ms = 1_000
     driver.execute_sql("UPDATE runs SET not_before_ms = 1010")
     assert driver.claimable() == []
@@ -136,7 +136,9 @@ def test_every_step_of_a_scan_is_an_index_seek() -> None:
 
     concurrent, heads = plan(waiting._CONCURRENT), plan(waiting._HEADS)
     assert "runs_by_needs (<expr>=? AND (not_before_ms,run_id)>(?,?) AND (not_before_ms,run_id)<(?,?))" in concurrent[0]
-    assert sum("(schedule_id=? AND beside=? AND apart=?)" in step for step in heads) == 2, "the line is not walked"
+    assert sum("(schedule_id=? AND beside=? AND apart=?)" in step for step in heads) == 2, (
+        "the head of a queue is found by an index seek"
+    )
     steps = [*concurrent, *heads, *plan(waiting._NAMESPACES_WITH_LINES), *plan(waiting._NEXT_QUEUE, ("q",))]
     assert [step for step in steps if (step.startswith("SCAN") and step != "SCAN heads") or "TEMP B-TREE" in step] == []
 

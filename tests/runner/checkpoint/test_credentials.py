@@ -70,10 +70,10 @@ def trail(driver: CheckpointDriver) -> list[tuple[str, str, str]]:
 
 def test_the_first_host_with_an_invitation_holds_the_credential(driver: CheckpointDriver) -> None:
     assert add(driver).kind == "done"
-    assert accepted(driver) == set(), "an invitation is no credential"
+    assert accepted(driver) == set(), "an invitation cannot be used as a token"
     assert join(driver).kind == "done"
     assert accepted(driver) == {FIRST}
-    assert join(driver).again, "its answer may have been lost"
+    assert join(driver).again, "a repeated join succeeds"
     assert (join(driver, SECOND, host="h2").reason, join(driver, THIRD).reason) == (
         "invitation_used",
         "invitation_used",
@@ -87,7 +87,7 @@ def test_an_invitation_expires_after_an_hour(driver: CheckpointDriver) -> None:
     driver.now_ms += HOUR_MS
     assert join(driver).reason == "invitation_ended"
     assert rotate(driver).kind == "done"
-    assert join(driver).reason == "no_such_invitation", "the newest one alone counts"
+    assert join(driver).reason == "no_such_invitation", "only the newest invitation is valid"
     assert join(driver, invitation="2" * 64).kind == "done"
 
 
@@ -95,12 +95,12 @@ def test_the_previous_token_stays_valid_for_a_day_after_rotation(driver: Checkpo
     add(driver)
     join(driver)
     rotate(driver)
-    assert accepted(driver) == {FIRST}, "nothing changes before somebody joins"
+    assert accepted(driver) == {FIRST}, "the token changes only when the invitation is used"
     join(driver, SECOND, "2" * 64)
     assert accepted(driver) == {FIRST, SECOND}
     rotate(driver, "3" * 64)
     join(driver, THIRD, "3" * 64)
-    assert accepted(driver) == {SECOND, THIRD}, "never more than two"
+    assert accepted(driver) == {SECOND, THIRD}, "at most two tokens are valid"
     driver.now_ms += DAY_MS
     assert accepted(driver) == {THIRD}
 
@@ -122,7 +122,7 @@ def test_a_revoked_credential_is_gone_with_its_invitation(driver: CheckpointDriv
     assert principals_by_digest(credentials.list_all(driver.db), driver.now_ms) == {}
     assert join(driver, SECOND, "2" * 64).reason == "no_such_invitation"
     assert revoke(driver).reason == "no_such_credential"
-    assert add(driver).kind == "done", "the name is free again"
+    assert add(driver).kind == "done", "a revoked name can be reused"
 
 
 def test_revoking_a_credential_cancels_its_pending_invitations(driver: CheckpointDriver) -> None:
@@ -142,7 +142,7 @@ def test_revoking_a_credential_cancels_its_pending_invitations(driver: Checkpoin
     for name, invitation in tries:
         joining = JoinCredential(driver.operation(principal=name), invitation, THIRD, "h3")
         assert driver.do(joining).reason == "invitation_ended"
-    assert accepted(driver) == {FIRST}, "what others let in goes on"
+    assert accepted(driver) == {FIRST}, "tokens of other credentials stay valid"
     assert [each for each in trail(driver) if each[2] in {"revoked", "uninvited"}] == [
         ("alice", "revoke", "revoked"),
         ("alice", "revoke", "uninvited"),

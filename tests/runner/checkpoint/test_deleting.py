@@ -51,7 +51,7 @@ def test_open_runs_keep_their_target_and_nothing_more_is_planned() -> None:
     assert queries.target(driver.db, driver.run(first).digest) == OLD
     driver.admit(first, 2)
     driver.finish(first, 2)
-    assert driver.claim(second).kind == "claimed", "the slot is passed on as ever"
+    assert driver.claim(second).kind == "claimed", "a deleted schedule still passes its slot on"
     assert [run.run_id for run in read_history(driver.db, schedule_id=SCHEDULE, limit=9)] == [second, first]
 
 
@@ -61,7 +61,7 @@ def test_a_tombstone_keeps_no_command() -> None:
     delete(driver)
     delete(driver, "other")
     assert row(driver).spec.target == NO_TARGET
-    assert targets(driver) == ["shared"], "what the third still names stays"
+    assert targets(driver) == ["shared"], "a target that another schedule uses is kept"
     delete(driver, "third")
     assert targets(driver) == []
     specs = [blob for (blob,) in driver.db.execute("SELECT spec FROM schedules")]
@@ -86,7 +86,7 @@ def test_an_edit_drops_an_unreferenced_target() -> None:
     driver.create_run(1_000)
     for argv in ("b", "c"):
         driver.apply(spec(target=CommandTarget(argv=(argv,))))
-    assert targets(driver) == ["c", "old"], "a run still names the first"
+    assert targets(driver) == ["c", "old"], "a target that a run uses is kept"
 
 
 def test_planning_changes_to_a_deleted_schedule_are_rejected() -> None:
@@ -129,7 +129,7 @@ def test_reapplying_revives_the_same_id_enabled_without_planning_the_past(enable
     assert found.spec.target == CommandTarget(argv=("true",))
     assert driver.materialise(5_000).reason == "malformed_plan"
     driver.now_ms = 6_000
-    assert driver.materialise(6_000).detail["overlap"] == 1, "the run from before still holds the slot"
+    assert driver.materialise(6_000).detail["overlap"] == 1, "a run from before the deletion keeps the slot"
     assert [schedule.schedule_id for schedule in queries.schedules(driver.db)] == [SCHEDULE]
     again = driver.apply(spec())
     assert [each["outcome"] for each in again.detail["schedules"]] == ["unchanged"]

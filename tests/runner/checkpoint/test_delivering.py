@@ -71,7 +71,7 @@ def test_a_delivery_is_retried_until_its_deadline_with_jittered_backoff() -> Non
     assert all(most // 2 <= pause <= most for pause, most in zip(pauses, longest, strict=True))
     assert [pause / most for pause, most in zip(pauses, longest, strict=True)] != [1.0] * 11
     driver.now_ms = 24 * HOUR_MS + 1_000
-    assert driver.do(CloseOp(run_id)).reason == "window_open", "exactly as late still may"
+    assert driver.do(CloseOp(run_id)).reason == "window_open", "the deadline is inclusive"
     driver.now_ms += 1
     assert driver.do(CloseOp(run_id)).detail["state"] == "Failed"
 
@@ -105,7 +105,7 @@ def test_a_lost_attempt_stays_active_until_its_timeout_then_is_retried() -> None
     driver.now_ms += MINUTE_MS + 1_000
     assert driver.lose(run_id, why="no_answer").kind == "recorded"
     assert (driver.states(run_id), driver.attempt(run_id).reason) == (("Pending", "Failed"), "no_answer")
-    assert row(driver).failures == 0, "a lost try says nothing of its endpoint"
+    assert row(driver).failures == 0, "a lost attempt does not count against its endpoint"
     assert answered(driver, run_id, 200).kind == "recorded"
     assert driver.states(run_id) == ("Succeeded", "Succeeded")
 
@@ -131,7 +131,7 @@ def test_a_lost_cancelled_attempt_is_cancelled_without_attestation() -> None:
     driver.now_ms += MINUTE_MS + 1_000
     driver.lose(run_id, why="no_answer")
     assert driver.states(run_id) == ("Cancelled", "Cancelled")
-    assert answered(driver, run_id, 200).reason is None, "evidence"
+    assert answered(driver, run_id, 200).reason is None
 
 
 def test_an_explicit_attempt_limit_applies() -> None:
@@ -154,7 +154,7 @@ def test_triggered_and_backfilled_runs_are_ordinary_deliveries() -> None:
     made = driver.do(past).detail["runs"]
     assert driver.claimable() == sorted([waits, str(triggered["run_id"]), *made])
     assert driver.run(made[0]).start_deadline_ms == driver.now_ms + 24 * HOUR_MS + 1, (
-        "its deadline counts from the command"
+        "the deadline counts from the request"
     )
 
 
@@ -199,6 +199,6 @@ def test_a_command_and_a_webhook_of_one_schedule_do_not_wait_for_each_other() ->
     (delivery,) = due(driver, 2_000)
     assert driver.claim(delivery).kind == "claimed"
     driver.apply(spec())
-    assert due(driver, 3_000) == [], "the command still has the slot"
+    assert due(driver, 3_000) == [], "the command's run keeps the overlap slot"
     driver.finish(command)
-    assert len(due(driver, 4_000)) == 1, "a delivery under way is in nobody's way"
+    assert len(due(driver, 4_000)) == 1, "an unfinished delivery blocks no command"

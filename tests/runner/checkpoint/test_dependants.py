@@ -1,7 +1,6 @@
 """A dependent schedule gets exactly one occurrence for each planned upstream run, after that run finishes."""
 
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
@@ -9,13 +8,11 @@ from fencepost.runner import ids
 from fencepost.runner.checkpoint.apply.dependencies import MAX_DEPENDANTS
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.management_ops import Rerun, SetFrozen
-from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Delete, Prune, SetEnabled, Trigger
-from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.checkpoint.tables.transaction import MAX_DISPLACED
-from fencepost.runner.schedule_spec import After, CatchUp, Cron, Manual, ScheduleSpec
+from fencepost.runner.schedule_spec import After, CatchUp, Cron, ScheduleSpec
 from tests.support import rows
 from tests.support.checkpoint import (
     CLUSTER,
@@ -26,37 +23,10 @@ from tests.support.checkpoint import (
     webhook_checkpoint,
     webhook_spec,
 )
+from tests.support.dependants import after, record, row, succeed
 from tests.support.history import read_history
 
 MINUTE_MS = 60_000
-
-
-def after(name: str, of: str = "tick", **changes: Any) -> ScheduleSpec:
-    return spec(name, trigger=After(of), schedule_id=f"id of {name}", **changes)
-
-
-def row(driver: CheckpointDriver, name: str = "b") -> Schedule:
-    found = queries.schedule_named(driver.db, "demo", name)
-    assert found is not None
-    return found
-
-
-def record(driver: CheckpointDriver, name: str = "b") -> list[tuple[int | None, str, str | None]]:
-    """Return instant, state and reason of all that is on record of a schedule, oldest first."""
-    found = read_history(driver.db, schedule_id=row(driver, name).schedule_id, limit=100)[::-1]
-    return [
-        (each.scheduled_for_ms, each.state.value, each.reason)
-        if isinstance(each, Run)
-        else (each.first_ms, "Skipped", each.reason)
-        for each in found
-    ]
-
-
-def succeed(driver: CheckpointDriver, run_id: str, n: int = 1) -> OpResult:
-    if not queries.attempts(driver.db, run_id)[n - 1 :]:
-        assert driver.claim(run_id, n).kind == "claimed"
-        assert driver.admit(run_id, n, reservation=f"{run_id}.{n}").kind == "granted"
-    return driver.finish(run_id, n)
 
 
 def test_an_upstream_success_creates_the_dependant_run_in_the_same_command() -> None:
@@ -68,9 +38,11 @@ def test_an_upstream_success_creates_the_dependant_run_in_the_same_command() -> 
     assert record(driver) == [(1_000, "Pending", None)]
     made = ids.run_id(CLUSTER, "id of b", ids.format_timestamp(1_000), 1_000)
     assert f"run:{made}" in result.changed
-    assert driver.run(made).start_deadline_ms == 2 * HOUR_MS + 10 * MINUTE_MS + 1, "its window counts from the success"
+    assert driver.run(made).start_deadline_ms == 2 * HOUR_MS + 10 * MINUTE_MS + 1, (
+        "the window counts from the upstream success"
+    )
     assert driver.finish(run_id).kind in {"recorded", "evidence"}
-    assert len(record(driver)) == 1, "a repeated report makes no second one"
+    assert len(record(driver)) == 1, "a repeated report creates no second run"
 
 
 def test_a_manual_upstream_run_creates_no_dependant_run() -> None:
@@ -86,7 +58,7 @@ def failed(driver: CheckpointDriver, run_id: str) -> None:
 
 def attested(driver: CheckpointDriver, run_id: str) -> None:
     driver.lose(run_id)
-    assert record(driver) == [], "it waits while the end of the other is not known"
+    assert record(driver) == [], "the dependant waits while the upstream run is Unknown"
     driver.attest(run_id)
 
 
@@ -140,7 +112,7 @@ def test_a_successful_rerun_replaces_the_skip_and_never_duplicates_the_run() -> 
     assert driver.claim(run_id, 4).kind == "claimed"
     assert driver.admit(run_id, 4, reservation="x4").kind == "granted"
     driver.finish(run_id, 4, succeeded=False)
-    assert record(driver) == [(1_000, "Pending", None)], "what was made is left alone"
+    assert record(driver) == [(1_000, "Pending", None)], "the existing dependant run is unchanged"
     assert queries.counts_by_state(driver.db)["Skipped"] == 0
 
 
@@ -149,7 +121,7 @@ def test_a_dependant_follows_each_success_while_it_is_enabled() -> None:
     first = driver.admitted(1_000)
     driver.apply(after("b"))
     succeed(driver, first)
-    assert record(driver) == [(1_000, "Pending", None)], "created while its upstream ran"
+    assert record(driver) == [(1_000, "Pending", None)], "a new dependant follows a run that had already started"
     second = driver.admitted(2_000)
     driver.do(SetEnabled(driver.operation(), "demo", "b", enabled=False))
     succeed(driver, second)
@@ -157,7 +129,7 @@ def test_a_dependant_follows_each_success_while_it_is_enabled() -> None:
     driver.now_ms = 4_000
     driver.do(SetEnabled(driver.operation(), "demo", "b", enabled=True))
     succeed(driver, third)
-    assert [at_ms for at_ms, *_ in record(driver)] == [1_000, 3_000], "it was disabled when the second succeeded"
+    assert [at_ms for at_ms, *_ in record(driver)] == [1_000, 3_000], "a disabled dependant follows no success"
 
 
 def test_an_edit_loses_no_waiting_occurrence() -> None:
@@ -176,7 +148,9 @@ def test_a_calendar_schedule_edited_to_after_follows_from_the_edit_on() -> None:
     driver.materialise(MINUTE_MS, name="b")
     assert driver.apply(after("b")).kind == "done"
     succeed(driver, run_id)
-    assert [at_ms for at_ms, *_ in record(driver)] == [MINUTE_MS], "its calendar had run that instant"
+    assert [at_ms for at_ms, *_ in record(driver)] == [MINUTE_MS], (
+        "an occurrence of the earlier calendar is not repeated"
+    )
     assert driver.apply(plain).kind == "done"
     assert row(driver).watermark_ms == driver.now_ms
 
@@ -203,7 +177,7 @@ def test_a_chain_advances_link_by_link() -> None:
     failing = driver.admitted(2_000)
     driver.finish(failing, succeeded=False)
     assert record(driver)[1:] == [(2_000, "Skipped", "not_succeeded")]
-    assert record(driver, "c")[1:] == [], "what b skipped has no run that c could follow"
+    assert record(driver, "c")[1:] == [], "a skipped occurrence is not followed"
 
 
 def test_a_dependant_obeys_its_overlap_policy() -> None:
@@ -250,7 +224,7 @@ def test_an_earlier_or_frozen_occurrence_does_not_cancel_the_active_run(because:
     )
     driver.finish(running)
     (waited,) = set(runs_of(driver)) - {running}
-    assert row(driver).slot_run_id == waited, "it waited for its turn"
+    assert row(driver).slot_run_id == waited, "the queued run gets the slot next"
 
 
 def test_cascading_cancellations_are_bounded_per_command() -> None:
@@ -268,7 +242,7 @@ def test_cascading_cancellations_are_bounded_per_command() -> None:
     assert left == sorted(left, reverse=True)
     for n in range(5):
         succeed(driver, driver.create_run(3_000 + n))
-    assert queries.counts_by_state(driver.db)["Pending"] == len(first), "the newest of each is left"
+    assert queries.counts_by_state(driver.db)["Pending"] == len(first), "each schedule keeps only its newest run"
 
 
 def test_a_dependant_obeys_max_runs() -> None:
@@ -327,7 +301,7 @@ def test_a_webhook_may_follow_and_be_followed() -> None:
     ((sent, start_deadline_ms),) = driver.db.execute(
         "SELECT run_id, closes_ms FROM runs WHERE schedule = 'b'"
     ).fetchall()
-    assert start_deadline_ms == HOUR_MS + 10 * MINUTE_MS + 1, "its deadline counts from the success"
+    assert start_deadline_ms == HOUR_MS + 10 * MINUTE_MS + 1, "the deadline counts from the upstream success"
     succeed(driver, sent)
     assert record(driver, "c") == [(1_000, "Pending", None)]
 
@@ -374,89 +348,12 @@ def test_an_occurrence_is_skipped_when_its_upstream_run_is_pruned() -> None:
     driver = owned_checkpoint(spec(on_unknown="release", retention_s=60), after("b"))
     run_id = driver.admitted(1_000)
     driver.lose(run_id)
-    assert (driver.run(run_id).ended_ms, record(driver)) == (1_000, []), "it was released, and may still succeed"
+    assert (driver.run(run_id).ended_ms, record(driver)) == (1_000, []), (
+        "the dependant waits for a released run, which may still succeed"
+    )
     driver.now_ms = HOUR_MS
     assert driver.do(Prune(row(driver, "tick").schedule_id, HOUR_MS, 100)).detail["runs"] == 1
     assert record(driver) == [(1_000, "Skipped", "not_succeeded")]
-
-
-def test_a_schedule_with_dependants_cannot_be_deleted() -> None:
-    driver = owned_checkpoint(spec(), after("b"))
-    refused = driver.do(Delete(driver.operation(), "demo", "tick"))
-    assert (refused.reason, refused.detail) == ("has_dependants", {"schedule": "demo/b"})
-    for name in ("b", "tick"):
-        assert driver.do(Delete(driver.operation(), "demo", name)).kind == "done"
-    assert driver.apply(after("b")).reason == "no_predecessor", "a deleted one is none"
-    assert driver.apply(after("b"), spec()).kind == "done"
-
-
-def test_definition_order_does_not_matter() -> None:
-    links = [spec(), after("b"), after("c", "b")]
-    for order in ((0, 1, 2), (2, 1, 0), (1, 2, 0)):
-        driver = CheckpointDriver()
-        driver.acquire()
-        assert driver.apply(*(links[n] for n in order)).kind == "done"
-        succeed(driver, driver.create_run(1_000))
-        assert record(driver) == [(1_000, "Pending", None)]
-
-
-def line(count: int) -> list[ScheduleSpec]:
-    return [spec(), *(after(f"s{n}", f"s{n - 1}" if n else "tick") for n in range(count))]
-
-
-@pytest.mark.parametrize(
-    ("specs", "reason"),
-    [
-        ([after("b", "b")], "runs_after_itself"),
-        ([after("b", "c"), after("c", "d"), after("d", "b")], "runs_after_itself"),
-        ([after("tick", "b"), after("b")], "runs_after_itself"),
-        (line(MAX_CHAIN + 1), "runs_after_itself"),
-        ([after("b", "nobody")], "no_predecessor"),
-        ([after("b", namespace="other")], "no_predecessor"),
-        ([after("b", "on-call")], "no_predecessor"),
-        ([after(f"s{n}") for n in range(MAX_DEPENDANTS + 1)], "too_many_dependants"),
-    ],
-)
-def test_an_invalid_dependency_rejects_the_whole_apply(specs: list[ScheduleSpec], reason: str) -> None:
-    driver = webhook_checkpoint(spec(), rows.rule("on-call", "failed"))
-    refused = driver.apply(*specs)
-    assert (refused.reason, refused.changed) == (reason, ())
-    assert len(queries.schedules(driver.db)) == 1
-
-
-def test_a_cycle_is_detected_whichever_link_closes_it() -> None:
-    driver = owned_checkpoint(*line(MAX_CHAIN))
-    for last in (0, 1, MAX_CHAIN - 1):
-        assert driver.apply(spec(trigger=After(f"s{last}"))).reason == "runs_after_itself"
-    assert driver.apply(*line(MAX_CHAIN)).kind == "done", "what stands is not refused"
-
-
-def test_the_chain_limit_applies_whichever_link_joins_the_parts() -> None:
-    def part(name: str, count: int, first: ScheduleSpec) -> list[ScheduleSpec]:
-        return [first, *(after(f"{name}{n}", f"{name}{n - 1}") for n in range(1, count))]
-
-    upper = part("b", MAX_CHAIN - 8, spec("b0", schedule_id="id of b0"))
-    for lower, reason in ((9, None), (10, "runs_after_itself")):
-        driver = owned_checkpoint(*upper, *part("a", lower, spec("a0", schedule_id="id of a0")))
-        assert driver.apply(after("a0", f"b{MAX_CHAIN - 9}")).reason == reason
-
-
-def test_a_no_op_apply_reads_no_extra_rows_for_dependants() -> None:
-    counts = []
-    for specs in ([spec(f"s{n}", schedule_id=f"id of s{n}") for n in range(MAX_CHAIN + 1)], line(MAX_CHAIN)):
-        driver, ran = owned_checkpoint(*specs), list[str]()
-        driver.db.set_trace_callback(ran.append)
-        assert driver.apply(*specs).kind == "done"
-        counts.append(len(ran))
-    assert counts[0] == counts[1]
-
-
-def test_existing_and_new_dependants_count_toward_the_limit() -> None:
-    driver = owned_checkpoint(spec(), *(after(f"s{n}") for n in range(MAX_DEPENDANTS)))
-    assert driver.apply(after("one-more")).reason == "too_many_dependants"
-    assert driver.apply(after("s0", "s1"), after("one-more")).kind == "done"
-    result = succeed(driver, driver.create_run(1_000))
-    assert sum(key.startswith("run:") for key in result.changed) == 1 + MAX_DEPENDANTS
 
 
 def test_a_dependant_cannot_catch_up_or_be_backfilled() -> None:
@@ -469,7 +366,7 @@ def test_a_dependant_cannot_catch_up_or_be_backfilled() -> None:
 
 
 def test_a_run_of_a_schedule_without_dependants_costs_no_statement_more() -> None:
-    """Beside those that have some: what is known of a namespace is read once."""
+    """A namespace's dependencies are read once, so those of other schedules add no statement."""
     found = []
     for others in ((), (spec("x", schedule_id="id of x"), after("b", "x"))):
         driver = owned_checkpoint(spec(), *others)
@@ -480,15 +377,6 @@ def test_a_run_of_a_schedule_without_dependants_costs_no_statement_more() -> Non
         driver.db.set_trace_callback(None)
         found.append(len([each for each in ran if "attempts WHERE run_id" not in each]))
     assert found[0] == found[1]
-
-
-def test_an_upstream_schedule_cannot_become_manual_while_it_has_dependants() -> None:
-    driver = owned_checkpoint(spec(), after("b"), spec("other", schedule_id="id of other"))
-    manual = spec(trigger=Manual())
-    for specs in ([manual], [manual, after("b")]):
-        refused = driver.apply(*specs)
-        assert (refused.reason, refused.detail) == ("no_predecessor", {"schedule": "demo/b"})
-    assert driver.apply(manual, after("b", "other")).kind == "done"
 
 
 def test_a_rerun_does_not_repeat_the_first_period_of_an_earlier_trigger() -> None:

@@ -60,7 +60,7 @@ def send_all(driver):
     messages = []
     while waiting := pending(driver):
         messages.append(sent(driver, waiting[0]))
-        assert len(messages) < 50, "the queue does not empty"
+        assert len(messages) < 50, "the queue empties within 50 notifications"
     assert driver.db.execute("SELECT * FROM queued_events").fetchall() == []
     return messages
 
@@ -178,7 +178,7 @@ def test_a_flood_of_subjects_leaves_pagerduty_free_for_a_condition():
     (condition,) = (each for each in pending(driver) if each not in flood)
     assert sum(each.not_before_ms <= condition.not_before_ms for each in flood) <= 21
     last_ms = max(each.not_before_ms for each in flood) - driver.now_ms
-    assert 20_000 < last_ms <= 30_000, "the other 40 go at under 120 a minute, and at no less than 80"
+    assert 20_000 < last_ms <= 30_000, "the other 40 are sent at 80 to 120 a minute"
 
 
 @pytest.mark.parametrize(("change", "hosts"), [("disable", 21), ("delete", 20)])

@@ -23,7 +23,7 @@ def test_old_events_are_pruned_oldest_first():
     def stored():
         return db.execute("SELECT revision, at_ms, run_id, op, to_state FROM events ORDER BY revision").fetchall()
 
-    assert stored() == rows, "the owner withholds `events` while it doubts the time"
+    assert stored() == rows, "a prune without `events` deletes no event"
     assert driver.do(ForgetOperations(driver.now_ms, 3, events=True)).detail == {"forgotten": 3}
     assert stored() == rows[3:]
     driver.do(ForgetOperations(driver.now_ms, 100, events=True))

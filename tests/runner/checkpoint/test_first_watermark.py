@@ -51,7 +51,7 @@ def test_a_late_at_is_armed_within_the_catch_up_window(late_ms: int, window_s: i
         assert row(driver).watermark_ms == NOW_MS - late_ms - 1
     driver = new_driver()
     assert applied(driver, schedule_spec.AnyOf((CRON, late)), catch_up=window).kind == "done", (
-        "the other trigger goes on"
+        "a past time is accepted together with a recurring trigger"
     )
     assert row(driver).watermark_ms == (NOW_MS - late_ms - 1 if armed else NOW_MS)
     assert row(driver).defined_ms == NOW_MS
@@ -88,11 +88,13 @@ def test_only_newly_added_at_times_are_armed() -> None:
     assert row(driver).watermark_ms == NOW_MS
     driver.now_ms += 1_000
     applied(driver, schedule_spec.At((first, NOW_MS + HOUR_MS)), overlap="allow")
-    assert row(driver).watermark_ms == driver.now_ms - 1_000, "an edit of anything else arms nothing"
+    assert row(driver).watermark_ms == driver.now_ms - 1_000, "an edit outside the trigger keeps the watermark"
     driver.now_ms += 4_000
     applied(driver, schedule_spec.AnyOf((CRON, schedule_spec.At((first, second, driver.now_ms - 1_000)))))
-    assert row(driver).watermark_ms == driver.now_ms - 1_001, "what was planned past stays past"
+    assert row(driver).watermark_ms == driver.now_ms - 1_001, "times behind the watermark are not armed"
     driver.now_ms += 1_000
     assert applied(driver, schedule_spec.At((first, second + 1_000))).reason == "at_has_passed"
-    assert applied(driver, schedule_spec.At((first, second))).kind == "done", "no time is new"
+    assert applied(driver, schedule_spec.At((first, second))).kind == "done", (
+        "past times that were already listed are accepted"
+    )
     assert row(driver).watermark_ms > second

@@ -27,7 +27,7 @@ def test_it_covers_all_workers_of_the_host_and_retires_only_those():
     driver, runs = lost_host(still_running=("pod-away", "remote", "neighbour"))
     done = attest(driver, rows_of(driver, runs, ON_WEB_1))
     assert quiesced(driver, runs) == set(ON_WEB_1)
-    assert retired(driver) == {"fleet/a", "spare/b"}, "the worker of a pod on this node is on another host"
+    assert retired(driver) == {"fleet/a", "spare/b"}, "a pod's worker on another host is not retired"
     assert ([each["worker"] for each in done.detail["retired"]], done.detail["remaining"]) == (["fleet", "spare"], 0)
     (event,) = [e for e in rendered_events(driver.db, run_id=runs["sync"], limit=9) if e.op == "attest" and e.attempt]
     assert (event.actor, event.why) == ("rita", "attested by Rita, for host web-1")

@@ -20,7 +20,7 @@ def test_host_proof_quiesces_an_attempt_only_if_the_schedule_allows_it(
     assert driver.states(run_id) == (state, state)
     driver.now_ms = 2_000
     runs = driver.materialise(2_000).detail["runs"]
-    assert bool(runs) is (state == "Quiesced"), "its slot is free, and the work is not repeated by itself"
+    assert bool(runs) is (state == "Quiesced"), "only a Quiesced run frees the slot for the next occurrence"
     before = driver.states(run_id)
     driver.report(Quiet, run_id, evidence="started again")
     assert driver.states(run_id) == before

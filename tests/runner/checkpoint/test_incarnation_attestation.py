@@ -145,7 +145,7 @@ def test_an_unused_permit_blocks_incarnation_attestation() -> None:
     refused = driver.do(AttestIncarnationOp(*arguments))
     assert (refused.reason, refused.detail) == ("permit_unused", {"after": "1970-01-01T00:01:01Z"})
     assert driver.states(unknown) == ("Unknown", "Unknown")
-    assert attest_all(driver).kind == "done", "after that instant"
+    assert attest_all(driver).kind == "done", "the attestation is accepted once the permit has expired"
 
 
 def test_an_unknown_or_empty_incarnation_has_nothing_to_attest() -> None:

@@ -51,7 +51,7 @@ def test_the_newest_runs_are_kept_and_older_ones_pruned_completely() -> None:
     result = prune(driver)
     assert (result.detail["runs"], result.detail["more"], stored_run_ids(driver)) == (2, False, runs[2:])
     assert [count_run_rows(driver, run_id) for run_id in runs[:2]] == [0, 0]
-    assert schedule_row(driver).pruned_before_ms == START_MS + 2_000, "the bound is the newest instant that is gone"
+    assert schedule_row(driver).pruned_before_ms == START_MS + 2_000, "the bound is the latest pruned occurrence"
     assert prune(driver).detail["runs"] == 0
     assert counted(driver)
 
@@ -76,12 +76,10 @@ def test_open_runs_are_kept_and_do_not_count_toward_keep(held_as: str) -> None:
     runs = ran_each_second(driver, 4)
     assert prune(driver).detail["runs"] == 2
     assert stored_run_ids(driver) == [held, *runs[2:]]
-    assert (schedule_row(driver).pruned_before_ms or 0) > START_MS + 1_000, (
-        "its instant lies before the bound, and it stays"
-    )
+    assert (schedule_row(driver).pruned_before_ms or 0) > START_MS + 1_000, "the bound passes an unfinished run"
     if held_as == "unknown":
         driver.attest(held)
-        assert prune(driver).detail["runs"] == 1, "once it has ended it is older than those that are kept"
+        assert prune(driver).detail["runs"] == 1, "the old run is pruned once it finishes"
         assert stored_run_ids(driver) == runs[2:]
 
 
@@ -135,9 +133,9 @@ def test_backfilled_runs_count_by_scheduled_time() -> None:
     for run_id in made.detail["runs"]:
         assert driver.claim(run_id).kind == "claimed"
         assert driver.admit(run_id).kind == "granted"
-        assert prune(driver).detail["runs"] == 0, "none is forgotten before it ended"
+        assert prune(driver).detail["runs"] == 0, "an unfinished run is not pruned"
         driver.finish(run_id)
-        assert prune(driver).detail["runs"] == 1, "and then it is the oldest"
+        assert prune(driver).detail["runs"] == 1, "the backfilled run is pruned once it finishes"
     assert stored_run_ids(driver) == runs
     assert counted(driver)
 
@@ -151,7 +149,7 @@ def test_a_manual_run_does_not_count_and_is_kept_by_age() -> None:
     assert stored_run_ids(driver) == [manual, runs[1]]
     driver.now_ms = START_MS + RESULT_RETENTION_MS + 1
     prune(driver)
-    assert manual in stored_run_ids(driver), "its key is free, and its retention has not passed"
+    assert manual in stored_run_ids(driver), "a manual run is kept for its retention, even after its key expires"
     driver.now_ms = START_MS + 8 * DAY_MS + 1
     prune(driver)
     assert manual not in stored_run_ids(driver)
@@ -252,7 +250,7 @@ def test_many_recently_finished_old_runs_only_delay_pruning(monkeypatch: pytest.
     for run_id in long:
         driver.finish(run_id)
     driver.now_ms += 5_000
-    assert prune(driver).detail["runs"] == 0, "a look goes past three, and no further"
+    assert prune(driver).detail["runs"] == 0, "a scan passes over at most three runs"
     driver.now_ms += 5_000
     assert (prune(driver).detail["runs"], stored_run_ids(driver)) == (3, runs)
     assert prune(driver).detail["runs"] == 2
@@ -298,6 +296,6 @@ def test_the_database_stops_growing() -> None:
             driver.finish(run_id)
         prune(driver)
         pages.append(driver.db.execute("PRAGMA page_count").fetchone()[0])
-    assert pages[0] < pages[2], "there was something to fill it"
+    assert pages[0] < pages[2], "the database grows at first"
     assert pages[-1] <= pages[3], pages
     assert driver.now_ms < START_MS + HOUR_MS

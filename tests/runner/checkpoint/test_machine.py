@@ -120,7 +120,9 @@ def test_apply_creates_changes_and_leaves_alone() -> None:
     assert driver.apply(pools=(pool,)).changed == ()
     assert [(each.name, each.limit) for each in queries.pools(driver.db)] == [("default", NO_POOL_LIMIT), ("gpu", 2)]
     again = driver.apply(spec(schedule_id="0190a0a0-9999-7000-8000-000000000000"))
-    assert [each["outcome"] for each in again.detail["schedules"]] == ["unchanged"], "an id is only for a new name"
+    assert [each["outcome"] for each in again.detail["schedules"]] == ["unchanged"], (
+        "a new ID for an existing name is ignored"
+    )
 
 
 def test_only_an_edit_of_the_trigger_moves_the_watermark_and_the_anchor() -> None:
@@ -184,7 +186,7 @@ def test_an_operation_key_identifies_one_change_and_its_result() -> None:
     assert driver.do(first).again
     assert queries.stored_result(driver.db, "k") == ("d", msgspec.structs.replace(done, changed=()))
     another = msgspec.structs.replace(first, operation=driver.operation("k", principal="bob"))
-    assert driver.do(another).detail == done.detail, "whoever repeats it, and from wherever"
+    assert driver.do(another).detail == done.detail, "any caller that repeats the key gets the same result"
     assert queries.counts_by_state(driver.db)["Pending"] == 1
 
 

@@ -35,7 +35,7 @@ def test_the_first_run_of_a_batch_takes_the_slot_and_the_others_queue() -> None:
     driver.claim(first)
     driver.admit(first)
     driver.finish(first)
-    assert slot(driver) == second, "passed on in the commit that freed it"
+    assert slot(driver) == second, "the slot is passed on in the commit that frees it"
     driver.cancel(second)
     assert slot(driver) == third
     driver.cancel(third)
@@ -159,7 +159,9 @@ def test_skips_may_be_interleaved_with_runs() -> None:
     assert [run.not_before_ms for run in found] == [1_500, 3_500, 70_001]
     assert [run.scheduled_for_ms for run in found] == [1_500, 3_000, 70_000]
     assert [run.caught_up for run in found] == ["all", "all", None]
-    assert [run.start_deadline_ms for run in found] == [61_501, 63_001, 130_001], "no window is shorter than lateness"
+    assert [run.start_deadline_ms for run in found] == [61_501, 63_001, 130_001], (
+        "every run has at least a minute to start"
+    )
     driver.now_ms = 71_000
     driver.materialise(missed=(schedule_spec.Missed(71_000, 71_000, 1, "excluded"),))
     driver.now_ms = 73_000
@@ -168,7 +170,9 @@ def test_skips_may_be_interleaved_with_runs() -> None:
         schedule_spec.Missed(73_000, 73_000, 1, "excluded"),
     )
     driver.materialise(missed=later)
-    assert [count for _, _, count, _ in skips(driver)] == [2, 1, 1, 1, 1], "another reason in between parts them"
+    assert [count for _, _, count, _ in skips(driver)] == [2, 1, 1, 1, 1], (
+        "a skip for another reason separates two ranges"
+    )
 
 
 def test_a_run_starts_when_its_jitter_says_and_closes_when_its_window_does() -> None:
@@ -177,7 +181,7 @@ def test_a_run_starts_when_its_jitter_says_and_closes_when_its_window_does() -> 
     (run_id,) = driver.materialise(1_000, starts_ms=(91_000,)).detail["runs"]
     assert (driver.claimable(), driver.claim(run_id).reason) == ([], "not_due")
     driver.now_ms = 91_000
-    assert driver.claimable() == [run_id], "at the window's edge it still runs"
+    assert driver.claimable() == [run_id], "the end of the window is inclusive"
     driver.now_ms += 1
     assert driver.claim(run_id).reason == "window_passed"
 
@@ -211,7 +215,7 @@ def test_a_run_keeps_the_definition_it_was_created_from() -> None:
     assert after == before
     assert queries.target(driver.db, after.digest).argv == ("true",)
     assert run_id == ids.run_id(CLUSTER, SCHEDULE, "1970-01-01T00:00:01Z", 1_000)
-    assert after.start_deadline_ms == 1_000 + HOUR_MS + 1, "exactly as late as the window still runs"
+    assert after.start_deadline_ms == 1_000 + HOUR_MS + 1, "the end of the window is inclusive"
 
 
 def test_a_disabled_schedule_plans_nothing() -> None:
@@ -227,7 +231,7 @@ def test_a_queued_run_whose_window_closes_is_missed_and_the_slot_moves_on() -> N
     first, second, third = driver.materialise(1_000, 2_000, 3_000).detail["runs"]
     driver.now_ms = 1_000 + HOUR_MS
     assert (queries.expired_pending_run_ids(driver.db, driver.now_ms, 10), driver.claimable()) == ([], [first]), (
-        "exactly as late runs"
+        "the end of the window is inclusive"
     )
     driver.now_ms = 2_000 + HOUR_MS + 1
     assert queries.expired_pending_run_ids(driver.db, driver.now_ms, 10) == [first, second]

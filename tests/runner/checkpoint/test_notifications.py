@@ -66,7 +66,7 @@ def test_a_failure_is_notified_once_until_recovery() -> None:
     }
     ended(driver, 60_000, succeeded=False)
     ended(driver, 120_000, succeeded=False)
-    assert len(notices(driver)) == 1, "it fails on: nobody is told again"
+    assert len(notices(driver)) == 1, "a repeated failure is not notified"
     ended(driver, 180_000, succeeded=True)
     ended(driver, 240_000, succeeded=True)
     _, recovered = notices(driver)
@@ -156,8 +156,8 @@ def test_events_join_a_pending_notification_until_it_is_claimed() -> None:
     frozen = driver.run(first.run_id).digest
     ended(driver, 400, succeeded=True)
     _, second = notices(driver)
-    assert driver.run(first.run_id).digest == frozen, "its body never changes once it was claimed"
-    assert second.not_before_ms >= 30_000, "a rule tells at most twice a minute after a calm"
+    assert driver.run(first.run_id).digest == frozen, "a claimed notification's body does not change"
+    assert second.not_before_ms >= 30_000, "the next notification waits 30 seconds"
     assert queries.run(driver.db, first.run_id) != queries.run(driver.db, second.run_id)
 
 
@@ -190,7 +190,7 @@ def test_an_undelivered_notification_marks_its_rule_without_notifying_again() ->
     assert rule is not None
     assert rule.problem == "missed"
     ended(driver, driver.now_ms + 1, succeeded=True)
-    assert len(notices(driver)) == 2, "what is new gathers in a notice that can still go out"
+    assert len(notices(driver)) == 2, "new events go into a new notification"
 
 
 def test_status_reports_a_rule_with_an_undelivered_notification() -> None:
@@ -273,11 +273,11 @@ def test_an_overdue_schedule_is_notified_once_from_its_last_success() -> None:
     driver.now_ms += 1
     assert queries.overdue_schedule_ids(driver.db, driver.now_ms, 9) == [schedule_id]
     assert driver.do(Overdue(schedule_id)).kind == "done"
-    assert driver.do(Overdue(schedule_id)).reason == "not_yet", "once"
+    assert driver.do(Overdue(schedule_id)).reason == "not_yet", "an overdue schedule is reported only once"
     (notice,) = notices(driver)
     assert "overdue: no run has succeeded since 1970-01-01T00:00:01Z" in str(sent(driver, notice)["text"])
     ended(driver, driver.now_ms + 1, succeeded=True)
-    assert len(notices(driver)) == 2, "and then it is well again"
+    assert len(notices(driver)) == 2, "the recovery is notified"
     assert queries.overdue_schedule_ids(driver.db, driver.now_ms + HOUR_MS, 9) == [schedule_id]
 
 
@@ -295,11 +295,11 @@ def test_a_cluster_problem_and_its_resolution_are_each_notified_once() -> None:
     driver = webhook_checkpoint(spec(), rows.rule("on-call", "no_worker"))
     gone = ClusterTrouble("no_worker", "reports", is_over=False)
     driver.do(gone)
-    assert driver.do(gone).detail == {"unchanged": True}, "whoever owns next sees that it was told"
+    assert driver.do(gone).detail == {"unchanged": True}, "a problem that was already notified changes nothing"
     (notice,) = notices(driver)
     assert str(sent(driver, notice)["text"]).startswith("Pool reports has pending runs")
     driver.do(ClusterTrouble("voter_away", "node3", is_over=False))
-    assert len(notices(driver)) == 1, "it asked for one kind"
+    assert len(notices(driver)) == 1, "a rule gets only the event types that it lists"
     driver.now_ms += 1
     driver.do(ClusterTrouble("no_worker", "reports", is_over=True))
     _, over = notices(driver)

@@ -102,7 +102,7 @@ def test_a_batch_that_finds_the_slot_free_is_queued_whole(overlap: str) -> None:
     first, second, third = due(driver, 1_000, 2_000, 3_000)
     assert [driver.run(each).holds_slot for each in (first, second, third)] == [True, False, False]
     if overlap in {"queue_one", "queue_all"}:
-        assert due(driver, 4_000) == [], "its line is full"
+        assert due(driver, 4_000) == [], "a full queue takes no more runs"
 
 
 @pytest.mark.parametrize("overlap", ["queue_one", "queue_all", "allow"])
@@ -125,7 +125,7 @@ def test_allow_runs_concurrently_up_to_its_limit() -> None:
         assert (driver.run(run_id).concurrent, driver.run(run_id).holds_slot) == (True, False)
     driver.lose(first)
     driver.cancel(second)
-    assert due(driver, 4_000) == [], "Unknown and Cancelling count for as long as they last"
+    assert due(driver, 4_000) == [], "Unknown and Cancelling runs count toward the limit"
     driver.attest(first)
     (third,) = due(driver, 5_000)
     assert (driver.claimable(), row(driver)[0]) == ([third], None)
@@ -139,7 +139,7 @@ def test_under_allow_caught_up_runs_are_serial_and_on_time_runs_concurrent() -> 
     assert driver.claimable() == sorted([late, in_time])
     launched(driver, late)
     assert driver.claim(later).reason == "slot_held"
-    assert len(due(driver, 101_000, 102_000)) == 1, "three go on: one caught up, two beside it"
+    assert len(due(driver, 101_000, 102_000)) == 1, "the caught-up run counts toward the limit of three"
     driver.finish(late)
     assert driver.claimable()[0] == later
     assert driver.claim(later).kind == "claimed"
@@ -151,7 +151,7 @@ def test_a_caught_up_run_waits_while_max_concurrent_is_reached() -> None:
     driver.now_ms += 500_000
     (late,) = due(driver, 200_000, caught_up=1)
     assert (driver.claimable(), driver.claim(late).reason) == ([concurrent], "slot_held")
-    assert due(driver, 600_500) == [], "nor does a newer one take the place that is free next"
+    assert due(driver, 600_500) == [], "a newer occurrence does not overtake the waiting run"
     driver.cancel(concurrent)
     assert driver.claimable() == [late]
 
@@ -187,7 +187,7 @@ def test_runs_started_under_allow_still_block_after_a_policy_edit(state: str) ->
     assert due(driver, 2_000) == []
     edit(driver, "queue_one")
     (waits,) = due(driver, 3_000)
-    assert due(driver, 4_000) == [], "the one that waits has the slot already"
+    assert due(driver, 4_000) == [], "the waiting slot holder blocks a new occurrence"
     assert (row(driver)[0], driver.claim(waits).reason) == (waits, "slot_held")
     assert waits not in driver.claimable()
     edit(driver, "allow")
@@ -197,7 +197,7 @@ def test_runs_started_under_allow_still_block_after_a_policy_edit(state: str) ->
     assert skipped(driver)[-1] == (6_000, 1, "queue_full")
     if state == "retry":
         driver.now_ms += 10_000
-        assert open_run in driver.claimable(), "what was let run goes on beside"
+        assert open_run in driver.claimable(), "a run created under `allow` stays concurrent"
         driver.cancel(open_run)
     else:
         driver.attest(open_run) if state == "Unknown" else driver.report(
@@ -233,7 +233,7 @@ def test_max_runs_counts_created_runs_then_stops_planning() -> None:
     assert due(driver, 5_000) == []
     assert (row(driver)[1:], driver.run(second).state) == ((2, 5_000), RunState.PENDING)
     edit(driver, "cancel_previous", max_runs=3)
-    assert len(due(driver, 6_000, 7_000)) == 1, "an edit that raises it goes on counting"
+    assert len(due(driver, 6_000, 7_000)) == 1, "raising `max_runs` keeps the count"
     driver.do(Delete(driver.operation(), "demo", "tick"))
     edit(driver, "cancel_previous", max_runs=3)
     assert (row(driver)[1], len(due(driver, 8_000, 9_000, 10_000, 11_000))) == (0, 3)
@@ -266,7 +266,7 @@ def test_without_a_slot_holder_the_oldest_concurrent_run_is_the_blocker() -> Non
     due(driver, 4_000)
     assert blockers(driver) == [(3_000, 2, made[0])]
     assert driver.do(Materialise(SCHEDULE, *_plan(driver, 5_000))).kind == "done"
-    assert blockers(driver) == [(3_000, 2, made[0]), (5_000, 1, None)], "no run was in the way of what came too late"
+    assert blockers(driver) == [(3_000, 2, made[0]), (5_000, 1, None)], "a missed occurrence has no blocker"
 
 
 def _plan(driver: CheckpointDriver, at_ms: int) -> tuple[int, int, int, tuple[Missed, ...], tuple[int, ...]]:

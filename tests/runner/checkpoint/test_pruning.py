@@ -58,7 +58,9 @@ def test_the_proposed_prune_bound_is_capped_by_retention() -> None:
     driver.now_ms = START_MS + DAY_MS
     result = prune(driver, before_ms=START_MS + 1_000)
     assert (stored_run_ids(driver), result.detail["pruned_before_ms"]) == ([second], START_MS + 1_000)
-    assert prune(driver, before_ms=START_MS).detail["pruned_before_ms"] == START_MS + 1_000, "never back"
+    assert prune(driver, before_ms=START_MS).detail["pruned_before_ms"] == START_MS + 1_000, (
+        "the bound never moves back"
+    )
     assert count_run_rows(driver, first) == 0
 
 
@@ -106,7 +108,7 @@ def test_skips_before_the_bound_are_pruned_and_the_newest_range_can_grow() -> No
     assert (result.detail["skips"], result.detail["runs"]) == (1, 1)
     ranges = [each for each in read_history(driver.db, limit=9) if isinstance(each, SkipRange)]
     assert [(each.first_ms - START_MS, each.count) for each in ranges] == [(5_000, 3)], (
-        "it reaches past the bound: whole"
+        "a range that extends past the bound is kept whole"
     )
     driver.now_ms = START_MS + DAY_MS
     assert prune(driver).detail["skips"] == 1
@@ -124,7 +126,7 @@ def test_nothing_at_or_before_the_prune_bound_is_planned_again() -> None:
     assert schedule_row(driver).pruned_before_ms == schedule_row(driver).watermark_ms == START_MS + 1_000
     driver.execute_sql(f"UPDATE schedules SET watermark_ms = {START_MS}")
     assert driver.materialise(START_MS + 1_000).reason == "pruned"
-    assert driver.materialise(START_MS + 5_000).reason == "pruned", "the plan starts before the mark"
+    assert driver.materialise(START_MS + 5_000).reason == "pruned", "a plan that starts before the bound is refused"
     driver.do(Delete(driver.operation(), "demo", "tick"))
     driver.apply(spec())
     assert schedule_row(driver).watermark_ms == driver.now_ms
@@ -155,7 +157,7 @@ def test_an_operation_keys_result_outlives_its_run() -> None:
     first = trigger(driver, key)
     driver.cancel(first.detail["run_id"])
     driver.now_ms = START_MS + RESULT_RETENTION_MS
-    assert prune(driver).detail["runs"] == 0, "the key is still taken: its run is what keeps it from launching again"
+    assert prune(driver).detail["runs"] == 0, "a manual run is kept while its key is valid"
     assert trigger(driver, key).detail == trigger(driver, key, principal="bob").detail == first.detail
     driver.now_ms += 1
     assert prune(driver).detail["runs"] == 1
@@ -203,7 +205,9 @@ def test_a_target_is_pruned_with_its_last_reference() -> None:
     assert prune(driver).detail["runs"] == 2
     with pytest.raises(KeyError):
         queries.target(driver.db, digests["old"])
-    assert queries.target(driver.db, digests["shared"]).argv == ("shared",), "the other schedule names it"
+    assert queries.target(driver.db, digests["shared"]).argv == ("shared",), (
+        "a target that another schedule uses is kept"
+    )
     assert queries.target(driver.db, schedule_row(driver).digest).argv == ("new",)
 
 
@@ -217,7 +221,7 @@ def test_a_prune_is_bounded_in_rows_but_removes_at_least_one_run() -> None:
     assert prune(driver, limit=5).detail == {
         "runs": 2, "skips": 0, "more": True, "pruned_before_ms": START_MS + 5_000,
     }  # fmt: skip
-    assert stored_run_ids(driver) == runs[3:], "each has one attempt"
+    assert stored_run_ids(driver) == runs[3:], "attempts count toward the row limit"
     assert prune(driver, limit=5).detail["more"] is False
 
 
@@ -243,7 +247,7 @@ def test_only_a_skips_own_audit_event_is_pruned_with_it() -> None:
     driver.now_ms = START_MS + 3_000
     driver.materialise(driver.now_ms)
     operations = [e.op for e in queries.events(driver.db, run_id=None, limit=99) if e.run_id is None]
-    assert operations == ["materialise", "apply", "acquire"], "one line for a range, however long it gets"
+    assert operations == ["materialise", "apply", "acquire"], "a skip range has one audit event"
     driver.now_ms = START_MS + 3_000 + RETENTION_S * 1_000 - 1
     prune(driver)
     assert [e.op for e in queries.events(driver.db, run_id=None, limit=99) if e.run_id is None] == operations

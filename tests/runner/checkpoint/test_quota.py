@@ -57,12 +57,12 @@ def test_a_namespace_is_limited_in_definitions(driver: CheckpointDriver, monkeyp
     assert (refused.kind, refused.reason, refused.changed) == ("refused", "namespace_full", ())
     assert refused.detail == {"quota": {"namespace": "demo", "unit": "definitions", "used": 2, "limit": 3, "added": 2}}
     assert store(driver, named("b")).kind == "done"
-    assert store(driver, named("b", target=LONG)).kind == "done", "an edit adds none"
-    assert store(driver, named("other", namespace="other")).kind == "done", "each namespace has its own"
+    assert store(driver, named("b", target=LONG)).kind == "done", "an edit is accepted at the limit"
+    assert store(driver, named("other", namespace="other")).kind == "done", "the limit is per namespace"
     assert store(driver, named("c")).reason == "namespace_full"
     assert delete(driver, "a").kind == "done"
     assert store(driver, named("c")).kind == "done"
-    assert store(driver, named("a")).reason == "namespace_full", "to bring one back adds one"
+    assert store(driver, named("a")).reason == "namespace_full", "a revived schedule counts toward the limit"
     assert held(driver)[0] == 3
 
 
@@ -74,7 +74,7 @@ def test_a_namespace_is_limited_in_bytes(driver: CheckpointDriver, monkeypatch: 
     assert with_text_fields(refused.detail)["holds"] == "the definitions of demo take 0.8 of 1 MiB, and this adds 0.3"
     monkeypatch.setattr(quota, "MAX_DEFINITION_BYTES", 1_000)
     for n in range(14):
-        assert store(driver, named(f"s{n}")).kind == "done", "less is always taken, however much there is"
+        assert store(driver, named(f"s{n}")).kind == "done", "an edit that shrinks a definition is always accepted"
     before = held(driver)[1]
     assert delete(driver, "s14").kind == "done"
     assert held(driver)[1] < before - 52_000

@@ -127,9 +127,9 @@ def test_missed_occurrences_become_runs_and_leave_their_skip_range() -> None:
     assert queries.counts_by_state(driver.db)["Skipped"] == 7
     assert driver.claimable() == sorted(made)
     lines = {row[:2] for row in driver.db.execute("SELECT line_revision, line_ordinal FROM skips")}
-    assert len(lines) == 2, "each range has a line of the trail, which goes with it"
+    assert len(lines) == 2, "each skip range has its own audit event"
     missed(driver, 10_000, 11_000)
-    assert ranges(driver)[-1] == (10_000, 11_000, 2), "what is missed later never reaches over what runs now"
+    assert ranges(driver)[-1] == (10_000, 11_000, 2), "later misses start a new range"
     assert made_up_for(driver, (10_000, 11_000), first_ms=10_000).kind == "done"
     assert len(ranges(driver)) == 2
 

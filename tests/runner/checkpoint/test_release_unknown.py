@@ -36,7 +36,7 @@ def test_the_next_run_starts_despite_a_released_run(overlap: str) -> None:
     driver.now_ms = 2_000
     later = next_run(driver)
     assert driver.claimable() == [later]
-    assert driver.claim(later, authorities=("one",)).kind == "claimed", "its pool has room again"
+    assert driver.claim(later, authorities=("one",)).kind == "claimed", "a released run frees its pool slot"
 
 
 def test_a_released_runs_real_result_is_still_recorded() -> None:

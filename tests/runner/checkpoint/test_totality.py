@@ -305,7 +305,9 @@ def check(driver: CheckpointDriver, allowed: Counter[str]) -> None:
         status = derive_status(history_of(run, attempts))
         assert (status.state, status.reason) == (run.state, run.reason)
         assert (run.ended_ms is not None) == (run.state in TERMINAL)
-        assert run.endpoint is None or run.state not in {RunState.UNKNOWN, RunState.QUIESCED}, "a delivery needs nobody"
+        assert run.endpoint is None or run.state not in {RunState.UNKNOWN, RunState.QUIESCED}, (
+            "a delivery is never Unknown or Quiesced"
+        )
         assert all(a.token is None or not a.fenced for a in attempts)
         assert sum(holds_capacity(a) for a in attempts) <= 1
         assert run.holds_slot <= (run.state not in TERMINAL)
@@ -315,13 +317,17 @@ def check(driver: CheckpointDriver, allowed: Counter[str]) -> None:
             continue  # nothing of the slot and its line is about it
         if run.state is not RunState.PENDING and run.state not in TERMINAL:
             # A restore makes runs that waited in line uncertain: the slot goes to them before anything is launched.
-            assert run.holds_slot or restored, "7: launched without the slot"
+            assert run.holds_slot or restored, "invariant 7: a launched run holds the slot"
             holder = schedules[run.schedule_id].slot_run_id
-            assert holder is not None, "7: uncertain, and the slot is free"
+            assert holder is not None, "invariant 7: the slot is held while a run is uncertain"
             going_on[run.schedule] += run.holds_slot
         if run.state is RunState.PENDING:
-            assert schedules[run.schedule_id].slot_run_id is not None, "11: in line, and nobody in front"
-    assert all(restored or count <= allowed[name] for name, count in going_on.items()), "7: too many side by side"
+            assert schedules[run.schedule_id].slot_run_id is not None, (
+                "invariant 11: the slot is held while a run is queued"
+            )
+    assert all(restored or count <= allowed[name] for name, count in going_on.items()), (
+        "invariant 7: concurrent runs stay within the limit"
+    )
     tokens = [row[0] for row in driver.db.execute("SELECT token FROM attempts WHERE token IS NOT NULL ORDER BY token")]
     assert len(tokens) == len(set(tokens)) == queries.head(driver.db).token_counter
     planned = (
