@@ -28,10 +28,10 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import attempt as attempt_states
 from fencepost.runner.checkpoint.states import run as run_states
-from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.attempt_commands import (
     NOT_CONSUMED,
     NOT_STARTED,
+    PROVED_STOPPED,
     REFUSED,
     Decision,
     Denied,

@@ -1,20 +1,28 @@
-"""The state machine of an attempt: its moves, their guards and their effects (docs/internals/state-machines.md, Attempts).
+"""The state machine of an attempt, which is one try at launching a run's work.
 
-`MOVES` defines all transitions, and `step` denies any other pair. A repeated command gets its original decision.
+It enforces two guarantees. An attempt gets at most one *permit*, the right to launch: only a Claimed attempt gets one,
+and nothing returns to Claimed. And an attempt with a permit finishes only on evidence: silence makes it Unknown.
+
+    Claimed -> Admitted (has the permit) -> Accepted (launched) -> Succeeded or Failed
+
+`MOVES` lists what each command does in each state, and `step` denies any other pair. The checks are in
+`attempt_guards`, and the fields that a transition sets in `attempt_effects`.
+
+Terms:
+    fence: to commit that an attempt has no permit and never gets one. It is then NotLaunched.
+    ledger: a worker's durable record of its attempts. An incarnation is one lifetime of the worker's process.
+    attestation: an operator's statement that work has stopped. A host proof, such as a reboot, is a worker's.
+    Quiesced: the work has stopped, but its result is unknown.
+    unresolved: Cancelling, but the worker is lost or cannot confirm the stop.
+    delivery: a webhook. It may be repeated under its idempotency key, so a lost one fails and is never Unknown.
 """
 
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final
 
-from msgspec import UNSET
-from msgspec.structs import replace
-
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_commands import (
-    CANNOT_TELL,
-    NOT_CONSUMED,
-    NOT_STARTED,
     REPORTS,
     Admit,
     Adopt,
@@ -35,35 +43,13 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Restore,
     Resume,
 )
-from fencepost.runner.checkpoint.states.attempt_guards import (
-    NO_ANSWER,
-    first_denial,
-    is_from_its_ledger,
-    resolves_unknown,
-)
-from fencepost.runner.checkpoint.states.completion import result_in, with_result
-from fencepost.runner.checkpoint.states.evidence import GONE, is_trusted, with_evidence, with_reported_liveness
-from fencepost.runner.checkpoint.states.former_holders import may_be_stopped_by_another, with_adopter
-from fencepost.runner.checkpoint.states.new_attempt import RESTORED, claimed_attempt, restore_placeholder
-from fencepost.runner.checkpoint.states.stop_result import cancelled_reason
-from fencepost.worker.protocol import (
-    INTERRUPTED,
-    MAX_TAIL_BYTES,
-    PERMANENT,
-    Accept,
-    CannotTell,
-    ConfirmStopped,
-    Finish,
-    Forfeit,
-    HandOver,
-    Interruption,
-    Quiet,
-    Report,
-)
-
-CANCELLED_BEFORE_LAUNCH: Final = "cancelled"
-EXIT: Final = "exit"
-PROVED_STOPPED: Final = "proved_quiet"
+from fencepost.runner.checkpoint.states.attempt_effects import is_already_applied, with_effects
+from fencepost.runner.checkpoint.states.attempt_guards import Request, first_denial, resolves_unknown
+from fencepost.runner.checkpoint.states.completion import proved_not_started, with_result
+from fencepost.runner.checkpoint.states.evidence import is_trusted, with_evidence
+from fencepost.runner.checkpoint.states.former_holders import may_be_stopped_by_another
+from fencepost.runner.checkpoint.states.new_attempt import claimed_attempt, restore_placeholder
+from fencepost.worker.protocol import INTERRUPTED, Accept, CannotTell, ConfirmStopped, Finish, Forfeit, HandOver, Quiet
 
 _CLAIMED = AttemptState.CLAIMED
 _ADMITTED = AttemptState.ADMITTED
@@ -76,21 +62,21 @@ _CANCELLED = AttemptState.CANCELLED
 _NOT_LAUNCHED = AttemptState.NOT_LAUNCHED
 _QUIESCED = AttemptState.QUIESCED
 
-DEFINITE: Final = (_SUCCEEDED, _FAILED, _CANCELLED, _NOT_LAUNCHED)
-"""The outcome is proved."""
 UNCERTAIN: Final = (_ADMITTED, _ACCEPTED, _CANCELLING, _UNKNOWN)
-"""It may have been launched, and its outcome is not proved."""
-TERMINAL: Final = (*DEFINITE, _QUIESCED)
-_PERMITTED: Final = (*UNCERTAIN, _SUCCEEDED, _FAILED, _CANCELLED, _QUIESCED)
+"""The work may be running."""
+TERMINAL: Final = (_SUCCEEDED, _FAILED, _CANCELLED, _NOT_LAUNCHED, _QUIESCED)
+"""The work has stopped, or never started."""
+_WITHOUT_PERMIT: Final = (_CLAIMED, _NOT_LAUNCHED)
+"""In every other state a permit exists, or one may have been lost in a restore."""
 
 
 @dataclass(frozen=True, slots=True)
 class Transition:
-    """A transition.
+    """The command takes effect, unless a guard denies it.
 
     Attributes:
-        to: the possible next states; the last one is for a delivery without a reported result.
-        unless: guards, checked in order. A report that fails one is kept as evidence.
+        to: the possible next states, among which `_next_state` chooses.
+        unless: the guards, checked in order. A report that fails one is kept as evidence.
     """
 
     to: tuple[AttemptState, ...]
@@ -99,25 +85,26 @@ class Transition:
 
 @dataclass(frozen=True, slots=True)
 class KeepAsEvidence:
-    """A late report: unchanged, kept as evidence."""
+    """The report is recorded on the attempt, whose state does not change."""
 
 
 @dataclass(frozen=True, slots=True)
 class FixedDecision:
-    """A fixed decision without a state change."""
+    """The command changes nothing, and always gets this answer."""
 
     decision: Denied | PermitExists
 
 
 @dataclass(frozen=True, slots=True)
 class Regrant:
-    """The same reservation gets its permit again."""
+    """The worker gets the existing permit again, unless a guard denies it."""
 
     unless: tuple[Reason, ...]
 
 
 Rule = Transition | KeepAsEvidence | FixedDecision | Regrant
 Pair = tuple[AttemptState | None, type[Command]]
+"""A state and a type of command. The state is None if the attempt does not exist yet."""
 
 _CLAIM_GUARDS = (
     Reason.RUN_NOT_PENDING,
@@ -161,330 +148,253 @@ _ADOPT_GUARDS = (
     Reason.EXECUTION_DIFFERS,
 )
 _SAME_LEDGER = (Reason.LEDGER_DIFFERS, Reason.GENERATION_DIFFERS)
-_SAME_LEDGER_AND_EXECUTION = (*_SAME_LEDGER, Reason.EXECUTION_DIFFERS)
+"""The report comes from a ledger that observed the work, and the cluster has not been restored since the claim."""
+_SAME_EXECUTION = (*_SAME_LEDGER, Reason.EXECUTION_DIFFERS)
 _SAME_INCARNATION = (*_SAME_LEDGER, Reason.INCARNATION_DIFFERS)
-_LEDGER_MATCHES = (Reason.LEDGER_DIFFERS,)
-_NOT_IN_FLIGHT = (Reason.MAY_BE_ANSWERED,)
-_RESULT = (_SUCCEEDED, _FAILED)
+_SAME_LEDGER_IN_ANY_GENERATION = (Reason.LEDGER_DIFFERS,)
+"""For commands that only say whether the worker is following the work. These also count after a restore."""
+_LOSE_GUARDS = (Reason.MAY_BE_ANSWERED,)
+_CANNOT_TELL_GUARDS = _SAME_LEDGER_IN_ANY_GENERATION + _LOSE_GUARDS
 
-_LATE: Final[dict[Pair, Rule]] = {
-    (state, report): KeepAsEvidence() for state in (_UNKNOWN, *TERMINAL) for report in REPORTS
-}
-_FENCE_AFTER_PERMIT: Final[dict[Pair, Rule]] = {
-    (state, Fence): FixedDecision(PermitExists(state)) for state in _PERMITTED
-}
-_ADMITTED_BEFORE: Final[dict[Pair, Rule]] = {
-    (state, Admit): FixedDecision(Denied(Reason.ALREADY_PERMITTED, state)) for state in _PERMITTED
-}
-_RESTORED: Final[dict[Pair, Rule]] = {
-    **{(state, Restore): Transition((_UNKNOWN,)) for state in (None, _UNKNOWN)},
-    **{(state, Restore): Transition((_UNKNOWN, _ADMITTED)) for state in (_CLAIMED, _ADMITTED, _ACCEPTED)},
-    (_CANCELLING, Restore): Transition((_CANCELLING,)),
-}
+
+def _default_rules() -> dict[Pair, Rule]:
+    """Return the rules for commands that come too late to change the state. A row of `MOVES` overrides its default."""
+    rules: dict[Pair, Rule] = {}
+    for state in AttemptState:
+        if state not in _WITHOUT_PERMIT:
+            # The work may have started. A second permit could repeat it, and a fence would falsely rule it out.
+            rules[state, Admit] = FixedDecision(Denied(Reason.ALREADY_PERMITTED, state))
+            rules[state, Fence] = FixedDecision(PermitExists(state))
+        if state is _UNKNOWN or state in TERMINAL:
+            # A late report may show that the work succeeded or is still running, which must block a rerun.
+            for report in REPORTS:
+                rules[state, report] = KeepAsEvidence()
+    return rules
+
 
 MOVES: Final = MappingProxyType[Pair, Rule](
     {
-        # Late reports are kept as evidence, unless an entry below overrides that.
-        **_LATE,
-        **_FENCE_AFTER_PERMIT,
-        **_ADMITTED_BEFORE,
-        **_RESTORED,
+        **_default_rules(),
         (None, Claim): Transition((_CLAIMED,), _CLAIM_GUARDS),
+        # A permit and a fence both require Claimed, so only the first to commit succeeds.
         (_CLAIMED, Admit): Transition((_ADMITTED,), _ADMIT_GUARDS),
-        (_ADMITTED, Admit): Regrant(_REPEATED_ADMIT_GUARDS),
-        (_NOT_LAUNCHED, Admit): FixedDecision(Denied(Reason.FENCED, _NOT_LAUNCHED)),
         (_CLAIMED, Fence): Transition((_NOT_LAUNCHED,), (Reason.WORKER_DIFFERS,)),
+        (_NOT_LAUNCHED, Admit): FixedDecision(Denied(Reason.FENCED, _NOT_LAUNCHED)),
+        # The reply that carried the permit may have been lost.
+        (_ADMITTED, Admit): Regrant(_REPEATED_ADMIT_GUARDS),
+        # Before the permit, a cancellation is a fence. After it the work may be running, so it only requests a stop.
         (_CLAIMED, Cancel): Transition((_NOT_LAUNCHED,)),
         (_ADMITTED, Cancel): Transition((_CANCELLING,)),
         (_ACCEPTED, Cancel): Transition((_CANCELLING,)),
-        (_UNKNOWN, Cancel): Transition((_CANCELLING,)),  # unresolved at once
+        (_UNKNOWN, Cancel): Transition((_CANCELLING,)),
+        (_CANCELLING, ConfirmStopped): Transition((_CANCELLED,), _SAME_INCARNATION),
+        # The worker confirms the launch. A late confirmation only records the execution ID: it must not undo a
+        # cancellation, and does not show that lost work is still being followed.
         (_ADMITTED, Accept): Transition((_ACCEPTED,), _SAME_LEDGER),
-        (_ACCEPTED, Accept): KeepAsEvidence(),  # a different execution or a pod's status; repeats never reach the table
-        (_UNKNOWN, Accept): Transition((_UNKNOWN,), _SAME_LEDGER_AND_EXECUTION),  # the execution id is kept
-        (_CANCELLING, Accept): Transition((_CANCELLING,), _SAME_LEDGER_AND_EXECUTION),
-        (_ADMITTED, Finish): Transition(_RESULT, _SAME_LEDGER),
-        (_ACCEPTED, Finish): Transition(_RESULT, _SAME_LEDGER),
-        # The work finished before the stop, unless another of its holders may have stopped it.
-        (_CANCELLING, Finish): Transition((*_RESULT, _CANCELLED), _SAME_LEDGER),
-        (_UNKNOWN, Finish): Transition(_RESULT, _SAME_LEDGER),
+        (_UNKNOWN, Accept): Transition((_UNKNOWN,), _SAME_EXECUTION),
+        (_CANCELLING, Accept): Transition((_CANCELLING,), _SAME_EXECUTION),
+        # This is a different execution or a pod's status, because repeats never reach the table.
+        (_ACCEPTED, Accept): KeepAsEvidence(),
+        # The work has a definite result. That also resolves Unknown, and wins over a stop request that came too late.
+        (_ADMITTED, Finish): Transition((_SUCCEEDED, _FAILED), _SAME_LEDGER),
+        (_ACCEPTED, Finish): Transition((_SUCCEEDED, _FAILED), _SAME_LEDGER),
+        (_UNKNOWN, Finish): Transition((_SUCCEEDED, _FAILED), _SAME_LEDGER),
+        (_CANCELLING, Finish): Transition((_SUCCEEDED, _FAILED, _CANCELLED), _SAME_LEDGER),
+        # The only way out of a terminal state: a late 2xx for a delivery that was presumed lost saves its retry.
+        (_FAILED, Finish): Transition((_SUCCEEDED,), (Reason.NOT_AWAITED, *_SAME_LEDGER)),
+        # The worker proves that it never used the permit, and never will. Accepted has no row, because it did launch.
         (_ADMITTED, Forfeit): Transition((_FAILED,), _SAME_INCARNATION),
         (_UNKNOWN, Forfeit): Transition((_FAILED,), _SAME_INCARNATION),
         (_CANCELLING, Forfeit): Transition((_CANCELLED,), _SAME_INCARNATION),
-        # Any incarnation can confirm a stop, but only the permit's holder that it was never consumed.
-        (_CANCELLING, ConfirmStopped): Transition((_CANCELLED,), _SAME_INCARNATION),
-        # A late 2xx for a delivery that was presumed lost, while no other attempt is in flight.
-        (_FAILED, Finish): Transition((_SUCCEEDED,), (Reason.NOT_AWAITED, *_SAME_LEDGER)),
-        **{(state, HandOver): Transition((state,), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
-        # A delivery is never Unknown: after its timeout it cannot be running, so it fails.
-        **{
-            (state, lost): Transition((_UNKNOWN, _FAILED), (*guards, *_NOT_IN_FLIGHT))
-            for state in (_ADMITTED, _ACCEPTED)
-            for lost, guards in ((CannotTell, _LEDGER_MATCHES), (Lose, ()))
-        },
-        **{
-            (state, Quiet): Transition((_UNKNOWN, _QUIESCED, _FAILED), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED)
-        },
+        # The worker missed a deadline (`Lose`), or cannot observe the work (`CannotTell`). The work may be running, so
+        # the attempt stays unfinished. Only a delivery takes the second state, once its request must have timed out.
+        (_ADMITTED, Lose): Transition((_UNKNOWN, _FAILED), _LOSE_GUARDS),
+        (_ACCEPTED, Lose): Transition((_UNKNOWN, _FAILED), _LOSE_GUARDS),
+        (_CANCELLING, Lose): Transition((_CANCELLING, _CANCELLED), _LOSE_GUARDS),
+        (_ADMITTED, CannotTell): Transition((_UNKNOWN, _FAILED), _CANNOT_TELL_GUARDS),
+        (_ACCEPTED, CannotTell): Transition((_UNKNOWN, _FAILED), _CANNOT_TELL_GUARDS),
+        (_CANCELLING, CannotTell): Transition((_CANCELLING, _CANCELLED), _CANNOT_TELL_GUARDS),
+        # The worker proves that the work has stopped, but has no result. The work may be complete, so only a delivery
+        # becomes Failed, which allows a retry.
+        (_ADMITTED, Quiet): Transition((_UNKNOWN, _QUIESCED, _FAILED), _SAME_LEDGER),
+        (_ACCEPTED, Quiet): Transition((_UNKNOWN, _QUIESCED, _FAILED), _SAME_LEDGER),
         (_UNKNOWN, Quiet): Transition((_QUIESCED,), (*_SAME_LEDGER, Reason.HELD)),
         (_CANCELLING, Quiet): Transition((_CANCELLED,), _SAME_LEDGER),
-        # A lost delivery becomes Cancelled. Other work stays Cancelling, and is marked unresolved.
-        (_CANCELLING, CannotTell): Transition((_CANCELLING, _CANCELLED), (*_LEDGER_MATCHES, *_NOT_IN_FLIGHT)),
-        (_CANCELLING, Lose): Transition((_CANCELLING, _CANCELLED), _NOT_IN_FLIGHT),
+        # An attestation is neither a result nor a worker's confirmation, so it never gives Failed or Cancelled.
         (_UNKNOWN, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),
-        (_CANCELLING, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),  # only once it is unresolved
-        # Not after the worker reported `cannot_tell`: that is final, and the poll may be stale.
+        (_CANCELLING, Attest): Transition((_QUIESCED,), _ATTEST_GUARDS),
+        # The worker restarts gracefully, and leaves the work running.
+        (_ADMITTED, HandOver): Transition((_ADMITTED,), _SAME_LEDGER),
+        (_ACCEPTED, HandOver): Transition((_ACCEPTED,), _SAME_LEDGER),
+        (_CANCELLING, HandOver): Transition((_CANCELLING,), _SAME_LEDGER),
+        # A poll shows that the worker is following the work again, after a handover or a loss of contact.
+        (_ADMITTED, Resume): Transition((_ADMITTED,), _SAME_LEDGER_IN_ANY_GENERATION),
+        (_ACCEPTED, Resume): Transition((_ACCEPTED,), _SAME_LEDGER_IN_ANY_GENERATION),
+        (_CANCELLING, Resume): Transition((_CANCELLING,), _SAME_LEDGER_IN_ANY_GENERATION),
         (_UNKNOWN, Resume): Transition((_ADMITTED, _ACCEPTED), (*_SAME_LEDGER, Reason.OUT_OF_SIGHT, Reason.RELEASED)),
-        **{(state, Resume): Transition((state,), _LEDGER_MATCHES) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
+        # Another worker takes over a pod or remote job. It gets no permit, so it cannot launch the work again.
         (_ADMITTED, Adopt): Transition((_ADMITTED, _ACCEPTED), _ADOPT_GUARDS),
-        **{(state, Adopt): Transition((state,), _ADOPT_GUARDS) for state in (_ACCEPTED, _CANCELLING, _UNKNOWN)},
+        (_ACCEPTED, Adopt): Transition((_ACCEPTED,), _ADOPT_GUARDS),
+        (_CANCELLING, Adopt): Transition((_CANCELLING,), _ADOPT_GUARDS),
+        (_UNKNOWN, Adopt): Transition((_UNKNOWN,), _ADOPT_GUARDS),
+        # A permit may have been granted after the backup, so even a Claimed or missing attempt may have launched.
+        # A delivery becomes Admitted instead of Unknown, so that it times out and is sent again.
+        (None, Restore): Transition((_UNKNOWN,)),
+        (_CLAIMED, Restore): Transition((_UNKNOWN, _ADMITTED)),
+        (_ADMITTED, Restore): Transition((_UNKNOWN, _ADMITTED)),
+        (_ACCEPTED, Restore): Transition((_UNKNOWN, _ADMITTED)),
+        (_UNKNOWN, Restore): Transition((_UNKNOWN,)),
+        (_CANCELLING, Restore): Transition((_CANCELLING,)),
     }
 )
+"""docs/internals/state-machines.md is generated from this table."""
 
 
 def step(attempt: Attempt | None, command: Command, facts: Facts, *, now_ms: int) -> tuple[Attempt | None, Decision]:
-    """Apply one command to an attempt, deterministically.
+    """Apply one command to an attempt, and return the resulting attempt and the decision. The caller stores them.
 
     Args:
         attempt: None if it does not exist yet.
         facts: the state of related rows, and the reporting worker.
-
-    Returns:
-        The updated attempt (the same object if unchanged) and the decision.
     """
     if attempt is None:
-        return _step_new(command, facts, now_ms)
-    if _is_repeat(attempt, command, facts):
+        return _create_attempt(command, facts, now_ms)
+    # A sender whose reply was lost repeats its command. The state has moved on by then, so the table could deny a
+    # command that did take effect.
+    if is_already_applied(attempt, command, facts):
         return attempt, Moved(again=True)
     rule = MOVES.get((attempt.state, type(command)))
     if rule is None:
         return attempt, Denied(Reason.ILLEGAL_MOVE, attempt.state)
+    request = Request(attempt, command, facts, now_ms)
     if isinstance(rule, Transition):
-        return _apply_transition(rule, attempt, command, facts, now_ms)
-    return _decide_without_transition(rule, attempt, command, facts, now_ms)
+        return _apply_transition(rule, request)
+    if isinstance(rule, KeepAsEvidence):
+        return keep_report(attempt, command, facts, now_ms), Kept()
+    decision = _regrant(rule, request) if isinstance(rule, Regrant) else rule.decision
+    return attempt, decision
 
 
-def holds_capacity(attempt: Attempt) -> bool:
-    """Return whether an attempt occupies a pool slot: from its claim until it is terminal or released."""
-    return attempt.state not in TERMINAL and not attempt.released
-
-
-def was_launched(attempt: Attempt) -> bool:
-    """Return whether the job may have started."""
-    return attempt.state not in {_CLAIMED, _NOT_LAUNCHED} and not proved_not_started(attempt)
-
-
-def is_attestable(attempt: Attempt) -> bool:
-    """Return whether the attempt is Unknown, or Cancelling and unresolved."""
-    return attempt.state is _UNKNOWN or (attempt.state is _CANCELLING and attempt.unresolved)
-
-
-def was_attested(attempt: Attempt) -> bool:
-    """Return whether only an attestation or a host proof shows that the attempt has stopped."""
-    return attempt.state is _QUIESCED and attempt.reason != INTERRUPTED
-
-
-def proved_not_started(attempt: Attempt) -> bool:
-    """Return whether the worker proved that the job never started, through no fault of the job. This uses no retry."""
-    return attempt.state in {_FAILED, _CANCELLED} and attempt.reason in {NOT_CONSUMED, NOT_STARTED}
-
-
-def _step_new(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | None, Decision]:
-    """Create an attempt for an allowed Claim or a Restore, with the decision; deny any other command."""
-    if isinstance(command, Claim):
-        rule, first = MOVES[None, Claim], claimed_attempt(command, now_ms)
-        assert isinstance(rule, Transition)
-        denial = first_denial(rule.unless, first, command, facts, now_ms)
-        return (first, Moved()) if denial is None else (None, Denied(denial, None))
+def _create_attempt(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | None, Decision]:
+    """Apply a command to an attempt that does not exist. Only a claim or a restore creates one, without a permit."""
     if isinstance(command, Restore):
         return restore_placeholder(command, now_ms), Moved()
-    return None, Denied(Reason.ILLEGAL_MOVE, None)
-
-
-def _apply_transition(
-    rule: Transition, attempt: Attempt, command: Command, facts: Facts, now_ms: int
-) -> tuple[Attempt, Decision]:
-    """Return the next attempt and decision. If a guard fails, keep a report as evidence and deny anything else.
-
-    A permit is answered with its fencing token. An attestation, or a report's message, is added to the evidence.
-    """
-    denial = first_denial(rule.unless, attempt, command, facts, now_ms)
-    if denial is not None and isinstance(command, REPORTS):
-        return keep_report(attempt, command, facts, now_ms), Kept(denial)
+    if not isinstance(command, Claim):
+        return None, Denied(Reason.ILLEGAL_MOVE, None)
+    rule = MOVES[None, Claim]
+    assert isinstance(rule, Transition)
+    claimed = claimed_attempt(command, now_ms)
+    denial = first_denial(rule.unless, Request(claimed, command, facts, now_ms))
     if denial is not None:
+        return None, Denied(denial, None)
+    return claimed, Moved()
+
+
+def _apply_transition(rule: Transition, request: Request[Command]) -> tuple[Attempt, Decision]:
+    """Check a transition's guards and, if all of them pass, return the attempt in its next state."""
+    attempt = request.attempt
+    command = request.command
+    denial = first_denial(rule.unless, request)
+    if denial is not None:
+        if isinstance(command, REPORTS):
+            # The worker stops sending a report once it is answered, and an operator may need what it says.
+            return keep_report(attempt, command, request.facts, request.now_ms), Kept(denial)
         return attempt, Denied(denial, attempt.state)
-    moved = _with_effects(attempt, _next_state(rule, attempt, command, facts), command, now_ms)
+
+    moved = with_effects(attempt, _next_state(rule, request), command, request.now_ms)
     if isinstance(command, Admit):
         return moved, Granted(command.token)
-    if isinstance(command, Attest) or (isinstance(command, REPORTS) and command.evidence):
-        moved = with_evidence(moved, command, facts, now_ms)
-    return with_result(moved, command, facts.version), Moved()
+    # The attempt's fields now show what happened. Only free text still needs a line of evidence.
+    has_message = isinstance(command, REPORTS) and bool(command.evidence)
+    if has_message or isinstance(command, Attest):
+        moved = with_evidence(moved, command, request.facts, request.now_ms)
+    return with_result(moved, command, request.facts.version), Moved()
+
+
+def _next_state(rule: Transition, request: Request[Command]) -> AttemptState:
+    """Choose among the next states that a row of `MOVES` lists."""
+    if len(rule.to) == 1:
+        return rule.to[0]
+    command = request.command
+    if isinstance(command, Finish):
+        return _state_after_result(request.attempt, command, request.facts.version)
+    # Accepted means that the launch is confirmed, which takes an execution ID.
+    if isinstance(command, Resume):
+        return _ADMITTED if request.attempt.execution_id is None else _ACCEPTED
+    if isinstance(command, Adopt):
+        return _ADMITTED if command.execution_id is None else _ACCEPTED
+    return _state_without_result(rule, request)
+
+
+def _state_after_result(attempt: Attempt, finish: Finish, version: int) -> AttemptState:
+    """Return the state for a reported result. A success stands even after a cancellation, because the work is done."""
+    if finish.succeeded:
+        return _SUCCEEDED
+    # Two workers may follow adopted work. If one of them stops it for a cancellation, the other sees a failure.
+    if may_be_stopped_by_another(attempt, version):
+        return _CANCELLED
+    return _FAILED
+
+
+def _state_without_result(rule: Transition, request: Request[Command]) -> AttemptState:
+    """Return the state after `Lose`, `CannotTell`, `Quiet` or `Restore`, none of which has a definite result.
+
+    Their rows list first the state that waits for evidence (Unknown or Cancelling), and last the state of a delivery,
+    which is safe to send again and so need not wait.
+    """
+    if request.attempt.is_delivery:
+        return rule.to[-1]
+    if isinstance(request.command, Quiet) and resolves_unknown(request.command, request.facts):
+        return _QUIESCED
+    return rule.to[0]
+
+
+def _regrant(rule: Regrant, request: Request[Command]) -> Granted | Denied:
+    """Answer a repeated permit request with the stored fencing token.
+
+    This is not a second permit: the guards require the same reservation in the same ledger, which consumes it once.
+    """
+    attempt = request.attempt
+    denial = first_denial(rule.unless, request)
+    if denial is not None:
+        return Denied(denial, attempt.state)
+    assert attempt.token is not None, "an attempt with a reservation has a fencing token"
+    return Granted(attempt.token, again=True)
 
 
 def keep_report(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
-    """Return the attempt in the same state, with the report as evidence and, if it is trusted, its result."""
+    """Return the attempt in the same state, with the report added to its evidence.
+
+    A result from a worker that may have observed the work is stored too, so that a late success still blocks a rerun.
+    """
     if is_trusted(attempt, report, facts):
         attempt = with_result(attempt, report, facts.version)
     return with_evidence(attempt, report, facts, now_ms)
 
 
-def _next_state(rule: Transition, attempt: Attempt, command: Command, facts: Facts) -> AttemptState:
-    """Choose among a transition's states by result, execution id, target kind or `on_unknown`."""
-    if len(rule.to) == 1:
-        return rule.to[0]
-    if isinstance(command, Finish):
-        is_stop = not command.succeeded and may_be_stopped_by_another(attempt, facts.version)
-        return _CANCELLED if is_stop else rule.to[not command.succeeded]
-    if isinstance(command, Resume):
-        return rule.to[attempt.execution_id is not None]
-    if isinstance(command, Adopt):
-        return rule.to[command.execution_id is not None]
-    if attempt.is_delivery:
-        return rule.to[-1]
-    return rule.to[isinstance(command, Quiet) and resolves_unknown(command, facts)]
+def holds_capacity(attempt: Attempt) -> bool:
+    """Return whether an attempt occupies a pool slot.
 
-
-def _decide_without_transition(
-    rule: KeepAsEvidence | FixedDecision | Regrant, attempt: Attempt, command: Command, facts: Facts, now_ms: int
-) -> tuple[Attempt, Decision]:
-    """Return the attempt in the same state, with evidence added, a fixed answer, or a regrant unless denied."""
-    match rule:
-        case KeepAsEvidence():
-            return keep_report(attempt, command, facts, now_ms), Kept()
-        case FixedDecision(decision):
-            return attempt, decision
-        case Regrant(unless):
-            denial = first_denial(unless, attempt, command, facts, now_ms)
-            if denial is not None:
-                return attempt, Denied(denial, attempt.state)
-            assert attempt.token is not None, "Admitted without a token"
-            return attempt, Granted(attempt.token, again=True)
-
-
-def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noqa: C901, PLR0912 - one line per command
-    """Return whether this exact command was already applied.
-
-    The table itself has a row for a repeated Admit; an attestation names the revision it is about, so it never repeats.
+    An Unknown attempt does, because its work may be running, unless it was released (`on_unknown = "release"`).
     """
-    state, same = attempt.state, False
-    match command:
-        case Accept():
-            is_status = attempt.kind == "pod" and bool(command.evidence)
-            same = attempt.execution_id == command.execution_id and not is_status
-        case Finish():
-            result = (_SUCCEEDED if command.succeeded else _FAILED, _failure_reason(command), command.exit_code)
-            same = (state, attempt.reason, attempt.exit_code) == result and attempt.ended_ms == command.ended_ms
-        case Admit() | Adopt() | Attest():
-            pass
-        case Claim():
-            same = state is _CLAIMED and _worker_identity(attempt) == (
-                command.worker,
-                command.incarnation,
-                command.ledger,
-            )
-        case ConfirmStopped():
-            same = (state, attempt.exit_code, attempt.ended_ms) == (_CANCELLED, command.exit_code, command.ended_ms)
-        case Forfeit():
-            same = proved_not_started(attempt) and attempt.incarnation == command.incarnation
-        case HandOver():
-            same = attempt.handed_over_by == command.by
-        case Resume():
-            same = state in {_ADMITTED, _ACCEPTED, _CANCELLING} and attempt.handed_over_by in {
-                None,
-                command.incarnation,
-            }
-        case CannotTell():
-            # The reported liveness may have changed, for example after a worker restart.
-            unchanged = with_reported_liveness(attempt, command).reported_status == attempt.reported_status
-            return facts.worker == attempt.worker and _is_lost(attempt, CANNOT_TELL) and unchanged
-        case Quiet(interrupted=interrupted):
-            has_its_end = interrupted is not UNSET and attempt.ended_ms == interrupted.ended_ms
-            same = attempt.reason == PROVED_STOPPED or has_its_end
-        case Lose():
-            same = _is_lost(attempt, command.why)
-        case Fence():
-            same = state is _NOT_LAUNCHED and command.worker in {None, attempt.worker}
-        case Cancel():
-            same = state is _CANCELLING
-        case Restore():
-            same = state is _UNKNOWN and attempt.reason == RESTORED
-    return same and (not isinstance(command, Report) or is_from_its_ledger(attempt, command, facts))
+    return attempt.state not in TERMINAL and not attempt.released
 
 
-def _is_lost(attempt: Attempt, why: str) -> bool:
-    """Return whether the attempt is Unknown or unresolved, and its reason is `why`."""
-    return (attempt.state is _UNKNOWN or attempt.unresolved) and attempt.reason == why
+def was_launched(attempt: Attempt) -> bool:
+    """Return whether the job may have started. A permit counts as a launch until the worker proves otherwise."""
+    return attempt.state not in _WITHOUT_PERMIT and not proved_not_started(attempt)
 
 
-def _with_effects(attempt: Attempt, state: AttemptState, command: Command, now_ms: int) -> Attempt:  # noqa: C901, PLR0911, PLR0912 - one line per command
-    """Return the attempt in its next state, with the fields that the command sets."""
-    match command:
-        case Admit(reservation=reservation, token=token):
-            return replace(attempt, state=state, reservation=reservation, token=token, admitted_ms=now_ms)
-        case Accept():
-            return replace(attempt, state=state, execution_id=command.execution_id, started_ms=command.started_ms)
-        case Finish():
-            return replace(
-                attempt,
-                state=state,
-                reason=cancelled_reason(result_in(command)) if state is _CANCELLED else _failure_reason(command),
-                exit_code=command.exit_code,
-                http_status=command.http_status,
-                ended_ms=command.ended_ms,
-                outran_cancel=attempt.state is _CANCELLING and state is not _CANCELLED,
-                retry_excluded=(command.permanent is True and command.retry_excluded is True) or None,
-                unresolved=False,
-                tail="" if command.succeeded else command.tail.encode()[-MAX_TAIL_BYTES:].decode(errors="ignore"),
-            )
-        case ConfirmStopped(consumed=consumed, exit_code=exit_code, ended_ms=ended_ms):
-            reason = cancelled_reason(command.result) if consumed else NOT_CONSUMED
-            return replace(
-                attempt, state=state, reason=reason, exit_code=exit_code, ended_ms=ended_ms, unresolved=False
-            )
-        case Adopt():
-            return with_adopter(replace(attempt, state=state), command)
-        case Forfeit():
-            return replace(attempt, state=state, reason=NOT_CONSUMED, ended_ms=now_ms, unresolved=False)
-        case HandOver(by=by):
-            return replace(attempt, state=state, handed_over_by=by, handed_over_ms=now_ms)
-        case CannotTell() | Lose() | Quiet() if attempt.is_delivery:
-            return replace(attempt, state=state, reason=NO_ANSWER, ended_ms=now_ms)
-        case Resume():
-            reason = attempt.reason if state is _CANCELLING else None
-            return replace(attempt, state=state, reason=reason, handed_over_by=None)
-        case CannotTell() | Lose():
-            why = command.why if isinstance(command, Lose) else CANNOT_TELL
-            lost = replace(attempt, state=state, reason=why, unresolved=attempt.state is _CANCELLING)
-            return with_reported_liveness(lost, command)
-        case Quiet(interrupted=Interruption(result, ended_ms)):
-            reason = INTERRUPTED if state is _QUIESCED else cancelled_reason(result)
-            return replace(
-                attempt, state=state, reason=reason, ended_ms=ended_ms, unresolved=False, reported_status=GONE
-            )
-        case Quiet():
-            lost = replace(attempt, state=state, unresolved=False, reported_status=GONE, reason=CANNOT_TELL)
-            return lost if state is _UNKNOWN else replace(lost, reason=PROVED_STOPPED, ended_ms=now_ms)
-        case Fence(why=why):
-            return replace(attempt, state=state, fenced=True, reason=why, ended_ms=now_ms)
-        case Cancel() if attempt.state is _CLAIMED:
-            return replace(attempt, state=state, fenced=True, reason=CANCELLED_BEFORE_LAUNCH, ended_ms=now_ms)
-        case Cancel():
-            return replace(attempt, state=state, cancelling_ms=now_ms, unresolved=attempt.state is _UNKNOWN)
-        case Attest():
-            return replace(attempt, state=state, unresolved=False, ended_ms=now_ms, reported_status=GONE)
-        case Restore() if attempt.is_delivery:
-            return replace(attempt, state=state, admitted_ms=now_ms)  # it may have been permitted after the backup
-        case Restore():
-            return replace(attempt, state=state, reason=RESTORED, unresolved=state is _CANCELLING)
-        case Claim():
-            raise AssertionError("a claim makes an attempt; it never moves one")
+def is_attestable(attempt: Attempt) -> bool:
+    """Return whether no worker is expected to finish the attempt, so that an operator may attest it."""
+    if attempt.state is _CANCELLING:
+        return attempt.unresolved
+    return attempt.state is _UNKNOWN
 
 
-def _failure_reason(finish: Finish) -> str | None:
-    """Return None for a success; otherwise `PERMANENT` or the reported reason, which defaults to `EXIT`."""
-    if finish.succeeded:
-        return None
-    return PERMANENT if finish.permanent is True else finish.reason or EXIT
+def was_attested(attempt: Attempt) -> bool:
+    """Return whether only an attestation or a host proof shows that the attempt has stopped.
 
-
-def _worker_identity(attempt: Attempt) -> tuple[str, str, str]:
-    """Return the attempt's worker, incarnation and ledger."""
-    return attempt.worker, attempt.incarnation, attempt.ledger
+    Work that a timeout or shutdown interrupted is Quiesced too, but its worker saw it stop.
+    """
+    return attempt.state is _QUIESCED and attempt.reason != INTERRUPTED

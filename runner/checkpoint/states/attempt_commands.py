@@ -1,6 +1,7 @@
-"""The commands of an attempt, the facts that its guards need, and the decisions.
+"""The input and output of `attempt.step`: commands, the facts that their guards need, and decisions.
 
-Worker reports are used as commands unchanged.
+A worker's reports are commands too, and are defined in `worker.protocol`. Reason codes are stored or sent to workers,
+so their values never change. `attempt_guards` defines the terms used here, and explains each `Reason`.
 """
 
 from typing import Final
@@ -31,10 +32,16 @@ REFUSED: Final = "refused"
 """Reason of an attempt whose target was rejected before the launch. It uses a retry."""
 CANNOT_TELL: Final = "cannot_tell"
 """Reason of an attempt whose worker cannot observe its outcome."""
+CANCELLED_BEFORE_LAUNCH: Final = "cancelled"
+"""Reason of an attempt that a cancellation fenced before it had a permit."""
+EXIT: Final = "exit"
+"""Reason of an attempt whose command exited with an error, or whose failure was reported without a reason."""
+PROVED_STOPPED: Final = "proved_quiet"
+"""Reason of an attempt without a result, whose host proved that it has stopped."""
 
 
 class Claim(Struct, frozen=True, gc=False):
-    """Bind launch `n` of a run to a worker's incarnation.
+    """Create attempt `n` of a run, and assign it to one worker process. This does not yet allow a launch.
 
     Attributes:
         authorities: the pools that the worker's credential is bound to.
@@ -82,7 +89,7 @@ class Admit(Struct, frozen=True, gc=False):
 
 
 class Fence(Struct, frozen=True, gc=False):
-    """Permanently rule out a permit. `worker` is None if the owner's deadline passed."""
+    """Permanently rule out a permit. `worker` gives up its own claim; None if the owner takes the claim back."""
 
     why: str
     worker: str | None
@@ -126,7 +133,7 @@ class Attest(Struct, frozen=True, gc=False):
 
     Attributes:
         despite: the reason for overriding a report that the job is alive.
-        sign_of_life: a sign of life from recent polls, added by the owner.
+        sign_of_life: evidence from recent polls that the job is running. Polls are not replicated, so the owner adds it.
     """
 
     attester: str
@@ -174,9 +181,10 @@ class Facts(Struct, frozen=True, gc=False):
     """The state outside an attempt that its guards need.
 
     Attributes:
-        next_n: the launch number that may come next.
-        attempt_open: the run has an attempt that is neither definite nor attested.
+        next_n: the attempt number that must come next.
+        attempt_open: the run has an attempt that is neither terminal nor released.
         slot_free_or_own: the run holds its schedule's slot, or the slot is free.
+        capacity_free: the run's pool has a free slot, or the run needs none.
         due_ms: earliest time of a claim or permit.
         expires_ms: the run's start deadline, or None.
         retired: the whole incarnation was attested as stopped.
@@ -187,6 +195,7 @@ class Facts(Struct, frozen=True, gc=False):
         accepts_host_proof: the host's proof that the job stopped replaces an attestation (`on_unknown = "prove"`).
         awaited: the run is waiting to retry this attempt, so a late 2xx still counts.
         endpoint: why a delivery's endpoint accepts no attempt now, or None.
+        version: the cluster version whose rules apply to the command.
     """
 
     run_state: RunState = RunState.PENDING
@@ -268,7 +277,7 @@ class Granted(Struct, frozen=True, gc=False):
 
 
 class PermitExists(Struct, frozen=True, gc=False):
-    """No fence: a permit exists, or may exist."""
+    """The fence is refused, because a permit exists or may exist."""
 
     state: AttemptState
 

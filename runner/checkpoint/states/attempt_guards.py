@@ -1,9 +1,24 @@
-"""The guard for each denial reason in `attempt.MOVES`."""
+"""The guards of `attempt.MOVES`: the checks that can deny a command which the attempt's state would allow.
+
+Each guard returns True to deny. Guards run when a committed command is applied, so they also catch a command that the
+owner (the leading voter) proposed from an outdated view of the rows.
+
+Terms:
+    claim: the assignment of an attempt to an incarnation, which is one lifetime of a worker process.
+    ledger: a worker's durable record of its attempts. It outlives an incarnation.
+    permit: the right to launch an attempt once. The worker reserves the attempt in its ledger, requests the permit for
+        that reservation, and records the permit as consumed before it launches.
+    adoption: another worker takes over a pod or remote job, and becomes its holder. It gets no permit.
+    attestation: an operator's statement that work with an unknown outcome has stopped. It frees the attempt's slots
+        and allows a rerun, so a false one can make work run twice.
+    delivery: a webhook. Unlike other work it may be repeated, under the same idempotency key.
+    generation: a number that grows with each restore from a backup.
+"""
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt_commands import (
@@ -27,156 +42,373 @@ NO_ANSWER: Final = "no_answer"
 """Reason of a delivery attempt without a complete response."""
 
 _GRANT_EXPIRY_MS: Final = round(GRANT_EXPIRY_S * 1000)
+"""A worker launches within this time of requesting a permit, or never."""
 _OBSERVATIONS: Final = (Accept, Finish, ConfirmStopped, Quiet)
+"""The reports that describe the work itself, rather than the worker that follows it."""
+
+_CommandT = TypeVar("_CommandT")
 
 
-def first_denial(
-    guard_reasons: tuple[Reason, ...], attempt: Attempt, command: Command, facts: Facts, now_ms: int
-) -> Reason | None:
-    """Return the first reason whose guard denies the command, or None."""
-    guards = _GUARDS.get(type(command), _REPORT_GUARDS)
+class Request(Struct, Generic[_CommandT], frozen=True, gc=False):
+    """A command, with everything that its guards may read.
+
+    Attributes:
+        attempt: as it is before the command. For a `Claim`, the attempt that would be created.
+        facts: the state of related rows, and the reporting worker.
+    """
+
+    attempt: Attempt
+    command: _CommandT
+    facts: Facts
+    now_ms: int
+
+
+def first_denial(guard_reasons: tuple[Reason, ...], request: Request[Command]) -> Reason | None:
+    """Return the first reason whose guard denies the command, or None if all of them let it pass."""
+    guards = _GUARDS.get(type(request.command), _REPORT_GUARDS)
     for reason in guard_reasons:
-        if guards[reason](attempt, command, facts, now_ms):
+        denies = guards[reason]
+        if denies(request):
             return reason
     return None
 
 
-def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) -> bool:
-    """Return whether a report comes from the attempt's worker and ledger, in any incarnation.
+# Claims
 
-    A worker that held the attempt before its adoption observes the same work, so its observations count too.
-    Its reports that it cannot observe the work, or is shutting down, do not.
-    """
+
+def _run_is_not_pending(request: Request[Claim]) -> bool:
+    """A run in any other state is finished, or has an attempt that may be running. A claim could repeat its work."""
+    return request.facts.run_state is not RunState.PENDING
+
+
+def _another_attempt_is_open(request: Request[Claim]) -> bool:
+    """Two unfinished attempts of one run could both get a permit."""
+    return request.facts.attempt_open
+
+
+def _attempt_number_differs(request: Request[Claim]) -> bool:
+    """Only the run's next number is known to be unused. Another may have had a permit that a restore lost."""
+    return request.command.n != request.facts.next_n
+
+
+def _start_deadline_has_passed(request: Request[Claim]) -> bool:
+    """A run stays Pending until the owner commits its expiry, and must not start in the meantime."""
+    deadline_ms = request.facts.expires_ms
+    return deadline_ms is not None and request.now_ms >= deadline_ms
+
+
+def _overlap_slot_is_held(request: Request[Claim]) -> bool:
+    """The run would overlap other runs of its schedule, beyond what the schedule allows."""
+    return not request.facts.slot_free_or_own
+
+
+def _pool_is_full(request: Request[Claim]) -> bool:
+    """An attempt takes its pool slot with the claim, so this is where the pool's limit is enforced."""
+    return not request.facts.capacity_free
+
+
+def _endpoint_is_disabled(request: Request[Claim]) -> bool:
+    """The receiver answered that it is gone, so deliveries wait until an operator enables the endpoint."""
+    return request.facts.endpoint is Reason.ENDPOINT_OFF
+
+
+def _circuit_breaker_is_open(request: Request[Claim]) -> bool:
+    """A failing receiver gets only occasional probes, and the next one is not due."""
+    return request.facts.endpoint is Reason.CIRCUIT_OPEN
+
+
+def _endpoint_is_full(request: Request[Claim]) -> bool:
+    """Another request would exceed the endpoint's concurrency limit."""
+    return request.facts.endpoint is Reason.ENDPOINT_FULL
+
+
+def _claim_is_unauthorized(request: Request[Claim]) -> bool:
+    """A claim hands the run's target to the worker, so the worker's credential must cover its pool and namespace."""
+    claim = request.command
+    if claim.pool not in claim.authorities:
+        return True
+    return claim.namespaces is not None and claim.namespace not in claim.namespaces
+
+
+# Claims and permits. These conditions can change between the two, so both check them.
+
+
+def _is_not_due(request: Request[Claim | Admit]) -> bool:
+    """Work must not start before its scheduled time, or during the backoff before a retry."""
+    return request.now_ms < request.facts.due_ms
+
+
+def _schedule_is_held(request: Request[Claim | Admit]) -> bool:
+    """After `disable --hold`, no run of the schedule may start, even one that is already claimed."""
+    return request.facts.schedule_held
+
+
+def _cluster_is_frozen(request: Request[Claim | Admit]) -> bool:
+    """During a freeze no work may start, even if it is already claimed."""
+    return request.facts.frozen
+
+
+def _incarnation_is_retired(request: Request[Claim | Admit | Adopt]) -> bool:
+    """An operator attested that this worker process has stopped. If it returns anyway, it gets no more work."""
+    return request.facts.retired
+
+
+# Permits
+
+
+def _binding_differs(request: Request[Admit]) -> bool:
+    """The binding names the claim's worker, incarnation, ledger and target. No other may be given the permit."""
+    return request.command.requested != request.command.stored
+
+
+def _permit_is_unauthorized(request: Request[Admit]) -> bool:
+    """The worker's credential may have lost the run's pool or namespace since the claim. None allows all of them."""
+    admit = request.command
+    if admit.pools is not None and admit.stored.authority not in admit.pools:
+        return True
+    return admit.namespaces is not None and admit.stored.namespace not in admit.namespaces
+
+
+def _is_fenced(request: Request[Admit]) -> bool:
+    """A fence promises that the attempt never launches. This backs up the table, in which a fence leaves Claimed."""
+    return request.attempt.fenced
+
+
+def _run_is_cancelling(request: Request[Admit]) -> bool:
+    """No permit may follow a cancellation. This backs up `Cancel`, which fences a claimed attempt."""
+    return request.facts.run_state is RunState.CANCELLING
+
+
+def _is_other_reservation(request: Request[Admit]) -> bool:
+    """A ledger consumes each reservation once. Granting the permit to a second one would allow a second launch."""
+    return _binding_differs(request) or request.command.reservation != request.attempt.reservation
+
+
+def _fence_is_from_other_worker(request: Request[Fence]) -> bool:
+    """A worker may give up only its own claim. The owner, whose fence names no worker, may take back any."""
+    worker = request.command.worker
+    return worker is not None and worker != request.attempt.worker
+
+
+# Reports
+
+
+def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) -> bool:
+    """Return whether a report comes from a ledger that observed the attempt's work, in any incarnation."""
+    # The name alone is not enough: a worker with a replaced disk knows nothing about what the old ledger launched.
     if facts.worker == attempt.worker and report.ledger == attempt.ledger:
         return True
-    return isinstance(report, _OBSERVATIONS) and (facts.worker, report.ledger) in former_holders(attempt)
+    # A former holder may only have been partitioned, and still observe the work. But if it loses sight of the work or
+    # shuts down, that must not affect an attempt which its adopter is following.
+    if not isinstance(report, _OBSERVATIONS):
+        return False
+    return (facts.worker, report.ledger) in former_holders(attempt)
+
+
+def _is_other_ledger(request: Request[Report | Resume]) -> bool:
+    """A ledger that never observed the work could report it as stopped while it is still running."""
+    return not is_from_its_ledger(request.attempt, request.command, request.facts)
+
+
+def _is_other_incarnation(request: Request[Forfeit | ConfirmStopped]) -> bool:
+    """Only the incarnation that got a permit can consume it, so only its record proves that nothing was launched."""
+    report = request.command
+    if isinstance(report, ConfirmStopped) and report.consumed:
+        return False  # any incarnation can observe that launched work has stopped
+    if not is_from_its_ledger(request.attempt, report, request.facts):
+        return True
+    return report.incarnation != request.attempt.incarnation
+
+
+def _is_earlier_generation(request: Request[Command]) -> bool:
+    """The backup may lack later attempts of the run. A failure of this one could then retry work that has succeeded."""
+    return request.attempt.generation < request.facts.generation
+
+
+def _is_other_execution(request: Request[Accept]) -> bool:
+    """An attempt has one execution. Overwriting its ID would lose track of the work that was recorded first."""
+    recorded_id = request.attempt.execution_id
+    return recorded_id is not None and recorded_id != request.command.execution_id
 
 
 def resolves_unknown(proof: Quiet, facts: Facts) -> bool:
-    """Return whether a proof of stop needs no attestation: the worker saw the stop, or the schedule accepts proofs."""
-    return proof.interrupted is not UNSET or facts.accepts_host_proof
+    """Return whether a worker's proof that work has stopped finishes the attempt without an attestation."""
+    if proof.interrupted is not UNSET:
+        return True  # a timeout or shutdown stopped the work, and the worker saw it stop
+    # A host proof, such as a reboot, covers only that host. Each schedule chooses whether that is enough.
+    return facts.accepts_host_proof
 
 
-def permit_expiry_ms(attempt: Attempt) -> int:
-    """Return when an unused launch permit expires; 0 if there is none or the worker has reported the job's status."""
-    launched = attempt.execution_id is not None and attempt.kind != "pod"  # a pod is accepted while still gated
-    # An adopter's report says nothing about the worker that has the permit.
-    reported = launched or (attempt.reported_status is not None and attempt.adopted_from is None)
-    return 0 if reported or attempt.admitted_ms is None else attempt.admitted_ms + _GRANT_EXPIRY_MS
+def _proof_needs_attestation(request: Request[Quiet]) -> bool:
+    """The schedule's `on_unknown` leaves the decision to an operator, for whom the proof is kept as evidence."""
+    return not resolves_unknown(request.command, request.facts)
+
+
+def _worker_has_stopped_observing(request: Request[Resume]) -> bool:
+    """An Unknown attempt has a reported status once its worker has said that it cannot observe the outcome.
+
+    The poll behind a `Resume` may be older than that report, and would make work that nobody observes active again.
+    """
+    return request.attempt.reported_status is not None
+
+
+def _slots_were_released(request: Request[Resume]) -> bool:
+    """Other runs may have taken the attempt's slots, so it cannot be active again. Its result is still accepted."""
+    return request.attempt.released
 
 
 def in_flight_until_ms(attempt: Attempt) -> int | None:
-    """Return the latest time at which a delivery can be in flight; None for other work.
+    """Return the latest time at which a delivery can be in flight; None for other work, or without a permit.
 
-    A worker uses a permit within a minute or never, and enforces the request timeout itself.
+    The worker sends the request before the permit expires or never, and enforces the request timeout itself.
     """
     if attempt.timeout_ms is None or attempt.admitted_ms is None:
         return None
     return attempt.admitted_ms + _GRANT_EXPIRY_MS + attempt.timeout_ms
 
 
-def _is_disallowed(name: str, allowed: frozenset[str] | None) -> bool:
-    """Return whether `name` is not allowed; None allows every name."""
-    return allowed is not None and name not in allowed
+def _delivery_may_be_in_flight(request: Request[Command]) -> bool:
+    """Giving a delivery up too early would send its retry, or confirm its cancellation, during the first request."""
+    until_ms = in_flight_until_ms(request.attempt)
+    return until_ms is not None and request.now_ms < until_ms
 
 
-def _may_be_in_flight(attempt: Attempt, _: Command, __: Facts, now_ms: int) -> bool:
-    """Return whether the attempt is a webhook delivery whose request may still be in progress."""
-    until_ms = in_flight_until_ms(attempt)
-    return until_ms is not None and now_ms < until_ms
+def _is_not_awaited(request: Request[Finish]) -> bool:
+    """A failure is final, with one exception: a delivery that failed for lack of a response did get a 2xx."""
+    attempt = request.attempt
+    was_unanswered = attempt.is_delivery and attempt.reason == NO_ANSWER
+    if not was_unanswered or not request.command.succeeded:
+        return True
+    # The run must still be waiting to retry. Otherwise it has finished, or a later attempt is about to decide it.
+    return not request.facts.awaited
 
 
-def _is_other_incarnation(attempt: Attempt, report: Report, facts: Facts, _: int) -> bool:
-    """Return whether another incarnation claims that the permit was never consumed, which it cannot prove."""
-    never_consumed = isinstance(report, Forfeit) or (isinstance(report, ConfirmStopped) and not report.consumed)
-    same_incarnation = is_from_its_ledger(attempt, report, facts) and report.incarnation == attempt.incarnation
-    return never_consumed and not same_incarnation
+# Attestations
 
 
-def _is_not_awaited(attempt: Attempt, report: Report, facts: Facts, _: int) -> bool:
-    """Return True unless the report is a late success of an unanswered delivery that its run still awaits."""
-    was_lost = attempt.is_delivery and attempt.reason == NO_ANSWER
-    return not (was_lost and facts.awaited and isinstance(report, Finish) and report.succeeded)
+def _is_still_stopping(request: Request[Attest]) -> bool:
+    """Until a cancellation is marked unresolved, the worker is stopping the job and can confirm the stop itself."""
+    attempt = request.attempt
+    return attempt.state is AttemptState.CANCELLING and not attempt.unresolved
 
 
-def _is_other_pod(attempt: Attempt, adopt: Adopt, _: Facts, __: int) -> bool:
-    """Return whether the adopter found a pod other than the recorded one. A remote job has several addresses."""
-    return attempt.kind == "pod" and len({attempt.execution_id, adopt.execution_id} - {None}) > 1
+def _attestation_is_incomplete(request: Request[Attest]) -> bool:
+    """An attestation stands in for proof, so the audit log must show who stated what, and on which evidence."""
+    attest = request.command
+    required = (attest.attester, attest.statement, attest.evidence)
+    return not all(text.strip() for text in required)
 
 
-def _is_incomplete(_: Attempt, attest: Attest, __: Facts, ___: int) -> bool:
-    """Return whether the attester, statement or evidence is blank."""
-    return not all(text.strip() for text in (attest.attester, attest.statement, attest.evidence))
+def _row_has_changed(request: Request[Attest | Adopt]) -> bool:
+    """The sender decided from one revision of the attempt, and has not seen a later report or adoption."""
+    return request.command.row_revision != request.attempt.revision
 
 
-Guard = Callable[[Attempt, Any, Facts, int], bool]
-"""Returns True to deny, given the attempt, command, facts and time."""
+def permit_expiry_ms(attempt: Attempt) -> int:
+    """Return until when a worker could still use the attempt's permit to launch; 0 if no such permit is recorded."""
+    if attempt.admitted_ms is None:
+        return 0
+    # An execution ID shows that the permit was used. A pod is the exception: it has its ID while a scheduling gate
+    # still holds it back, and its worker may lift that gate until the permit expires.
+    if attempt.execution_id is not None and attempt.kind != "pod":
+        return 0
+    # A worker that has reported on the job's liveness is no longer about to launch it. After an adoption the report
+    # may be the adopter's, which says nothing about the worker that has the permit.
+    if attempt.reported_status is not None and attempt.adopted_from is None:
+        return 0
+    return attempt.admitted_ms + _GRANT_EXPIRY_MS
+
+
+def _permit_may_still_be_used(request: Request[Attest]) -> bool:
+    """A stalled worker could launch the job after the operator has checked that nothing is running."""
+    return request.now_ms <= permit_expiry_ms(request.attempt)
+
+
+def _job_is_reported_alive(request: Request[Attest]) -> bool:
+    """A worker's last report, or a recent poll, contradicts the statement that the job has stopped."""
+    attest = request.command
+    if attest.despite is not None:
+        return False  # the operator overrides that evidence, with a reason that is recorded
+    return request.attempt.reported_status == ALIVE or attest.sign_of_life is not None
+
+
+# Adoptions
+
+
+def _is_bound_to_host(request: Request[Adopt]) -> bool:
+    """Another worker can neither observe nor stop work that runs on the first worker's host."""
+    return not TARGET_KINDS[request.attempt.kind].runs_elsewhere
+
+
+def _is_other_pod(request: Request[Adopt]) -> bool:
+    """An adopter that found a pod other than the recorded one would report the result of the wrong work."""
+    if request.attempt.kind != "pod":
+        return False  # a remote job has several addresses, so different IDs prove nothing
+    recorded_id = request.attempt.execution_id
+    found_id = request.command.execution_id
+    if recorded_id is None or found_id is None:
+        return False
+    return found_id != recorded_id
+
+
+Guard = Callable[[Request[Any]], bool]
 
 _REPORT_GUARDS: Final[dict[Reason, Guard]] = {
-    Reason.LEDGER_DIFFERS: lambda attempt, report, facts, _: not is_from_its_ledger(attempt, report, facts),
+    Reason.LEDGER_DIFFERS: _is_other_ledger,
     Reason.INCARNATION_DIFFERS: _is_other_incarnation,
-    Reason.GENERATION_DIFFERS: lambda attempt, _, facts, __: attempt.generation < facts.generation,
-    Reason.EXECUTION_DIFFERS: lambda attempt, report, _, __: (
-        isinstance(report, Accept) and attempt.execution_id not in {None, report.execution_id}
-    ),
-    Reason.HELD: lambda _, quiet, facts, __: not resolves_unknown(quiet, facts),
-    Reason.OUT_OF_SIGHT: lambda attempt, *_: attempt.reported_status is not None,
-    Reason.RELEASED: lambda attempt, *_: attempt.released,
-    Reason.MAY_BE_ANSWERED: _may_be_in_flight,
+    Reason.GENERATION_DIFFERS: _is_earlier_generation,
+    Reason.EXECUTION_DIFFERS: _is_other_execution,
+    Reason.HELD: _proof_needs_attestation,
+    Reason.OUT_OF_SIGHT: _worker_has_stopped_observing,
+    Reason.RELEASED: _slots_were_released,
+    Reason.MAY_BE_ANSWERED: _delivery_may_be_in_flight,
     Reason.NOT_AWAITED: _is_not_awaited,
 }
+"""The guards of a worker's reports, and of `Resume`."""
+
 _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
     Claim: {
-        Reason.RUN_NOT_PENDING: lambda _, __, facts, ___: facts.run_state is not RunState.PENDING,
-        Reason.ATTEMPT_OPEN: lambda _, __, facts, ___: facts.attempt_open,
-        Reason.ATTEMPT_DIFFERS: lambda _, claim, facts, __: claim.n != facts.next_n,
-        Reason.NOT_DUE: lambda _, __, facts, now_ms: now_ms < facts.due_ms,
-        Reason.WINDOW_PASSED: lambda _, __, facts, now_ms: facts.expires_ms is not None and now_ms >= facts.expires_ms,
-        Reason.SLOT_HELD: lambda _, __, facts, ___: not facts.slot_free_or_own,
-        Reason.POOL_FULL: lambda _, __, facts, ___: not facts.capacity_free,
-        Reason.ENDPOINT_OFF: lambda _, __, facts, ___: facts.endpoint is Reason.ENDPOINT_OFF,
-        Reason.CIRCUIT_OPEN: lambda _, __, facts, ___: facts.endpoint is Reason.CIRCUIT_OPEN,
-        Reason.ENDPOINT_FULL: lambda _, __, facts, ___: facts.endpoint is Reason.ENDPOINT_FULL,
-        Reason.AUTHORITY_DIFFERS: lambda _, claim, __, ___: (
-            claim.pool not in claim.authorities or _is_disallowed(claim.namespace, claim.namespaces)
-        ),
-        Reason.INCARNATION_RETIRED: lambda _, __, facts, ___: facts.retired,
-        Reason.SCHEDULE_HELD: lambda _, __, facts, ___: facts.schedule_held,
-        Reason.FROZEN: lambda _, __, facts, ___: facts.frozen,
+        Reason.RUN_NOT_PENDING: _run_is_not_pending,
+        Reason.ATTEMPT_OPEN: _another_attempt_is_open,
+        Reason.ATTEMPT_DIFFERS: _attempt_number_differs,
+        Reason.NOT_DUE: _is_not_due,
+        Reason.WINDOW_PASSED: _start_deadline_has_passed,
+        Reason.SLOT_HELD: _overlap_slot_is_held,
+        Reason.POOL_FULL: _pool_is_full,
+        Reason.ENDPOINT_OFF: _endpoint_is_disabled,
+        Reason.CIRCUIT_OPEN: _circuit_breaker_is_open,
+        Reason.ENDPOINT_FULL: _endpoint_is_full,
+        Reason.AUTHORITY_DIFFERS: _claim_is_unauthorized,
+        Reason.INCARNATION_RETIRED: _incarnation_is_retired,
+        Reason.SCHEDULE_HELD: _schedule_is_held,
+        Reason.FROZEN: _cluster_is_frozen,
     },
     Admit: {
-        Reason.BINDING_DIFFERS: lambda _, admit, __, ___: admit.requested != admit.stored,
-        Reason.AUTHORITY_DIFFERS: lambda _, admit, __, ___: (
-            _is_disallowed(admit.stored.authority, admit.pools)
-            or _is_disallowed(admit.stored.namespace, admit.namespaces)
-        ),
-        Reason.FENCED: lambda attempt, *_: attempt.fenced,
-        Reason.INCARNATION_RETIRED: lambda _, __, facts, ___: facts.retired,
-        Reason.SCHEDULE_HELD: lambda _, __, facts, ___: facts.schedule_held,
-        Reason.FROZEN: lambda _, __, facts, ___: facts.frozen,
-        Reason.NOT_DUE: lambda _, __, facts, now_ms: now_ms < facts.due_ms,
-        Reason.RUN_CANCELLING: lambda _, __, facts, ___: facts.run_state is RunState.CANCELLING,
-        Reason.ALREADY_PERMITTED: lambda attempt, admit, _, __: (
-            admit.requested != admit.stored or admit.reservation != attempt.reservation
-        ),
+        Reason.BINDING_DIFFERS: _binding_differs,
+        Reason.AUTHORITY_DIFFERS: _permit_is_unauthorized,
+        Reason.FENCED: _is_fenced,
+        Reason.INCARNATION_RETIRED: _incarnation_is_retired,
+        Reason.SCHEDULE_HELD: _schedule_is_held,
+        Reason.FROZEN: _cluster_is_frozen,
+        Reason.NOT_DUE: _is_not_due,
+        Reason.RUN_CANCELLING: _run_is_cancelling,
+        Reason.ALREADY_PERMITTED: _is_other_reservation,
     },
     Attest: {
-        Reason.STILL_STOPPING: lambda attempt, *_: attempt.state is AttemptState.CANCELLING and not attempt.unresolved,
-        Reason.INCOMPLETE: _is_incomplete,
-        Reason.ROW_CHANGED: lambda attempt, attest, _, __: attest.row_revision != attempt.revision,
-        Reason.PERMIT_UNUSED: lambda attempt, _, __, now_ms: now_ms <= permit_expiry_ms(attempt),
-        Reason.STILL_ALIVE: lambda attempt, attest, _, __: (
-            attest.despite is None and (attempt.reported_status == ALIVE or attest.sign_of_life is not None)
-        ),
+        Reason.STILL_STOPPING: _is_still_stopping,
+        Reason.INCOMPLETE: _attestation_is_incomplete,
+        Reason.ROW_CHANGED: _row_has_changed,
+        Reason.PERMIT_UNUSED: _permit_may_still_be_used,
+        Reason.STILL_ALIVE: _job_is_reported_alive,
     },
     Adopt: {
-        Reason.BOUND_TO_HOST: lambda attempt, *_: not TARGET_KINDS[attempt.kind].runs_elsewhere,
-        Reason.GENERATION_DIFFERS: _REPORT_GUARDS[Reason.GENERATION_DIFFERS],
-        Reason.ROW_CHANGED: lambda attempt, adopt, _, __: adopt.row_revision != attempt.revision,
-        Reason.INCARNATION_RETIRED: lambda _, __, facts, ___: facts.retired,
+        Reason.BOUND_TO_HOST: _is_bound_to_host,
+        Reason.GENERATION_DIFFERS: _is_earlier_generation,
+        Reason.ROW_CHANGED: _row_has_changed,
+        Reason.INCARNATION_RETIRED: _incarnation_is_retired,
         Reason.EXECUTION_DIFFERS: _is_other_pod,
     },
-    Fence: {Reason.WORKER_DIFFERS: lambda attempt, fence, _, __: fence.worker not in {None, attempt.worker}},
-    Lose: {Reason.MAY_BE_ANSWERED: _may_be_in_flight},
+    Fence: {Reason.WORKER_DIFFERS: _fence_is_from_other_worker},
+    Lose: {Reason.MAY_BE_ANSWERED: _delivery_may_be_in_flight},
 }
-"""Guards by command type. All reports share one table."""
+"""The guards of the other commands. Each row of `attempt.MOVES` lists the reasons that it checks, in order."""

@@ -1,7 +1,10 @@
-"""Attempt numbers, which increase and leave a gap after a restore.
+"""Attempt numbers, which increase and are not reused.
 
-A backup lacks later attempts, so affected runs continue in a range that no earlier generation used. No number is ever
-permitted twice.
+Workers and remote engines identify a launch by its run ID and attempt number, so a reused number would give one
+attempt two permits. The stored attempts do not always show which numbers were used: a backup lacks later attempts, and
+retention deletes (prunes) old runs. Such runs continue in a separate block of numbers.
+
+The cluster's generation starts at 1, and grows with each restore from a backup.
 """
 
 from collections.abc import Sequence
@@ -17,24 +20,35 @@ MAX_GENERATION: Final = (2**31 - 1) // PER_GENERATION
 
 
 def next_attempt_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> int:
-    """Return a run's next attempt number. A test keeps this equal to `tables.schema.NEXT_ATTEMPT`.
-
-    A run due before a restore continues in the current generation's block, so no lost attempt's number is reused.
-    """
-    at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
-    assert at_ms is not None, "a run has an instant or was triggered at one"
-    predates_restore = head.restored_ms is not None and at_ms <= head.restored_ms
-    first = (head.generation - 1) * PER_GENERATION + 1 if predates_restore else 1
-    return max(first, last_attempt_number(attempts) + 1, run.reopened_after + 1)
+    """Return a run's next attempt number. A test keeps this equal to `tables.schema.NEXT_ATTEMPT`."""
+    due_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
+    assert due_ms is not None, "a run is either scheduled or triggered"
+    # A rerun or forced backfill skips numbers by setting `reopened_after`.
+    highest_used = max(last_attempt_number(attempts), run.reopened_after)
+    if head.restored_ms is not None and due_ms <= head.restored_ms:
+        # The run may have had attempts that the backup lacks, under any number of an earlier generation.
+        highest_used = max(highest_used, _last_number_before(head.generation))
+    return highest_used + 1
 
 
 def forced_backfill_base_number(head: Head, forced_backfills: int) -> int:
     """Return the offset for the attempt numbers of a pruned run that a forced backfill creates again.
 
-    It has the id of the pruned run, whose attempts a worker's ledger or a remote engine may still remember.
+    It has the ID of the pruned run, whose attempts a worker's ledger or a remote engine may still remember.
+
+    Args:
+        forced_backfills: the schedule's count of such backfills, so that each gets another block.
     """
-    block = 1 + forced_backfills % (PER_GENERATION // PER_FORCED_BACKFILL - 1)
-    return (head.generation - 1) * PER_GENERATION + block * PER_FORCED_BACKFILL
+    # Block 0 belongs to the original run. The other 999 are used in rotation, because going beyond them would take
+    # the next generation's numbers.
+    spare_blocks = PER_GENERATION // PER_FORCED_BACKFILL - 1
+    block = 1 + forced_backfills % spare_blocks
+    return _last_number_before(head.generation) + block * PER_FORCED_BACKFILL
+
+
+def _last_number_before(generation: int) -> int:
+    """Return the highest number that earlier generations can have used. No run has `PER_GENERATION` attempts."""
+    return (generation - 1) * PER_GENERATION
 
 
 def last_attempt_number(attempts: Sequence[Attempt]) -> int:
@@ -43,16 +57,21 @@ def last_attempt_number(attempts: Sequence[Attempt]) -> int:
 
 
 def find_attempt(attempts: Sequence[Attempt], n: int) -> Attempt | None:
-    """Return the attempt with a number, or None."""
-    for attempt in reversed(attempts):
+    """Return attempt `n`, or None. Numbers have gaps, so `n` is not an index."""
+    for attempt in reversed(attempts):  # it is nearly always the newest
         if attempt.n == n:
             return attempt
     return None
 
 
 def with_attempt(attempts: tuple[Attempt, ...], attempt: Attempt) -> tuple[Attempt, ...]:
-    """Return the ordered `attempts` with the one of the same number replaced, or with a newer one appended."""
+    """Return `attempts` with a newer attempt appended, or with the one of the same number replaced.
+
+    They stay oldest first, because the last one determines the run's state and its next number.
+    """
     newest = last_attempt_number(attempts)
-    if attempt.n >= newest:  # nearly always
-        return (*(attempts if attempt.n > newest else attempts[:-1]), attempt)
-    return tuple(attempt if each.n == attempt.n else each for each in attempts)
+    if attempt.n > newest:
+        return (*attempts, attempt)
+    if attempt.n == newest:  # the usual update, which needs no search
+        return (*attempts[:-1], attempt)
+    return tuple(attempt if stored.n == attempt.n else stored for stored in attempts)

@@ -1,6 +1,11 @@
 """What a run's work reported about itself, and whether it may therefore be complete.
 
-`Attempt.result` keeps the report, whatever stopped the work and whichever state the attempt is in.
+An attempt's state does not tell: work can report success after it was cancelled, interrupted by a timeout or shutdown,
+or attested as stopped by an operator. `Attempt.result` keeps that report in every state, as a `WorkResult`:
+`succeeded`, `failed`, `not_started` or `unknown`.
+
+Rerunning work that may be complete needs an override. These rules err toward "complete", because that mistake costs the
+operator a flag, while the opposite one runs the work twice.
 """
 
 from collections.abc import Iterable, Sequence
@@ -11,7 +16,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
-from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED, REFUSED, Command
+from fencepost.runner.checkpoint.states.attempt_commands import NOT_CONSUMED, NOT_STARTED, REFUSED, Command
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, reason_if_cancelled, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
@@ -32,51 +37,86 @@ HAS_SUCCEEDED: Final = "has_succeeded"
 STILL_ALIVE: Final = "still_alive"
 _FAILURES: Final[dict[str | None, str]] = {NOT_STARTED: NOT_STARTED, REFUSED: NOT_STARTED, NO_ANSWER: "unknown"}
 """Maps a failure's reason to its `WorkResult`. Any other reason gives `failed`."""
+_FAILED_OR_CANCELLED: Final = (AttemptState.FAILED, AttemptState.CANCELLED)
 
 
 def may_be_complete(attempts: Iterable[Attempt], lost_result: str | None = None) -> bool:
     """Return whether the work of any attempt reported success, so that repeating it needs an override.
 
-    An interruption from before cluster version 5 counts too: its result was not stored, and was usually a success.
-
     Args:
-        lost_result: as in `Run`.
+        lost_result: the result reported for an attempt that a restore from backup lost.
     """
-    return lost_result == SUCCEEDED or any(
-        reported_result(each) == SUCCEEDED or (each.result is None and each.reason == INTERRUPTED) for each in attempts
-    )
+    if lost_result == SUCCEEDED:
+        return True
+    for attempt in attempts:
+        if reported_result(attempt) == SUCCEEDED:
+            return True
+        # Before cluster version 5, the result of interrupted work was not stored. It was usually a success.
+        if attempt.result is None and attempt.reason == INTERRUPTED:
+            return True
+    return False
+
+
+def proved_not_started(attempt: Attempt) -> bool:
+    """Return whether the worker proved that a permitted job never started, through no fault of the job.
+
+    Another attempt then repeats nothing, and uses no retry. A refused target does not count: it would probably be
+    refused again, so the retry limit must apply.
+    """
+    if attempt.state not in _FAILED_OR_CANCELLED:
+        return False
+    return attempt.reason in {NOT_CONSUMED, NOT_STARTED}
 
 
 def left_work_in_flight(attempt: Attempt) -> bool:
-    """Return whether a task gave up while work that it had started continued. That is stored as a success."""
-    return any(each.in_flight for each in reports_of(attempt))
+    """Return whether a task gave up while a thread or subprocess that it had started continued.
+
+    That is stored as a success, so that a rerun needs an override. Callers that need a real success must exclude it.
+    """
+    return any(report.in_flight for report in reports_of(attempt))
 
 
 def objections(attempts: Sequence[Attempt], lost_result: str | None = None) -> list[str]:
-    """Return the refusals of a rerun that follow from what was reported on a run's attempts."""
-    raised = {
-        HAS_SUCCEEDED: may_be_complete(attempts, lost_result),
-        STILL_ALIVE: any(each.reported_status == ALIVE for each in attempts),
-    }
-    return [reason for reason, applies in raised.items() if applies]
+    """Return the reasons to refuse a rerun: it would repeat completed work, or overlap work that is still running.
+
+    Each has its own override, so all that apply are listed.
+    """
+    reasons = []
+    if may_be_complete(attempts, lost_result):
+        reasons.append(HAS_SUCCEEDED)
+    if any(attempt.reported_status == ALIVE for attempt in attempts):
+        reasons.append(STILL_ALIVE)
+    return reasons
 
 
 def is_declared_permanent(run: Run, attempts: Sequence[Attempt]) -> bool:
-    """Return whether a run failed with `PermanentError`, or permanently for a cause that was not recorded."""
-    failures = [each for each in attempts if each.reason == PERMANENT]
-    return run.reason == PERMANENT and not (failures and failures[-1].retry_excluded)
+    """Return whether a run's task raised `PermanentError`, so that a bulk rerun leaves it out by default.
+
+    A failure is also permanent if `retry_on` merely does not list it. Where the cause was not recorded, it counts as
+    `PermanentError`, which errs toward not repeating the work.
+    """
+    if run.reason != PERMANENT:
+        return False
+    failures = [attempt for attempt in attempts if attempt.reason == PERMANENT]
+    if not failures:
+        return True
+    # Only the last is the run's result. The others came before a rerun.
+    return not failures[-1].retry_excluded
 
 
 def reported_result(attempt: Attempt) -> str | None:
-    """Return the `WorkResult` that an attempt's work reported, or None."""
+    """Return the `WorkResult` that an attempt's work reported, or None. Unlike `Attempt.result`, it covers older rows."""
     return attempt.result or _result_in_older_row(attempt)
 
 
 def result_in(report: Command) -> str | None:
-    """Return the `WorkResult` that a report gives, or None."""
+    """Return the `WorkResult` that a report gives; None if it says nothing about how the work ended."""
     match report:
+        case Finish() if report.succeeded:
+            return SUCCEEDED
         case Finish():
-            return SUCCEEDED if report.succeeded else _FAILURES.get(report.reason, FAILED)
+            return _FAILURES.get(report.reason, FAILED)
+        # If the permit was not consumed, no work ran that could have a result.
         case ConfirmStopped(consumed=True) if report.result is not UNSET:
             return report.result
         case Quiet(interrupted=Interruption(result)):
@@ -86,24 +126,46 @@ def result_in(report: Command) -> str | None:
 
 
 def with_result(attempt: Attempt, report: Command, version: int) -> Attempt:
-    """Return the attempt with any result in a trusted report. No later report replaces a success."""
-    if not isinstance(report, Report) or (result := result_in(report)) is None:
+    """Return the attempt with the result in a report, if it has one. The caller has checked the report's source."""
+    if not isinstance(report, Report):
         return attempt
-    is_partial = attempt.reason == RESTORED or report.attempt != attempt.n  # a lost attempt may have followed it
-    if not Feature.REPORTED_RESULTS.is_in(version) or (is_partial and result != SUCCEEDED):
+    result = result_in(report)
+    if result is None:
         return attempt
-    return replace(attempt, result=SUCCEEDED if reported_result(attempt) == SUCCEEDED else result)
+    if not Feature.REPORTED_RESULTS.is_in(version):
+        return attempt  # voters of an earlier release store no result, and all voters must store the same row
+    # An attempt from a backup also stands for the later ones that the restore lost. A success of any of them counts,
+    # but a failure proves nothing, because the next may have succeeded.
+    covers_lost_attempts = attempt.reason == RESTORED or report.attempt != attempt.n
+    if covers_lost_attempts and result != SUCCEEDED:
+        return attempt
+    if reported_result(attempt) == SUCCEEDED:
+        result = SUCCEEDED  # no later report can undo completed work
+    return replace(attempt, result=result)
 
 
 def _result_in_older_row(attempt: Attempt) -> str | None:
-    """Derive the result of an attempt that was stored before cluster version 5."""
-    reason = reason_if_cancelled(attempt)
-    if attempt.state is AttemptState.SUCCEEDED or attempt.reported_status == SUCCEEDED or reason == POSSIBLY_COMPLETE:
+    """Derive the result of an attempt that was stored before cluster version 5. Any sign of success comes first."""
+    if attempt.state is AttemptState.SUCCEEDED or attempt.reported_status == SUCCEEDED:
         return SUCCEEDED
-    for each in reports_of(attempt):  # an attestation or a later report overwrites `reported_status`
-        is_trusted = each.same_ledger is not False or attempt.reason == RESTORED
-        if is_trusted and (each.code == SUCCEEDED or each.reason == POSSIBLY_COMPLETE):
-            return SUCCEEDED
+    cancel_reason = reason_if_cancelled(attempt)
+    if cancel_reason == POSSIBLY_COMPLETE:
+        return SUCCEEDED
+    # An attestation or a later report overwrites `reported_status`, so a success may remain only in the evidence.
+    if _evidence_shows_success(attempt):
+        return SUCCEEDED
     if attempt.state is AttemptState.FAILED:
         return _FAILURES.get(attempt.reason, FAILED)
-    return FAILED if reason == STOPPED_EARLY else None
+    return FAILED if cancel_reason == STOPPED_EARLY else None
+
+
+def _evidence_shows_success(attempt: Attempt) -> bool:
+    """Return whether a worker that may have run the attempt's work has reported its success."""
+    for report in reports_of(attempt):
+        # `same_ledger` is False only if the report came from a worker or ledger other than the attempt's. That counts
+        # after a restore, because any worker may have run a lost attempt.
+        if report.same_ledger is False and attempt.reason != RESTORED:
+            continue
+        if report.code == SUCCEEDED or report.reason == POSSIBLY_COMPLETE:
+            return True
+    return False

@@ -1,7 +1,17 @@
-"""The reports recorded on an attempt, and whether the last one says that the job is alive.
+"""The reports recorded on an attempt, and what they say about whether its job is still running.
+
+Nothing here changes an attempt's state. Operators read the evidence before they attest (state on record) that a job has
+stopped. `Attempt.reported_status` sums it up: while that is `alive`, an attestation or a rerun needs an override.
 
 `Attempt.evidence` has one report per line, oldest first: `[at_ms, code, message, fields]` as JSON, or a timestamp and a
-sentence if it was recorded under cluster version 1.
+sentence if it was recorded under cluster version 1. Voters of different releases must store the same text, so each
+change to it depends on a `Feature` of the cluster version.
+
+Terms:
+    ledger: a worker's durable record of its attempts. An incarnation is one lifetime of the worker's process.
+    former holder: a worker and ledger whose pod or remote job was adopted by another. It may still observe the work.
+    restored attempt: one from before a restore from backup, and so of an earlier generation. It also collects the
+        reports on the run's later attempts, which the backup lacks.
 """
 
 import re
@@ -32,9 +42,11 @@ from fencepost.worker.protocol import (
     Report,
 )
 
+# The values of `Attempt.reported_status`.
 ALIVE: Final = "alive"
 GONE: Final = "gone"
 SUCCEEDED: Final = "succeeded"
+
 MAX_EVIDENCE_CHARS: Final = 8192
 
 _CODES: Final = {Forfeit: "forfeited", HandOver: "handed_over", Quiet: "quiet"}
@@ -47,74 +59,105 @@ _decoder = msgspec.json.Decoder(tuple[int, str, str | None, dict[str, Any]])
 
 
 def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
-    """Return the attempt with a report added to its evidence, unless a duplicate; the oldest are dropped to fit.
+    """Return the attempt with a report, missed deadline or attestation added to its evidence.
 
-    A report that `is_trusted` also updates `reported_status`.
+    Any report is recorded, but only a trusted one updates `reported_status`.
     """
     fact = attestation_fact(report) if isinstance(report, Attest) else report_fact(report)
     if isinstance(report, Report):
-        same_ledger = (facts.worker, report.ledger) == (attempt.worker, attempt.ledger)
-        if not same_ledger or report.incarnation != attempt.incarnation:
-            # The ledger's id is never shown, because it authenticates reports.
-            fact = replace(fact, worker=facts.worker, incarnation=report.incarnation, same_ledger=same_ledger)
-        if attempt.generation < facts.generation and Feature.RESTORED_EVIDENCE.is_in(facts.version):
-            alive, other = isinstance(report, CannotTell) and report.alive, report.attempt != attempt.n
-            fact = replace(fact, alive=alive or None, attempt=report.attempt if other else None)
+        fact = _with_source(fact, attempt, report, facts)
         if is_trusted(attempt, report, facts) and not _is_alive_elsewhere(attempt, fact):
             attempt = with_reported_liveness(attempt, report)
     if Feature.STORED_FACTS.is_in(facts.version):
-        fields = msgspec.to_builtins(fact)
-        message = fields.pop("message", "")[:MAX_EVIDENCE_CHARS] or None
-        line = _encoder.encode((now_ms, fields.pop("code"), message, fields)).decode()
-        return replace(attempt, evidence=_append_line(attempt.evidence, line, ","))
-    line = f"{format_timestamp(now_ms)} {legacy_text.report_line(fact, is_delivery=attempt.is_delivery)}"
-    return replace(attempt, evidence=_append_line(attempt.evidence, line, " ")[:MAX_EVIDENCE_CHARS])
+        evidence = _append_line(attempt.evidence, _encode_report(fact, now_ms), time_separator=",")
+    else:
+        sentence = legacy_text.report_line(fact, is_delivery=attempt.is_delivery)
+        evidence = _append_line(attempt.evidence, f"{format_timestamp(now_ms)} {sentence}", time_separator=" ")
+        evidence = evidence[:MAX_EVIDENCE_CHARS]  # a single sentence can exceed the limit
+    return replace(attempt, evidence=evidence)
+
+
+def _with_source(fact: Fact, attempt: Attempt, report: Report, facts: Facts) -> Fact:
+    """Add who sent a report and about which attempt, where a reader would otherwise take it for the attempt's own."""
+    same_ledger = facts.worker == attempt.worker and report.ledger == attempt.ledger
+    if not same_ledger or report.incarnation != attempt.incarnation:
+        # The ledger's ID is never shown, because it authenticates reports.
+        fact = replace(fact, worker=facts.worker, incarnation=report.incarnation, same_ledger=same_ledger)
+    is_restored = attempt.generation < facts.generation
+    if is_restored and Feature.RESTORED_EVIDENCE.is_in(facts.version):
+        # `_is_alive_elsewhere` needs these to follow each of the jobs that report here.
+        if isinstance(report, CannotTell) and report.alive:
+            fact = replace(fact, alive=True)
+        if report.attempt != attempt.n:
+            fact = replace(fact, attempt=report.attempt)
+    return fact
+
+
+def _encode_report(fact: Fact, now_ms: int) -> str:
+    """Return a line of evidence as JSON, which escapes newlines, so that a message cannot forge another line."""
+    fields = msgspec.to_builtins(fact)
+    code = fields.pop("code")
+    # Cut the message rather than the line, which must remain valid JSON.
+    message = fields.pop("message", "")[:MAX_EVIDENCE_CHARS]
+    return _encoder.encode((now_ms, code, message or None, fields)).decode()
 
 
 def is_trusted(attempt: Attempt, report: Command, facts: Facts) -> bool:
-    """Return whether a report counts as the status of the attempt's work, also where it changes no state.
+    """Return whether a report counts as the status of the attempt's work, even where it changes no state.
 
-    One from the attempt's own ledger does. A former holder's does too, unless it only says that it lost sight of the work.
-    Any worker may have run an attempt that a restore lost.
+    A ledger that never observed the work must not be able to replace `alive` by `gone`.
     """
     if not isinstance(report, Report):
         return False
-    if not attempt.worker or report.attempt != attempt.n:
-        return Feature.RESTORED_EVIDENCE.is_in(facts.version)
-    if (facts.worker, report.ledger) == (attempt.worker, attempt.ledger):
+    # Only a restore creates an attempt without a worker, or leaves one to collect reports under other numbers.
+    is_about_lost_attempt = not attempt.worker or report.attempt != attempt.n
+    if is_about_lost_attempt:
+        return Feature.RESTORED_EVIDENCE.is_in(facts.version)  # any worker may have run it
+    sender = (facts.worker, report.ledger)
+    if sender == (attempt.worker, attempt.ledger):
         return True
-    is_notable = not isinstance(report, CannotTell) or report.alive
-    return is_notable and (facts.worker, report.ledger) in former_holders(attempt)
+    if isinstance(report, CannotTell) and not report.alive:
+        return False  # a former holder may lose sight of work that its adopter still observes
+    return sender in former_holders(attempt)
 
 
 def _is_alive_elsewhere(attempt: Attempt, report: Fact) -> bool:
     """Return whether a job other than the one in `report` was last reported as alive.
 
-    A restored attempt collects the reports on all attempts that the backup lacks, by worker and attempt number.
+    Several jobs can report on one restored attempt. The end of one must not clear `alive` while another is running.
     """
     if attempt.reported_status != ALIVE:
         return False
-    latest = {(each.worker, each.attempt): each.alive for each in reports_of(attempt) if each.code != "accepted"}
-    return any(alive for source, alive in latest.items() if source != (report.worker, report.attempt))
+    alive_by_job: dict[tuple[str | None, int | None], bool | None] = {}
+    for earlier in reports_of(attempt):  # oldest first, so each job's latest report remains
+        if earlier.code != "accepted":  # that says only that the job once started
+            alive_by_job[earlier.worker, earlier.attempt] = earlier.alive
+    alive_by_job.pop((report.worker, report.attempt), None)
+    return any(alive_by_job.values())
 
 
-def _append_line(evidence: str, line: str, time_separator: str) -> str:
-    """Add a line unless another differs from it only in its time. The new line is always kept whole.
+def _append_line(evidence: str, line: str, *, time_separator: str) -> str:
+    """Add a line, and drop the oldest ones to fit `MAX_EVIDENCE_CHARS`. The new line is always kept whole.
 
-    The oldest lines are dropped to fit `MAX_EVIDENCE_CHARS`.
+    Args:
+        time_separator: the character that follows the time at the start of a line.
     """
     if not evidence:
         return line
-    if line.partition(time_separator)[2] in {kept.partition(time_separator)[2] for kept in evidence.split("\n")}:
-        return evidence
+    # A worker resends a report until it is answered. The copies differ only in their time, and would push out other
+    # evidence.
+    content = line.partition(time_separator)[2]
+    for stored_line in evidence.split("\n"):
+        if stored_line.partition(time_separator)[2] == content:
+            return evidence
     evidence = f"{evidence}\n{line}"
     while len(evidence) > MAX_EVIDENCE_CHARS and "\n" in evidence:
-        evidence = evidence.split("\n", 1)[1]
+        _oldest, evidence = evidence.split("\n", 1)
     return evidence
 
 
 def report_fact(report: Command) -> Fact:
-    """Return the code and fields of a worker's report or of a missed deadline."""
+    """Return the code and fields of a worker's report or of a missed deadline (`Lose`), as they are stored."""
     assert isinstance(report, REPORTS), report
     message = report.evidence or None
     match report:
@@ -128,22 +171,30 @@ def report_fact(report: Command) -> Fact:
             fact = Fact("stopped", reason, consumed=report.consumed, exit_code=report.exit_code, message=message)
         case Quiet(interrupted=Interruption()):
             fact = Fact(_CODES[Quiet], INTERRUPTED, message=message)
-        case Lose(last_poll=last) if last is not None:
-            fact = Fact("lost", report.why, polled=last.poll is not None, **asdict(last))
+        case Lose(last_poll=last_poll) if last_poll is not None:
+            # Polls are not replicated, so this is the only lasting record of what the silent worker last sent.
+            fact = Fact("lost", report.why, polled=last_poll.poll is not None, **asdict(last_poll))
         case Lose():
             fact = Fact("lost", report.why, message=message)
         case CannotTell():
             fact = Fact("lost", CANNOT_TELL, message=message)
         case _:
             fact = Fact(_CODES[type(report)], message=message)
+    # A task that gave up while work that it had started continued reports a success. This tells it from a real one.
     is_in_flight = isinstance(report, ConfirmStopped | Quiet) and report.in_flight is True
     return replace(fact, in_flight=True) if is_in_flight else fact
 
 
 def attestation_fact(attest: Attest, incarnation: str | None = None) -> Fact:
-    """Return an attestation's fields; `incarnation` is set if it covers all attempts of one."""
-    fact = Fact("attested", attester=attest.attester, statement=attest.statement, evidence=attest.evidence)
-    return replace(fact, despite=attest.despite, incarnation=incarnation)
+    """Return the record of who attested what, with any override; `incarnation` is set if it covers a whole one."""
+    return Fact(
+        "attested",
+        attester=attest.attester,
+        statement=attest.statement,
+        evidence=attest.evidence,
+        despite=attest.despite,
+        incarnation=incarnation,
+    )
 
 
 def reports_of(attempt: Attempt) -> list[Fact]:
@@ -152,15 +203,18 @@ def reports_of(attempt: Attempt) -> list[Fact]:
 
 
 def reason_if_cancelled(attempt: Attempt) -> str | None:
-    """Return a Cancelled attempt's reason; None for any other. Before cluster version 3, only its evidence has it."""
+    """Return a Cancelled attempt's reason, which tells whether its work may be complete; None for any other attempt."""
     if attempt.state is not AttemptState.CANCELLED:
         return None
     if attempt.reason is not None:
         return attempt.reason
-    stop = next(
-        (each for each in reports_of(attempt) if each.code == "stopped" and each.same_ledger is not False), None
-    )
-    return None if stop is None else cancelled_reason(result_from_evidence(stop.message or "", stop.exit_code))
+    # Before cluster version 3, only the message of the report that confirmed the stop has it.
+    for report in reports_of(attempt):
+        is_from_other_ledger = report.same_ledger is False  # None means the attempt's own ledger and incarnation
+        if report.code == "stopped" and not is_from_other_ledger:
+            result = result_from_evidence(report.message or "", report.exit_code)
+            return cancelled_reason(result)
+    return None
 
 
 def is_structured(line: str) -> bool:
@@ -169,7 +223,10 @@ def is_structured(line: str) -> bool:
 
 
 def decode_report(line: str) -> Fact:
-    """Parse one line of an attempt's evidence, in either the structured or the version 1 text format."""
+    """Parse one line of an attempt's evidence, in either the structured or the version 1 text format.
+
+    An upgrade does not rewrite stored lines, so one attempt can have both.
+    """
     if not is_structured(line):
         return legacy_text.parse_report(line)
     at_ms, code, message, fields = _decoder.decode(line)
@@ -179,20 +236,30 @@ def decode_report(line: str) -> Fact:
 def liveness_detail(
     version: int, owner_evidence: str | None, attempts: Sequence[Attempt], *, of_incarnation: bool = False
 ) -> dict[str, object]:
-    """Return the fields of a `still_alive` refusal: the owner's evidence and each attempt's last "alive" report."""
+    """Return the fields of a `still_alive` refusal, which show an operator the evidence that an override would ignore.
+
+    Args:
+        owner_evidence: a sign of life in the workers' recent polls, as the leading voter saw them.
+        of_incarnation: the request covered a group of attempts, so the version 1 text names each of them.
+    """
     if not Feature.STORED_FACTS.is_in(version):
         return {"heard": legacy_text.still_alive_text(owner_evidence, attempts, of_incarnation=of_incarnation)}
-    alive = []
+    latest_reports = []
     for attempt in attempts:
-        signs = [
-            each for each in reports_of(attempt) if each.reason == CANNOT_TELL and attempt.reported_status == ALIVE
-        ]
-        alive += [replace(each, run_id=attempt.run_id, attempt=attempt.n) for each in signs[-1:]]
-    return {"heard": owner_evidence, "reports": msgspec.to_builtins(alive, order="sorted")}
+        if attempt.reported_status != ALIVE:
+            continue
+        # Only `CannotTell` can say that a job is alive.
+        reports = [report for report in reports_of(attempt) if report.reason == CANNOT_TELL]
+        if reports:
+            latest_reports.append(replace(reports[-1], run_id=attempt.run_id, attempt=attempt.n))
+    return {"heard": owner_evidence, "reports": msgspec.to_builtins(latest_reports, order="sorted")}
 
 
 def with_reported_liveness(attempt: Attempt, report: Command) -> Attempt:
-    """Return the attempt with `reported_status` set to alive, gone or succeeded; unchanged if the report implies none."""
+    """Return the attempt with the `reported_status` that a trusted report implies, if any.
+
+    `gone` is not a proof of a stop, and finishes nothing. It only means that no report contradicts an attestation.
+    """
     match report:
         case CannotTell(alive=alive):
             return replace(attempt, reported_status=ALIVE if alive else GONE)
@@ -214,6 +281,8 @@ def exception_class(attempt: Attempt) -> str | None:
     """
     if attempt.kind != "task" or attempt.state is not AttemptState.FAILED:
         return None
-    messages = (each.message or "" for each in reports_of(attempt) if each.code == "failed")
-    found = _RAISED.match(next(messages, ""))
-    return found["name"] if found else None
+    for report in reports_of(attempt):
+        if report.code == "failed":
+            found = _RAISED.match(report.message or "")
+            return found["name"] if found else None
+    return None

@@ -1,4 +1,11 @@
-"""The workers that held an attempt before it was adopted. One that was only partitioned may still report its result."""
+"""The workers that held an attempt before another adopted it.
+
+An attempt's holder is the worker, with its ledger, that follows the work and reports on it. Pods and remote jobs outlive
+a lost worker, so another can adopt them. The adopter gets no permit, and so cannot launch them again.
+
+Adoption does not assume that the earlier holder is dead. One that was only partitioned still follows the same work, so
+it is remembered, and its result is accepted too.
+"""
 
 from typing import Final
 
@@ -33,36 +40,53 @@ _decoder: Final = msgspec.json.Decoder(_AdoptedFrom)
 
 def former_holders(attempt: Attempt) -> tuple[Holder, ...]:
     """Return an attempt's earlier holders, oldest first."""
-    return () if attempt.adopted_from is None else _decoder.decode(attempt.adopted_from).holders
+    if attempt.adopted_from is None:
+        return ()
+    return _decoder.decode(attempt.adopted_from).holders
 
 
 def former_workers(attempt: Attempt) -> list[str]:
-    """Return the names of an attempt's earlier holders, without that of its current one."""
-    return [worker for worker, _ in former_holders(attempt) if worker != attempt.worker]
+    """Return the names of the other workers that held an attempt. The current one may have, with an earlier ledger."""
+    return [worker for worker, _ledger in former_holders(attempt) if worker != attempt.worker]
 
 
 def may_be_stopped_by_another(attempt: Attempt, version: int) -> bool:
-    """Return whether a holder that has not received the cancellation may mistake its effect for a failure.
+    """Return whether a reported failure may really be the effect of a cancellation.
 
-    That includes the current holder, which may have taken the attempt back from the one that stopped the work.
+    Only the holder at the time receives the stop request. Any other sees the work die, and reports a failure. That
+    includes the current holder, which may have taken the attempt back from the one that stopped the work.
     """
-    is_shared = attempt.state is AttemptState.CANCELLING and attempt.adopted_from is not None
-    return is_shared and Feature.ADOPTED_CANCELLATIONS.is_in(version)
+    if attempt.state is not AttemptState.CANCELLING:
+        return False
+    was_adopted = attempt.adopted_from is not None
+    return was_adopted and Feature.ADOPTED_CANCELLATIONS.is_in(version)
 
 
 def with_adopter(attempt: Attempt, adopt: Adopt) -> Attempt:
-    """Return the attempt with its new holder, and with the adopter's execution ID if none was recorded."""
-    stored = attempt.adopted_from
-    before = _AdoptedFrom(attempt.worker, attempt.incarnation) if stored is None else _decoder.decode(stored)
-    holders = (*before.holders, (attempt.worker, attempt.ledger))
-    former = [each for each in holders if each != (adopt.worker, adopt.ledger)][-MAX_FORMER_HOLDERS:]
+    """Return the attempt with its new holder. Its permit, and any recorded execution ID, stay as they are."""
     if attempt.execution_id is None and adopt.execution_id is not None:
+        # The adopter found work whose launch was never reported. The permit's time stands in for the unknown start.
         attempt = replace(attempt, execution_id=adopt.execution_id, started_ms=attempt.admitted_ms)
     return replace(
         attempt,
         worker=adopt.worker,
         incarnation=adopt.incarnation,
         ledger=adopt.ledger,
-        handed_over_by=None,
-        adopted_from=msgspec.json.encode(replace(before, holders=tuple(former))).decode(),
+        handed_over_by=None,  # the attempt no longer waits for a restarting worker
+        adopted_from=_encode_former_holders(attempt, adopt),
     )
+
+
+def _encode_former_holders(attempt: Attempt, adopt: Adopt) -> str:
+    """Return the value of `adopted_from` once the attempt's current holder has become a former one."""
+    if attempt.adopted_from is None:
+        record = _AdoptedFrom(attempt.worker, attempt.incarnation)
+    else:
+        record = _decoder.decode(attempt.adopted_from)
+    holders = list(record.holders)
+    holders.append((attempt.worker, attempt.ledger))
+    # A worker that takes an attempt back is no longer a former holder.
+    holders = [holder for holder in holders if holder != (adopt.worker, adopt.ledger)]
+    # The row's size is bounded. Forgetting a holder only means that its reports no longer count.
+    newest = tuple(holders[-MAX_FORMER_HOLDERS:])
+    return msgspec.json.encode(replace(record, holders=newest)).decode()

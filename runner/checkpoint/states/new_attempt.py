@@ -1,4 +1,7 @@
-"""Creates attempts from claims, and placeholders after a restore."""
+"""The two ways in which an attempt is created: by a claim, or as a placeholder after a restore.
+
+Neither has a permit, the right to launch. `attempt.step` grants one only to an attempt that is Claimed.
+"""
 
 from typing import Final
 
@@ -6,10 +9,15 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_commands import Claim, Restore
 
 RESTORED: Final = "restored"
+"""Reason of an attempt whose outcome is unknown because the cluster was restored from a backup."""
 
 
 def claimed_attempt(claim: Claim, now_ms: int) -> Attempt:
-    """Return a new attempt in state Claimed."""
+    """Return a new attempt in state Claimed.
+
+    It records the worker process, its ledger and the target's digest. A permit request must match them all, so no other
+    process can launch the attempt.
+    """
     return Attempt(
         run_id=claim.run_id,
         n=claim.n,
@@ -26,13 +34,17 @@ def claimed_attempt(claim: Claim, now_ms: int) -> Attempt:
         epoch=claim.epoch,
         timeout_ms=claim.timeout_ms,
         kind=claim.kind,
-        exempt=claim.exempt or None,
+        exempt=True if claim.exempt else None,
         host=claim.host,
     )
 
 
 def restore_placeholder(restore: Restore, now_ms: int) -> Attempt:
-    """Return an Unknown placeholder for a launch that may have happened after the backup."""
+    """Return an Unknown placeholder for a launch that may have happened after the backup.
+
+    An Unknown attempt is never retried, so the run waits for an operator. The placeholder names no worker, because any
+    worker may have launched the run.
+    """
     return Attempt(
         run_id=restore.run_id,
         n=restore.n,

@@ -1,7 +1,20 @@
-"""Classifies a past occurrence: it never launched, it may have run, or it was skipped deliberately.
+"""Classifies a past occurrence, which is one scheduled time of one schedule, so that a backfill does not repeat it.
 
-Backfill, rerun, `why`, apply and dependent schedules all decide by this module. "Never launched" needs proof, so any
-doubt makes an occurrence "may have run". The rules are in docs/jobs/backfill.md.
+It never launched (`Launch.NEVER`), may have run (`POSSIBLE`) or was skipped deliberately (`DECLINED`). "Never launched"
+needs proof, and a missing run is none if:
+
+- retention may have deleted (*pruned*) the run;
+- the time precedes a restore, whose backup lacks later runs;
+- an earlier definition of the schedule *served* the period, and so may have done the same work at another time.
+
+Backfill, rerun, `why`, apply and dependent schedules all decide by this module. See docs/jobs/backfill.md.
+
+Terms:
+    skip range: consecutive skipped occurrences, stored only as their first time, last time and count.
+    retimed: an edit changed the schedule's trigger, time zone or DST policy.
+    upstream: the run that must succeed before a dependent schedule runs for the same time.
+    shadow: a schedule that only records its occurrences, while another scheduler runs them.
+    rewind: cluster time was moved back, after a wrong clock had advanced it.
 """
 
 from collections.abc import Sequence
@@ -80,7 +93,13 @@ class Evidence(Struct, frozen=True):
 
 
 class Coverage(NamedTuple):
-    """Which definition of a schedule was responsible for which time; the fields are described in `Schedule`."""
+    """Which definition of a schedule was responsible for which time.
+
+    Attributes:
+        created_ms: when the schedule was first applied.
+        retimed_ms: since when its current times have been in force.
+        served_until_ms: earlier definitions were responsible from `created_ms` up to here.
+    """
 
     created_ms: int
     retimed_ms: int
@@ -91,65 +110,91 @@ def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> 
     """Return whether a past occurrence never launched, may have launched or was declined, and why."""
     record = evidence.record
     if isinstance(record, Run):
-        verdict = replace(classify_run(head, record, evidence.attempts), from_backup=evidence.from_backup)
-        # A rewind can leave a skip dated after its restore. Rows from before cluster version 5 keep their verdict.
-        is_doubtful = evidence.from_backup and verdict.launch is Launch.NEVER and record.created_revision is not None
-        return replace(verdict, launch=Launch.POSSIBLE, reason=RESTORED) if is_doubtful else verdict
+        return _classify_with_run(head, record, evidence)
     if record is not None and record.reason in DELIBERATE:
         return Verdict(Launch.DECLINED, record.reason, record, forbidden=True)
-    reason = _may_have_run_reason(head, schedule, at_ms, evidence)
-    if reason is not None:
-        verdict = Verdict(Launch.POSSIBLE, reason, record, may_have_new_key=evidence.may_have_new_key)
-        return _awaiting_upstream(verdict, evidence) if evidence.upstream_succeeded is False else verdict
-    if evidence.upstream_succeeded is False:
-        verdict = Verdict(Launch.DECLINED, NOT_SUCCEEDED if record is None else record.reason, record)
-        return _awaiting_upstream(verdict, evidence)
+
+    lacks_upstream_success = evidence.upstream_succeeded is False  # None means that it has no upstream
+    # Doubt comes before a recorded skip, which may have been backfilled in history that is now lost.
+    doubt = _may_have_run_reason(head, schedule, at_ms, evidence)
+    if doubt is not None:
+        verdict = Verdict(Launch.POSSIBLE, doubt, record, may_have_new_key=evidence.may_have_new_key)
+        return _awaiting_upstream(verdict, evidence) if lacks_upstream_success else verdict
+    if lacks_upstream_success:
+        reason = NOT_SUCCEEDED if record is None else record.reason
+        return _awaiting_upstream(Verdict(Launch.DECLINED, reason, record), evidence)
     if record is not None:
         return Verdict(Launch.NEVER, record.reason, record)
     return Verdict(Launch.NEVER, _unplanned_reason(schedule, at_ms))
 
 
 def _awaiting_upstream(verdict: Verdict, evidence: Evidence) -> Verdict:
+    """Forbid the backfill of an occurrence whose upstream has not succeeded, which would bypass the dependency."""
     return replace(verdict, forbidden=True, upstream_reported_success=evidence.upstream_reported_success)
 
 
+def _classify_with_run(head: Head, run: Run, evidence: Evidence) -> Verdict:
+    """Classify an occurrence by its run. If that comes from a backup, it may have been rerun since."""
+    verdict = classify_run(head, run, evidence.attempts)
+    if not evidence.from_backup:
+        return verdict
+    # `classify_run` detects a restore by comparing times, but a rewind can leave a Skipped run dated after its restore.
+    # Rows from before cluster version 5, which have no `created_revision`, keep the verdict that those versions gave.
+    if verdict.launch is Launch.NEVER and run.created_revision is not None:
+        verdict = replace(verdict, launch=Launch.POSSIBLE, reason=RESTORED)
+    return replace(verdict, from_backup=True)
+
+
 def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
-    """Return whether a run never launched, may have or was declined. An open run counts as launched."""
+    """Return whether a run never launched, may have or was declined. An unfinished run counts as launched."""
+    # A backfill is forced because the occurrence may have run before. That stays true if the new run never launches.
+    was_forced = run.backlog == "forced"
     if run.state is RunState.SKIPPED:
         if _is_before_restore(head, run.scheduled_for_ms or run.created_ms):
-            return Verdict(Launch.POSSIBLE, RESTORED, run)
-        if run.backlog != "forced":
+            return Verdict(Launch.POSSIBLE, RESTORED, run)  # it may have been backfilled after the backup
+        if not was_forced:
             return Verdict(Launch.NEVER, run.reason or MISSED_WINDOW, run)
-    unlaunched = run.state is RunState.CANCELLED and not any(map(was_launched, attempts))
-    declined = unlaunched and run.backlog != "forced" and not _is_before_restore(head, run.created_ms)
-    return Verdict(Launch.DECLINED if declined else Launch.POSSIBLE, HAS_RUN, run, forbidden=True)
+    # Any other run is closed to a backfill. Only a rerun, which checks its attempts, can repeat it.
+    if run.state is RunState.CANCELLED:
+        may_lack_attempts = was_forced or _is_before_restore(head, run.created_ms)
+        has_launch = any(was_launched(attempt) for attempt in attempts)
+        if not has_launch and not may_lack_attempts:
+            return Verdict(Launch.DECLINED, HAS_RUN, run, forbidden=True)
+    return Verdict(Launch.POSSIBLE, HAS_RUN, run, forbidden=True)
 
 
 def finished_with_reported_success(run: Run, attempts: Sequence[Attempt]) -> bool:
     """Return whether a run is finished and its latest launch reported success, even after a timeout or attestation.
 
-    Unlike `may_be_complete`, which errs toward success, this needs the work's own word.
+    This lets an operator force the run's dependants. Unlike `completion.may_be_complete`, it therefore errs toward False.
     """
-    launched = [each for each in attempts if was_launched(each)]
-    if run.state not in TERMINAL or not launched:
+    if run.state not in TERMINAL:
         return False
-    return reported_result(launched[-1]) == SUCCEEDED and not left_work_in_flight(launched[-1])
+    launched = [attempt for attempt in attempts if was_launched(attempt)]
+    if not launched:
+        return False
+    latest = launched[-1]
+    if left_work_in_flight(latest):
+        return False  # the task gave up; that is stored as a success only to guard against a rerun
+    return reported_result(latest) == SUCCEEDED
 
 
 def may_backfill(verdict: Verdict, schedule: Schedule, version: int, *, include_skipped: bool, force: bool) -> bool:
-    """Return whether a backfill with these options runs an occurrence.
-
-    One that never launched runs, but a recorded skip needs `include_skipped`. One that may have launched needs
-    `force`, except a webhook that a restore left with its key but without a record.
-    """
+    """Return whether a backfill with these options runs an occurrence, by the rules of a cluster version."""
     if verdict.forbidden:
-        return force and verdict.upstream_reported_success and Feature.DEPENDANTS_FOLLOW.is_in(version)
+        # The one exception: the upstream run is not Succeeded, but its work reported success.
+        can_be_forced = verdict.upstream_reported_success and Feature.DEPENDANTS_FOLLOW.is_in(version)
+        return force and can_be_forced
     if verdict.launch is Launch.NEVER:
+        # Running it repeats nothing. But a recorded skip was a policy's decision, which the operator must ask to undo.
         return verdict.record is None or include_skipped
+    if force:
+        return True  # it may have run, and the operator accepts that
+    # A webhook that a restore lost is safe to send again, but only under the idempotency key that its receiver knows.
     if verdict.may_have_new_key and Feature.RESTORED_WEBHOOK_KEYS.is_in(version):
-        return force
-    # Webhooks are at least once: a delivery that a restore lost is sent again under the same key.
-    return force or (schedule.spec.is_delivery and verdict.reason == RESTORED and verdict.record is None)
+        return False
+    was_lost_in_restore = verdict.reason == RESTORED and verdict.record is None
+    return schedule.spec.is_delivery and was_lost_in_restore
 
 
 def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:
@@ -157,106 +202,151 @@ def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:
 
     Matching ends and count are not enough, because another calendar may share those, yet differ inside.
     """
-    created_ms, retimed_ms, _ = coverage_of(schedule)
-    return skip.first_ms > retimed_ms or created_ms == retimed_ms
+    coverage = coverage_of(schedule)
+    was_never_retimed = coverage.retimed_ms == coverage.created_ms
+    return was_never_retimed or skip.first_ms > coverage.retimed_ms
 
 
 def predates_restore(head: Head, run: Run) -> bool:
-    """Like `tables.coverage.is_from_backup`, but by times, which a rewind invalidates. Cluster versions 2 to 4 use it."""
+    """Return whether a run finished before the latest restore, so that a later rerun of it may have been lost.
+
+    This is the rule of cluster versions 2 to 4. It compares times, which a rewind invalidates, so later versions use
+    `tables.coverage.is_from_backup`.
+    """
     return run.ended_ms is not None and _is_before_restore(head, run.ended_ms)
 
 
 def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | None:
-    """Return `pruned` or `restored` if a run at this time may have left no record, else None.
-
-    A restore does not count for webhooks, which are safe to send again.
-    """
+    """Return `pruned` or `restored` if a run at this time may have left no record, else None."""
     if is_pruned(schedule, at_ms):
         return PRUNED
-    return RESTORED if _is_before_restore(head, at_ms) and not schedule.spec.is_delivery else None
+    if schedule.spec.is_delivery:
+        return None  # webhooks are delivered at least once, so one that a restore lost is sent again
+    return RESTORED if _is_before_restore(head, at_ms) else None
 
 
 def is_pruned(schedule: Schedule, at_ms: int) -> bool:
-    """Return whether retention may have deleted the record of an occurrence, also under a time that was rewound."""
+    """Return whether retention may have deleted the record of an occurrence."""
+    # The time was planned early, under a wrong clock. Its run may have been pruned before the rewind, which
+    # `pruned_before_ms` no longer shows.
     if schedule.early_until_ms(at_ms) is not None:
         return True
     return schedule.pruned_before_ms is not None and at_ms <= schedule.pruned_before_ms
 
 
 def was_left_out(schedule: Schedule, at_ms: int) -> bool:
-    """Return whether the last change of trigger or zone passed over an occurrence whose period nothing had served."""
-    return schedule.left_out_ms is not None and schedule.left_out_ms <= at_ms <= coverage_of(schedule).retimed_ms
+    """Return whether the last retiming passed over an occurrence whose period no definition had served.
+
+    For example, a daily job is moved at noon from 18:00 to 06:00. Neither time runs that day, and the edit records that.
+    """
+    if schedule.left_out_ms is None:
+        return False
+    return schedule.left_out_ms <= at_ms <= coverage_of(schedule).retimed_ms
 
 
 def counted_runs(spec: ScheduleSpec, planned_runs: int, possible_runs: int) -> int:
-    """Return the count for `max_runs` after adding runs that a restore may have lost.
+    """Return the count for `max_runs` after adding the runs that a restore may have lost.
 
-    The addition stops at `max_runs`, and a shadow schedule adds none.
+    Without them, a restored schedule could run more often than its limit.
     """
-    total = planned_runs if spec.shadow else planned_runs + possible_runs
-    return total if spec.max_runs is None else max(planned_runs, min(total, spec.max_runs))
+    if spec.shadow:
+        return planned_runs  # it launches nothing, so no run was lost
+    total = planned_runs + possible_runs
+    if spec.max_runs is None:
+        return total
+    # The schedule would have stopped at its limit. A count that is already above a lowered limit must not shrink.
+    capped = min(total, spec.max_runs)
+    return max(planned_runs, capped)
 
 
 def coverage_of(schedule: Schedule) -> Coverage:
-    """Return when a schedule was created and last retimed, and until when earlier definitions planned it.
-
-    Cluster version 1 kept only the time of the last edit, so that counts as retiming.
-    """
+    """Return when a schedule was created and last retimed, and until when earlier definitions served it."""
     if schedule.created_ms is not None and schedule.retimed_ms is not None and schedule.served_until_ms is not None:
         return Coverage(schedule.created_ms, schedule.retimed_ms, schedule.served_until_ms)
+    # Cluster version 1 kept only the time of the last edit, or else how far planning had got (the watermark). Treating
+    # that as a retiming errs toward "may have run".
     edited_ms = schedule.watermark_ms if schedule.defined_ms is None else schedule.defined_ms
-    return Coverage(min(uuid7_ms(schedule.schedule_id) or 0, edited_ms), edited_ms, edited_ms)
+    id_created_ms = uuid7_ms(schedule.schedule_id) or 0
+    return Coverage(created_ms=min(id_created_ms, edited_ms), retimed_ms=edited_ms, served_until_ms=edited_ms)
 
 
 def coverage_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> Coverage:
-    """Return when the schedule was created and last retimed, and until when earlier definitions planned it.
-
-    The values are those after applying `spec`. Leaving shadow mode counts all time until now as already planned.
-    """
+    """Return a schedule's coverage once `spec` has replaced the `stored` definition, if it had one."""
     if stored is None:
-        return Coverage(now_ms, now_ms, now_ms)
-    before = coverage_of(stored)
+        return Coverage(created_ms=now_ms, retimed_ms=now_ms, served_until_ms=now_ms)
+    coverage = coverage_of(stored)
     if not has_same_times(spec, stored):
-        stopped_ms = min(each for each in (stored.paused_ms, stored.deleted_ms, now_ms) if each is not None)
-        before = Coverage(before.created_ms, now_ms, max(before.served_until_ms, stopped_ms))
-    # The scheduler that a shadow watches keeps running while the shadow is disabled.
-    return before._replace(served_until_ms=now_ms) if stored.spec.shadow and not spec.shadow else before
+        # The old definition planned nothing while it was paused or deleted, so that period stays open to a backfill.
+        stop_times_ms = (stored.paused_ms, stored.deleted_ms, now_ms)
+        stopped_ms = min(at_ms for at_ms in stop_times_ms if at_ms is not None)
+        served_until_ms = max(coverage.served_until_ms, stopped_ms)
+        coverage = coverage._replace(retimed_ms=now_ms, served_until_ms=served_until_ms)
+    if stored.spec.shadow and not spec.shadow:
+        # The other scheduler ran the job until now, even while the shadow was paused.
+        coverage = coverage._replace(served_until_ms=now_ms)
+    return coverage
 
 
 def has_same_times(spec: ScheduleSpec, stored: Schedule) -> bool:
-    """Return whether a definition yields the same times as the stored one, apart from exclusions and bounds.
+    """Return whether a definition yields the same times as the stored one.
 
-    Reviving a deleted `every` schedule never does, because its interval restarts.
+    Exclusions and bounds are ignored: they remove occurrences, but never move one to a time that has no record.
     """
-    parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
-    if stored.deleted_ms is not None and any(isinstance(part, Every) for part in parts):
-        return False  # a revived interval has a new anchor
-    return all(
-        getattr(spec, key) == getattr(stored.spec, key) for key in ("trigger", "timezone", "dst_gap", "dst_fold")
+    triggers = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
+    if stored.deleted_ms is not None and any(isinstance(trigger, Every) for trigger in triggers):
+        return False  # reviving a deleted schedule restarts its interval, which shifts every time
+    return (
+        spec.trigger == stored.spec.trigger
+        and spec.timezone == stored.spec.timezone
+        and spec.dst_gap == stored.spec.dst_gap
+        and spec.dst_fold == stored.spec.dst_fold
     )
 
 
 def _may_have_run_reason(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> str | None:
     """Return why an occurrence without a run may have run, or None if it provably did not."""
-    lost = PRUNED if evidence.forgotten else lost_history_reason(head, schedule, at_ms)
-    if lost is not None:
-        return lost
-    skip, coverage = evidence.record, coverage_of(schedule)
-    if isinstance(skip, SkipRange):
-        is_original = evidence.reproduced or at_ms in {skip.first_ms, skip.last_ms}
-    else:
-        is_original = not evidence.shifted and not coverage.created_ms < at_ms <= coverage.served_until_ms
-    if not is_original and not was_left_out(schedule, at_ms):
+    if evidence.forgotten:
+        return PRUNED  # a deleted schedule of the same name may have run it
+    lost_reason = lost_history_reason(head, schedule, at_ms)
+    if lost_reason is not None:
+        return lost_reason
+    if _may_be_served_earlier(schedule, at_ms, evidence):
         return EARLIER_DEFINITION
+    # Only a webhook gets here with a time before a restore. This check is last because `may_backfill` sends a
+    # `restored` webhook without `force`, which would be wrong if one of the reasons above applied too.
     return RESTORED if _is_before_restore(head, at_ms) else None
 
 
+def _may_be_served_earlier(schedule: Schedule, at_ms: int, evidence: Evidence) -> bool:
+    """Return whether an earlier definition may have done this occurrence's work at another time.
+
+    For example, after a daily job moves from 02:00 to 03:00, no past day has a run at 03:00, although each one ran.
+    """
+    if was_left_out(schedule, at_ms):
+        return False
+    record = evidence.record
+    if isinstance(record, SkipRange):
+        # A range names only its ends. A time between them is known to be skipped only if the calendar yields the range.
+        was_skipped = evidence.reproduced or at_ms in {record.first_ms, record.last_ms}
+        return not was_skipped
+    if evidence.shifted:
+        return True  # the neighbouring record may be this occurrence, at its former time
+    coverage = coverage_of(schedule)
+    return coverage.created_ms < at_ms <= coverage.served_until_ms
+
+
 def _unplanned_reason(schedule: Schedule, at_ms: int) -> str:
+    """Return why an occurrence has no record. The caller has established that it never launched."""
     if was_left_out(schedule, at_ms):
         return RETIMED
-    return BEFORE_CREATION if at_ms <= coverage_of(schedule).created_ms else UNPLANNED
+    if at_ms <= coverage_of(schedule).created_ms:
+        return BEFORE_CREATION
+    return UNPLANNED  # for example, the schedule was paused
 
 
 def _is_before_restore(head: Head, at_ms: int) -> bool:
-    """Return whether `at_ms` is at or before the latest restore from backup."""
+    """Return whether `at_ms` is at or before the latest restore.
+
+    Times before the backup count too, because they may have been backfilled or rerun after it was taken.
+    """
     return head.restored_ms is not None and at_ms <= head.restored_ms

@@ -1,4 +1,8 @@
-"""Retry backoff, in integer arithmetic so that all voters agree."""
+"""The delay before a run's next attempt. Whether there is one is decided in `run_status`.
+
+Every voter computes the delay and must store the same time. The arithmetic therefore uses only integers, and jitter
+comes from a hash instead of a random generator.
+"""
 
 import hashlib
 from collections.abc import Sequence
@@ -11,8 +15,9 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 UNLAUNCHED_DELAY_MS: Final = 1_000
 MAX_UNLAUNCHED_DELAY_MS: Final = 60_000
 
-# Even the smallest factor, 1.001, grows 1 ms to the maximum within this many steps.
-_MAX_STEPS: Final = 21_000
+# These bound the exponents, and so the cost of the arithmetic, without changing a result.
+_MAX_DOUBLINGS: Final = 6  # 64 s is already above the maximum
+_MAX_STEPS: Final = 21_000  # even the smallest factor, 1.001, grows 1 ms to the maximum within this many steps
 
 
 class RequestedDelay(NamedTuple):
@@ -36,44 +41,59 @@ def retry_delay_ms(run: Run, attempts: Sequence[Attempt], requested: RequestedDe
     Args:
         attempts: of the run, oldest first.
     """
+    # A rerun starts the backoff again, so earlier attempts do not count.
+    current = [attempt for attempt in attempts if attempt.n > run.reopened_after]
     delay_ms = requested.exactly_ms
     if delay_ms is None:
-        delay_ms = max(_backoff_ms(run, attempts), requested.at_least_ms)
-    if run.retry_jitter_ms and attempts and attempts[-1].n > run.reopened_after and was_launched(attempts[-1]):
-        delay_ms += _hash(attempts[-1]) % (run.retry_jitter_ms + 1)
+        delay_ms = max(_backoff_ms(run, current), requested.at_least_ms)
+    follows_launch = bool(current) and was_launched(current[-1])
+    if run.retry_jitter_ms and follows_launch:
+        # Jitter is only ever added, so the retry is never sooner than requested.
+        delay_ms += _jitter_ms(current[-1], run.retry_jitter_ms)
     return delay_ms
 
 
 def _backoff_ms(run: Run, attempts: Sequence[Attempt]) -> int:
-    """Return the backoff before a run's next attempt.
+    """Return the backoff that follows a run's attempts since its last rerun."""
+    if not attempts:
+        return 0  # the rerun itself starts at once
+    last = attempts[-1]
+    if not was_launched(last):
+        return _unlaunched_backoff_ms(attempts)
+    delay_ms = _policy_backoff_ms(run, attempts)
+    if run.is_delivery:
+        # Use 50 to 100% of the delay, so that webhooks which failed together do not all retry together.
+        delay_ms -= _jitter_ms(last, delay_ms // 2)
+    return delay_ms
 
-    After k launches since the last reopen it is `backoff * factor ** (k - 1)`, capped at `max`, with deterministic
-    jitter for deliveries. Attempts that never launched use 1 s instead, doubling up to 1 min. A reopened run has no
-    delay. Launches that chose their own delay do not count.
+
+def _unlaunched_backoff_ms(attempts: Sequence[Attempt]) -> int:
+    """Return the delay after one or more consecutive attempts that never launched: 1 s, doubling up to 1 min.
+
+    The job did not fail, so its retry policy does not apply. Such attempts use no retry either, so without a delay a
+    broken worker would claim the run in a tight loop.
     """
-    recent = [attempt for attempt in attempts if attempt.n > run.reopened_after]
-    if not recent:
-        return 0
     unlaunched = 0
-    for attempt in reversed(recent):
+    for attempt in reversed(attempts):
         if was_launched(attempt):
             break
         unlaunched += 1
-    if unlaunched:
-        # The exponent is bounded before it is used: a run that was fenced for an hour has many attempts.
-        return min(UNLAUNCHED_DELAY_MS << min(unlaunched - 1, 6), MAX_UNLAUNCHED_DELAY_MS)
-    launches = sum(was_launched(attempt) and not attempt.postponed for attempt in recent)
-    steps = min(max(launches - 1, 0), _MAX_STEPS)
-    max_delay_ms = min(run.max_backoff_ms, MAX_BACKOFF_MS)
+    doublings = min(unlaunched - 1, _MAX_DOUBLINGS)
+    return min(UNLAUNCHED_DELAY_MS << doublings, MAX_UNLAUNCHED_DELAY_MS)
+
+
+def _policy_backoff_ms(run: Run, attempts: Sequence[Attempt]) -> int:
+    """Return `backoff * factor ** (k - 1)` after k failed launches, up to the policy's maximum."""
+    # A postponed attempt chose its own delay with `RetryLater`, and does not lengthen that of later failures.
+    failures = [attempt for attempt in attempts if was_launched(attempt) and not attempt.postponed]
+    steps = max(len(failures) - 1, 0)
+    steps = min(steps, _MAX_STEPS)
+    # The factor is stored in thousandths. Dividing last rounds only once.
     grown_ms: int = run.backoff_ms * run.factor_milli**steps // 1_000**steps
-    delay_ms = min(grown_ms, max_delay_ms)
-    return _jittered(delay_ms, recent[-1]) if run.is_delivery else delay_ms
+    return min(grown_ms, run.max_backoff_ms, MAX_BACKOFF_MS)
 
 
-def _jittered(max_delay_ms: int, attempt: Attempt) -> int:
-    """Return 50 to 100% of a delay, deterministically, so that simultaneous failures do not retry together."""
-    return max_delay_ms - _hash(attempt) % (max_delay_ms // 2 + 1)
-
-
-def _hash(attempt: Attempt) -> int:
-    return int.from_bytes(hashlib.sha256(f"{attempt.run_id}/{attempt.n}".encode()).digest(), "big")
+def _jitter_ms(attempt: Attempt, max_ms: int) -> int:
+    """Return a value from 0 to `max_ms` that varies between attempts, but is the same on every voter."""
+    digest = hashlib.sha256(f"{attempt.run_id}/{attempt.n}".encode()).digest()
+    return int.from_bytes(digest, "big") % (max_ms + 1)

@@ -8,7 +8,8 @@ from fencepost.models.recovery_advice import COMMAND, IN_PROCESS, advice_for
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
-from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED, is_attestable
+from fencepost.runner.checkpoint.states.attempt import is_attestable
+from fencepost.runner.checkpoint.states.attempt_commands import PROVED_STOPPED
 from fencepost.runner.checkpoint.states.completion import may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED

@@ -2,8 +2,7 @@
 
 from collections.abc import Callable
 
-from fencepost.runner.checkpoint.states.attempt import PROVED_STOPPED
-from fencepost.runner.checkpoint.states.attempt_commands import NOT_CONSUMED, NOT_STARTED
+from fencepost.runner.checkpoint.states.attempt_commands import NOT_CONSUMED, NOT_STARTED, PROVED_STOPPED
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from tests.explore.search.bounds import Bounds
 

@@ -98,7 +98,7 @@ def test_resume_reactivates_an_attempt_unless_cannot_tell_was_reported() -> None
     assert refusal(replace(unknown, released=True), watched, pairs.facts()) is Reason.RELEASED
     updated, _ = step(unknown, pairs.cannot_tell(), pairs.facts(), now_ms=pairs.NOW_MS)
     assert updated is not None
-    assert refusal(updated, watched, pairs.facts()) is Reason.OUT_OF_SIGHT, "that poll came late"
+    assert refusal(updated, watched, pairs.facts()) is Reason.OUT_OF_SIGHT, "a stale poll must not resume the attempt"
 
 
 OUTSIDE = [{"pools": frozenset({"gpu"})}, {"namespaces": frozenset({"other"})}, {"pools": frozenset()}]

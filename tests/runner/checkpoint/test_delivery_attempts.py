@@ -23,7 +23,7 @@ def answer(status: int = 200, **changes: object) -> Finish:
 def test_an_attempt_is_in_flight_for_a_minute_plus_its_timeout() -> None:
     assert in_flight_until_ms(pairs.delivery_attempt(A.ADMITTED)) == pairs.DELIVERY_DEADLINE_MS
     assert in_flight_until_ms(pairs.delivery_attempt(A.CLAIMED)) is None
-    assert in_flight_until_ms(pairs.in_state(A.ADMITTED)) is None, "nobody knows the time of a command"
+    assert in_flight_until_ms(pairs.in_state(A.ADMITTED)) is None, "only a delivery has a bound on its time in flight"
 
 
 @pytest.mark.parametrize("lost", LOSSES)

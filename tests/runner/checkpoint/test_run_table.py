@@ -49,7 +49,7 @@ def arrived(n: int = 1) -> Attempt:
 
 def moved(before: RunHistory, command: runs.Command, now_ms: int = 0) -> tuple[RunHistory, RunStatus]:
     after, standing = step(before, command, now_ms=now_ms)
-    assert standing is not None, "refused"
+    assert standing is not None, "the command must be allowed"
     return after, standing
 
 
@@ -224,7 +224,7 @@ def test_restore_resumes_a_delivery_with_a_new_deadline(state: A) -> None:
     after, standing = moved(before, RESTORE, now_ms=50_000)
     stays = {A.CANCELLING: (R.CANCELLING, A.CANCELLING)}.get(state, (R.ACTIVE, A.ADMITTED))
     assert (standing.state, after.attempts[0].state) == stays
-    assert after.attempts[0].admitted_ms == 50_000, "a permit may have been given since the image"
+    assert after.attempts[0].admitted_ms == 50_000, "the delivery's timeout must count from the restore"
     assert after.start_deadline_ms == RESTORE.start_deadline_ms
     waiting, standing = moved(delivery(lost()), RESTORE)
     assert (standing.state, len(waiting.attempts)) == (R.PENDING, 1)
@@ -237,7 +237,7 @@ def test_reopen_resets_a_run_only_if_no_attempt_is_uncertain() -> None:
     assert expiry_ms(after) == 99 * CLOSES_MS
     claimed, standing = moved(after, runs.Start(pairs.in_state(A.CLAIMED, 2)))
     assert standing.state is R.ACTIVE
-    assert moved(claimed, runs.Cancel())[1].state is R.FAILED, "nothing was launched since: it stands as it did"
+    assert moved(claimed, runs.Cancel())[1].state is R.FAILED, "an unlaunched rerun must keep the earlier result"
     assert step(case(UNKNOWN), runs.Reopen(9), now_ms=0)[1] is None
 
 
@@ -254,7 +254,7 @@ def test_only_listed_exit_codes_are_retried(reason: str, exit_code: int | None, 
     attempt = pairs.attempt_after(pairs.admit(), pairs.finish(succeeded=False, reason=reason, exit_code=exit_code))
     named = case(attempt, attempts_allowed=3, retried_codes=frozenset({75, -9}))
     assert derive_status(named) == (RunStatus(R.PENDING) if retried else RunStatus(R.FAILED, reason))
-    assert derive_status(replace(named, retried_codes=None)) == RunStatus(R.PENDING), "without names, any failure is"
+    assert derive_status(replace(named, retried_codes=None)) == RunStatus(R.PENDING)
     assert derive_status(replace(named, retried_codes=frozenset())).state is R.FAILED
 
 

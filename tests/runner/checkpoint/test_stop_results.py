@@ -125,7 +125,7 @@ def test_each_cell_is_stored_as_the_reference_prints_it(kind, ending, cause):
 def test_an_older_cluster_retries_only_failures_and_passes_only_successes(kind, ending, cause, on_unknown):
     verdict = VERDICTS[kind, ending, cause]
     state, _ = Scenario(2, on_unknown=on_unknown).end(ending, cause, kind).report()
-    assert (state == "Active") == (verdict is Verdict.PERMANENT), "only that report waits"
+    assert (state == "Active") == (verdict is Verdict.PERMANENT), "only a permanent failure must leave the run Active"
     has_failed = verdict is Verdict.FAILED
     assert (state == "Pending", state == "Succeeded") == (has_failed, verdict is Verdict.SUCCEEDED)
 

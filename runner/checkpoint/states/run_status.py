@@ -1,0 +1,241 @@
+"""Derives a run's state from its attempts, and from whether it was cancelled, given up or rerun.
+
+Only a Pending run can be claimed, so this module decides whether work is launched again. A run is Pending only before
+its first attempt, after an attempt that provably never started, after a confirmed failure that may be retried, or
+because an operator reran it. Doubt never leads to Pending.
+
+Terms:
+    rerun: an operator reopens a finished run. Its earlier attempts stay in the history.
+    Quiesced: the work has stopped, but its result is unknown.
+    attested: Quiesced on an operator's statement or a host's proof, such as a reboot. No worker saw the work stop.
+    delivery: a webhook. Unlike other work it may be repeated, under the same idempotency key.
+"""
+
+from typing import Final
+
+from msgspec import Struct
+
+from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
+from fencepost.runner.checkpoint.states.attempt import TERMINAL, UNCERTAIN, was_attested, was_launched
+from fencepost.runner.checkpoint.states.attempt_commands import EXIT
+from fencepost.runner.checkpoint.states.completion import proved_not_started
+from fencepost.worker.protocol import INTERRUPTED, PERMANENT, POSSIBLY_COMPLETE
+
+UNRESOLVED: Final = "unresolved"
+"""Reason of a Cancelling run whose worker is lost or cannot confirm the stop."""
+
+
+class RunHistory(Struct, frozen=True, gc=False):
+    """The inputs that determine a run's state.
+
+    Attributes:
+        attempts: oldest first.
+        attempts_allowed: maximum number of launches since the last rerun; None for no limit.
+        delivers: it is a delivery, whose deadline also applies to retries.
+        releases: an Unknown attempt gives up its slots (`on_unknown = "release"`).
+        start_deadline_ms: the start deadline; except for deliveries, it applies only until the first launch.
+        cancelled: a cancellation was committed.
+        given_up: why no further attempt may follow (`missed_window`, `superseded`, `withdrawn`, `overlap`), or None.
+        reopened_after: the attempts up to this number came before the last rerun.
+        retried_codes: the exit codes after which it is retried; None for any failure.
+        strict_cancel: an attestation from before a rerun also rules out Cancelled. False under cluster version 1.
+        expires_after_refusal: a refused attempt, which uses a retry but starts no work, leaves the deadline in force.
+    """
+
+    attempts: tuple[Attempt, ...] = ()
+    attempts_allowed: int | None = 1
+    delivers: bool = False
+    releases: bool = False
+    start_deadline_ms: int = 0
+    cancelled: bool = False
+    given_up: str | None = None
+    reopened_after: int = 0
+    retried_codes: frozenset[int] | None = None
+    strict_cancel: bool = True
+    expires_after_refusal: bool = False
+
+    def current_attempts(self) -> list[Attempt]:
+        """Return the attempts since the last rerun, or all without one. Only these count toward the retry limit."""
+        return [attempt for attempt in self.attempts if attempt.n > self.reopened_after]
+
+    def unfinished_attempts(self) -> list[Attempt]:
+        """Return the attempts whose work may be running, or may still start."""
+        return [attempt for attempt in self.attempts if attempt.state not in TERMINAL]
+
+
+class RunStatus(Struct, frozen=True, gc=False):
+    """The state of a run, and the reason for it."""
+
+    state: RunState
+    reason: str | None = None
+
+
+_PENDING: Final = RunStatus(RunState.PENDING)
+_ACTIVE: Final = RunStatus(RunState.ACTIVE)
+_SUCCEEDED: Final = RunStatus(RunState.SUCCEEDED)
+_CANCELLED: Final = RunStatus(RunState.CANCELLED)
+_QUIESCED: Final = RunStatus(RunState.QUIESCED)
+
+_IN_PROGRESS: Final = (AttemptState.CLAIMED, AttemptState.ADMITTED, AttemptState.ACCEPTED)
+
+
+def derive_status(history: RunHistory) -> RunStatus:
+    """Derive a run's state from its history."""
+    # These two come first, so that the run is not Pending again even if it has retries left.
+    if history.cancelled:
+        return _quiesced_if_attested(history, _status_after_cancel(history))
+    if history.given_up is not None:
+        return _quiesced_if_attested(history, _status_after_giving_up(history, history.given_up))
+    if not history.attempts:
+        return _PENDING
+    last = history.attempts[-1]
+    if last.n <= history.reopened_after:
+        return _PENDING  # a rerun that has no attempt yet
+    return _status_from_last_attempt(history, last)
+
+
+def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
+    """Derive the status of a run that was neither cancelled nor given up."""
+    if last.state in _IN_PROGRESS:
+        return _ACTIVE
+    match last.state:
+        case AttemptState.SUCCEEDED:
+            return _SUCCEEDED
+        case AttemptState.NOT_LAUNCHED | AttemptState.FAILED:
+            return _status_after_failure(history, last)
+        case AttemptState.UNKNOWN | AttemptState.QUIESCED:
+            # The work may be complete, or even still running, so neither state is ever retried.
+            return _unconfirmed_status(history) or _status_of_attempt(last)
+        case _:
+            raise AssertionError("an attempt was cancelled without its run")
+
+
+def _status_after_failure(history: RunHistory, last: Attempt) -> RunStatus:
+    """Decide whether another attempt follows one that is Failed or NotLaunched. No other automatic retry exists."""
+    if _was_delivered(history):
+        return _SUCCEEDED
+    if not was_launched(last):
+        return _PENDING  # nothing ran, so another attempt repeats nothing and needs no retry
+    if _is_retryable(history, last) and has_attempts_left(history):
+        return _PENDING
+    return _unconfirmed_status(history) or RunStatus(RunState.FAILED, last.reason)
+
+
+def _was_delivered(history: RunHistory) -> bool:
+    """Return whether a delivery has succeeded since the last rerun.
+
+    The last attempt does not tell: an earlier one that was presumed lost may have received a late 2xx.
+    """
+    if not history.delivers:
+        return False
+    return any(attempt.state is AttemptState.SUCCEEDED for attempt in history.current_attempts())
+
+
+def _is_retryable(history: RunHistory, failed: Attempt) -> bool:
+    """Return whether the retry policy covers this kind of failure."""
+    if failed.reason == PERMANENT:
+        return False
+    if history.retried_codes is None:
+        return True
+    # Only the job's own exit counts. One that was killed for a timeout may happen to have a listed code too.
+    return failed.reason == EXIT and failed.exit_code in history.retried_codes
+
+
+def has_attempts_left(history: RunHistory, *, further_failures: int = 0) -> bool:
+    """Return whether the retry limit allows another launch.
+
+    Args:
+        further_failures: failures to assume beyond the recorded ones; 1 asks whether an open attempt can be retried.
+    """
+    if history.attempts_allowed is None:
+        return True
+    failures = 0
+    for attempt in history.current_attempts():
+        # A broken worker must not use up the retries of a job that it never started.
+        if attempt.state is AttemptState.FAILED and not proved_not_started(attempt):
+            failures += 1
+    return failures + further_failures < history.attempts_allowed
+
+
+def _unconfirmed_status(history: RunHistory) -> RunStatus | None:
+    """Return Unknown if any attempt may be running, Quiesced if a current one was attested, and otherwise None.
+
+    Callers prefer this to the last attempt's result, which must not hide doubt about another attempt.
+    """
+    for attempt in reversed(history.attempts):
+        if attempt.state in UNCERTAIN:
+            return RunStatus(RunState.UNKNOWN, attempt.reason)
+    if any(was_attested(attempt) for attempt in history.current_attempts()):
+        return _QUIESCED
+    return None
+
+
+def _status_after_cancel(history: RunHistory) -> RunStatus:
+    """Derive a cancelled run's status. Cancelled promises that nothing is running, so it waits for every attempt."""
+    stopping = history.unfinished_attempts()
+    if not stopping:
+        return _status_after_stop(history)
+    if any(attempt.unresolved for attempt in stopping):
+        return RunStatus(RunState.CANCELLING, UNRESOLVED)
+    return RunStatus(RunState.CANCELLING)
+
+
+def _status_after_stop(history: RunHistory) -> RunStatus:
+    """Derive the status of a cancelled run whose attempts have all finished."""
+    attempts = history.current_attempts()
+    # Work that finished before the stop reached it keeps its result. Cancelled would invite a rerun of completed work.
+    finished_before_stop = [attempt for attempt in attempts if attempt.outran_cancel]
+    if any(attempt.state is AttemptState.SUCCEEDED for attempt in finished_before_stop):
+        return _SUCCEEDED
+    # Attested work may have succeeded, which both Failed and Cancelled would hide.
+    if any(was_attested(attempt) for attempt in attempts):
+        return _QUIESCED
+    if finished_before_stop:
+        return RunStatus(RunState.FAILED, finished_before_stop[-1].reason)
+    launched = [attempt for attempt in attempts if was_launched(attempt)]
+    if not launched:
+        # Cancelling a rerun before its launch must not erase the run's earlier result.
+        return _last_launch_status(history) or _CANCELLED
+    if launched[-1].reason == POSSIBLY_COMPLETE:
+        return RunStatus(RunState.CANCELLED, POSSIBLY_COMPLETE)
+    return _CANCELLED
+
+
+def _quiesced_if_attested(history: RunHistory, status: RunStatus) -> RunStatus:
+    """Replace Cancelled by Quiesced if any attempt was attested, even before a rerun.
+
+    Cancelled promises that a worker confirmed the stop of all the run's work, which is not true of that attempt.
+    """
+    if status.state is not RunState.CANCELLED or not history.strict_cancel:
+        return status
+    if any(was_attested(attempt) for attempt in history.attempts):
+        return _QUIESCED
+    return status
+
+
+def _status_after_giving_up(history: RunHistory, why: str) -> RunStatus:
+    """Derive the status of a run that expired, was superseded or had its rerun withdrawn.
+
+    Skipped means that nothing was launched, and allows a backfill. A run that did launch therefore keeps that result.
+    """
+    return _last_launch_status(history) or RunStatus(RunState.SKIPPED, why)
+
+
+def _last_launch_status(history: RunHistory) -> RunStatus | None:
+    """Return the result of the last finished launch, even from before a rerun, or None.
+
+    Attempts that never started are passed over, because they say nothing about the work.
+    """
+    for attempt in reversed(history.attempts):
+        if was_launched(attempt) and attempt.state not in UNCERTAIN:
+            return _status_of_attempt(attempt)
+    return None
+
+
+def _status_of_attempt(finished: Attempt) -> RunStatus:
+    """Return the status of a run whose result is that of this launched and finished attempt."""
+    state = RunState(finished.state.value)  # such an attempt's states have the same names as a run's
+    # The run shows why its work failed, or that stopped work may be complete. Other reasons concern only the attempt.
+    if state is RunState.FAILED or finished.reason in {INTERRUPTED, POSSIBLY_COMPLETE}:
+        return RunStatus(state, finished.reason)
+    return RunStatus(state)
