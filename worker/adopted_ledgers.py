@@ -16,7 +16,7 @@ from fencepost.worker.engine.base import HostEngine
 from fencepost.worker.engine.container import Container
 from fencepost.worker.errors import DataDirLocked, LedgerBroken, Unfit
 from fencepost.worker.ledger import copies, loans, recovery
-from fencepost.worker.ledger.file import UnusedLedger
+from fencepost.worker.ledger.inspection import UnusedLedger
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.lost_work import HOST_CHECK_INTERVAL_S

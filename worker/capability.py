@@ -1,4 +1,9 @@
-"""The right to submit one attempt to an engine, once."""
+"""The right to submit one attempt to an engine, once.
+
+The cluster grants an attempt one *permit* to launch, and the worker's ledger *consumes* it once, on disk. A capability
+carries that guarantee from the ledger to the engine. A bug that submits twice, or without consuming, then raises an
+error instead of running the work again. It exists only in memory, so a restart cannot bring it back.
+"""
 
 from typing import Final, NoReturn, final
 
@@ -47,6 +52,7 @@ class LaunchCapability:
             raise CapabilityMisuse(
                 f"the launch capability of {self._run_id}.{self._attempt} does not cover {run_id}.{attempt}"
             )
+        # Spent before the work starts, and never refunded: a submission that fails may still have started it.
         self._spent = True
         return self._token
 

@@ -1,4 +1,11 @@
-"""The receipts and outcomes that engines return. Timestamps are Unix milliseconds."""
+"""The receipts and outcomes that engines return.
+
+The cluster may retry a failure, so an outcome must keep three cases apart: work with a definite result, work that
+definitely did not start (`refused_outcome`), and work that stopped but may have had its effect (`is_interrupted`,
+`RESULT_LOST`). The last is never stored as a failure. Work that may still be running has no outcome.
+
+The ledger stores both classes, so their field names are part of its format. Timestamps are Unix milliseconds.
+"""
 
 from typing import Final
 
@@ -7,7 +14,7 @@ from msgspec import Struct
 from fencepost.worker.protocol import INTERRUPTED, MAX_TAIL_BYTES
 
 RESULT_LOST: Final = "result_lost"
-"""The reason of work that stopped without a request or a result. It is stored and reported only as a host proof."""
+"""The `reason` of work that stopped by itself and left no result. Only the fact that it stopped is stored."""
 
 
 class Receipt(Struct, frozen=True):
@@ -24,19 +31,23 @@ class Receipt(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """The outcome of work that has fully stopped (`engine.outcome_table`). Other fields are as in `protocol.Finish`.
+    """The outcome of work that has fully stopped, as `engine.outcome_table` decides it.
 
     Attributes:
         reason: None on success. A newer release may have stored a reason that this one does not know.
         exit_code: a command's exit status, or -N for signal N; None if it never started.
+        tail: for failed work, the end of its output or traceback, or the start of the webhook response.
         evidence: further details for the operator.
         before_stop: a cancellation did not decide the outcome, so it stands even if one was recorded.
+        retry_after_ms: the delay before a retry that an HTTP response requested.
         result: what the work itself reported, a `protocol.WorkResult`; None if an earlier release stored the outcome.
         output_sizes: the bytes that the work wrote to stdout and stderr, so that missing files are not read as silence.
         output_loss: why the stored output is, or may be, incomplete.
         permanent: the failure must not be retried.
         host: a pod's node; "" for other work.
-        in_flight: the task gave up while its tracked work ran on. Its `result` stands for that work.
+        retry_in_ms: the delay before a retry that a task chose, instead of the backoff.
+        in_flight: the task gave up while work that it had started, such as a thread, ran on. `result` covers that work.
+        retry_excluded: the failure is `permanent` only because the task's `retry_on` does not list it.
     """
 
     succeeded: bool
@@ -64,13 +75,20 @@ class Outcome(Struct, frozen=True):
 
 
 def refused_outcome(why: str, now_ms: int, *, job_at_fault: bool = True, retry_after_ms: int | None = None) -> Outcome:
-    """Return the outcome of work that definitely did not start: `refused` if the job is at fault, else `not_started`."""
+    """Return the outcome of work that definitely did not start, so that another attempt cannot repeat it.
+
+    Args:
+        job_at_fault: the job itself was rejected, which is an ordinary failure. Otherwise the cause lies elsewhere,
+            such as a lack of resources or an expired permit, and the attempt is repeated without using a retry.
+    """
+    # The limit is in bytes, and may cut a character in two.
+    tail = why.encode(errors="replace")[:MAX_TAIL_BYTES].decode(errors="ignore")
     return Outcome(
         succeeded=False,
         reason="refused" if job_at_fault else "not_started",
         exit_code=None,
         ended_ms=now_ms,
-        tail=why.encode(errors="replace")[:MAX_TAIL_BYTES].decode(errors="ignore"),
+        tail=tail,
         evidence="the engine refused the job; it was not started",
         retry_after_ms=retry_after_ms,
         result="not_started",

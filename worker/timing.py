@@ -1,4 +1,10 @@
-"""The worker's timeouts and intervals, in seconds."""
+"""The worker's timeouts and intervals, in seconds.
+
+The guarantees depend on one of them, `grant_expiry_s`. Voters assume that a permit to launch is unusable after
+`GRANT_EXPIRY_S`, and then let an operator attest that its attempt is stopped. With a longer value the work could start
+after that, so the configuration loader rejects one. The other values can delay or interrupt work, or make its outcome
+unknown, but cannot launch an attempt twice.
+"""
 
 from dataclasses import dataclass
 from typing import Final

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypeVar
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.errors import LedgerBroken, Unfit
 from fencepost.worker.ledger import copies
-from fencepost.worker.ledger.file import hold_unused_ledger
+from fencepost.worker.ledger.inspection import hold_unused_ledger
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import RecordEviction
 from fencepost.worker.ports import Clock, Randomness

@@ -16,7 +16,8 @@ _FORMAT: Final[tuple[structlog.typing.Processor, ...]] = (
     structlog.processors.JSONRenderer(),
 )
 
-# Counts suspended time too where the system offers it, so that a host that slept knows that time has passed.
+# On Linux, CLOCK_MONOTONIC stops while the host is suspended. A worker that measured a launch permit's age with it
+# could wake up and start work that an operator has since attested as stopped. CLOCK_BOOTTIME keeps counting.
 _BOOT_CLOCK: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 GC_THRESHOLD: Final = 100_000
@@ -27,11 +28,11 @@ class SystemClock:
     """The real monotonic and wall clocks; implements each package's `Clock`."""
 
     def mono_s(self) -> float:
-        """Return seconds since the host started, time spent suspended included."""
+        """Return seconds since boot, including time spent suspended. Setting the date does not affect it."""
         return time.clock_gettime(_BOOT_CLOCK)
 
     def wall_ms(self) -> int:
-        """Return milliseconds since the Unix epoch."""
+        """Return milliseconds since the Unix epoch. This clock can step either way, so use `mono_s` for timeouts."""
         return time.time_ns() // 1_000_000
 
 

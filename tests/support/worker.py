@@ -16,7 +16,7 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import Liveness, OutcomeUnknown, Refused, WorkRef
 from fencepost.worker.engine.engines import Engines
 from fencepost.worker.ledger.ledger import Key, Ledger
-from fencepost.worker.ledger.lineage import Host, Lineage
+from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import LedgerRow
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import (
@@ -66,10 +66,13 @@ class CrashingLedger(Ledger):
 
     crashes: CrashInjector
 
-    def _write(self, rows: Mapping[Key, LedgerRow], lineage: Lineage | None = None) -> None:
-        what = ", ".join([*(row.state.value for row in rows.values()), *(["a lineage"] if lineage else [])])
+    def _write(self, rows: Mapping[Key, LedgerRow]) -> None:
+        changes = [row.state.value for row in rows.values()]
+        if self.lineage != self._stored_lineage:
+            changes.append("a lineage")
+        what = ", ".join(changes)
         self.crashes.crash_point(f"before commit of {what}")
-        super()._write(rows, lineage)
+        super()._write(rows)
         self.crashes.crash_point(f"after commit of {what}")
 
 

@@ -27,7 +27,7 @@ def test_reports_wait_on_disk_while_no_owner_answers(loop: VirtualLoop, world: W
     assert loop.time() > 300
     assert world.owner.attempts[RUN].state == "Succeeded"
     assert world.submitted[RUN] == 1
-    assert len(world.sent) < 200, "it backs off"
+    assert len(world.sent) < 200, "the worker must back off while no owner answers"
 
 
 def test_empty_poll_replies_are_retried_at_once_then_with_backoff(loop: VirtualLoop, world: World) -> None:
@@ -51,7 +51,7 @@ def test_capacity_freed_by_acknowledgements_is_offered_at_once(
     begun_s = loop.time()
     assert loop.run_until_complete(world.run_incarnation())
     assert all(attempt.state == "Succeeded" for attempt in world.owner.attempts.values())
-    assert loop.time() - begun_s < 2.0, "no poll without room was waited out"
+    assert loop.time() - begun_s < 2.0, "freed capacity must be offered before the poll times out"
 
 
 def test_slots_limit_running_jobs_and_a_freed_slot_is_offered_at_once(loop: VirtualLoop, world: World) -> None:
@@ -66,7 +66,7 @@ def test_slots_limit_running_jobs_and_a_freed_slot_is_offered_at_once(loop: Virt
 
     assert loop.run_until_complete(world.run_incarnation(watched, slots=2))
     assert most == 2
-    assert loop.time() - begun_s < 3 * (world.work_s + 1.0), "no poll without room was waited out"
+    assert loop.time() - begun_s < 3 * (world.work_s + 1.0), "freed capacity must be offered before the poll times out"
     assert all(attempt.state == "Succeeded" for attempt in world.owner.attempts.values())
 
 
@@ -123,7 +123,9 @@ def test_a_poll_after_a_permit_request_lists_its_reservation(loop: VirtualLoop, 
         if number < poll.number < answered[run_id]
     ]
     assert between
-    assert all(report_types(world, key) == [Accept, Finish] for key in world.owner.attempts), "each word once"
+    assert all(report_types(world, key) == [Accept, Finish] for key in world.owner.attempts), (
+        "each report must be sent once"
+    )
     for listed, run_id in between:
         assert run_id in listed
 
@@ -149,7 +151,7 @@ def test_a_worker_never_exceeds_its_slots_whatever_it_is_assigned(loop: VirtualL
     assert loop.run_until_complete(world.run_incarnation(watched, slots=Places(3, {"command": 1})))
     assert most == {"c": 1, "w": 3}
     assert all(attempt.state == "Succeeded" for attempt in world.owner.attempts.values())
-    assert loop.time() - begun_s < 4 * (world.work_s + 1.0), "no poll without a place was waited out"
+    assert loop.time() - begun_s < 4 * (world.work_s + 1.0), "a freed slot must be offered before the poll times out"
 
 
 def test_batches_shrink_when_the_owner_answers_too_slowly(loop: VirtualLoop, world: World) -> None:

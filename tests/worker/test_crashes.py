@@ -72,11 +72,11 @@ def test_a_kill_at_any_point_never_submits_twice(scenario: str, folder: Path) ->
         before = {key: each.state for key, each in world.owner.attempts.items()}
         launched = world.submitted.copy()
         world.crashes = CrashInjector()
-        assert loop.run_until_complete(world.run_incarnation()), "the second life is not killed"
+        assert loop.run_until_complete(world.run_incarnation()), "the second incarnation must exit normally"
         check_invariants(world)
         for key, state in before.items():
             if state in OPEN and launched[key]:
-                assert world.submitted[key] == 1, "launched once, in the life that consumed it"
+                assert world.submitted[key] == 1, "the attempt must be submitted exactly once"
             seen.add(world.owner.attempts[key].state)
     loop.close()
     assert "NotLaunched" in seen

@@ -61,7 +61,7 @@ def test_a_delivery_interrupted_by_a_worker_exit_is_reported_and_not_reattached(
             world.crashes.at = len(world.crashes.passed)
         return False
 
-    assert not loop.run_until_complete(world.run_incarnation(killed)), "it was killed"
+    assert not loop.run_until_complete(world.run_incarnation(killed)), "the worker must be killed before it finishes"
     world.crashes = CrashInjector()
     world.sent.clear()
     assert loop.run_until_complete(world.run_incarnation())

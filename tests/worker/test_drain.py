@@ -173,6 +173,8 @@ def test_a_retired_incarnation_exits_after_its_work_and_launches_nothing_more(lo
 
     loop.run_until_complete(scenario())
     assert world.owner.attempts[RUN].state == "Succeeded"
-    assert world.owner.attempts[("r2", 1)].state == "NotLaunched", "it came in the same reply and was given back"
+    assert world.owner.attempts[("r2", 1)].state == "NotLaunched", (
+        "a claim that arrives with the retirement must not launch"
+    )
     assert world.submitted[("r2", 1)] == 0
     assert world.submitted == {RUN: 1}

@@ -16,9 +16,9 @@ def stored(world, monkeypatch):
     """Make the engine issue receipts, and return the state and execution ID of each version of the row."""
     versions, write = [], Ledger._write
 
-    def record(self, rows, lineage=None):
+    def record(self, rows):
         versions.extend((row.state, row.receipt and row.receipt.execution_id) for row in rows.values())
-        write(self, rows, lineage)
+        write(self, rows)
 
     monkeypatch.setattr(Ledger, "_write", record)
     world.receipt_in_advance = lambda _: Receipt("early", world.clock.wall_ms())

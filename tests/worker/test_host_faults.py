@@ -82,7 +82,7 @@ async def test_any_host_call_may_fail_once_within_the_engine_contract(folder: Pa
                 except Exception as fault:  # noqa: BLE001 - whatever else it is
                     broken.append(f"{refused}: {fault!r}")
         sites.update(found or {})
-        assert (await run_to_completion(one, "r3", "true")).succeeded, f"the engine goes on after {refused}"
+        assert (await run_to_completion(one, "r3", "true")).succeeded, f"the engine must still run jobs after {refused}"
         cleanup_stack.close()
         return broken
 
@@ -90,11 +90,11 @@ async def test_any_host_call_may_fail_once_within_the_engine_contract(folder: Pa
     assert await commands(folder / "first") == []
     sites.clear()  # what is only called once
     assert await commands(folder / "watched") == []
-    assert len(sites) >= 2, "it hardly asks the host for anything: this shows nothing"
+    assert len(sites) >= 2, "the test must inject faults into at least two host calls"
     before = count_open_fds()
     broken = [fault for n, site in enumerate(list(sites)) for fault in await commands(folder / f"call{n}", site)]
     assert broken == []
-    assert count_open_fds() <= before, "what was opened for them stays open"
+    assert count_open_fds() <= before, "failed attempts must not leak file descriptors"
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM, errno.EAGAIN, errno.ENOSPC, errno.EIO])
@@ -111,7 +111,7 @@ def test_a_failure_in_one_attempt_affects_only_that_attempt(loop: VirtualLoop, w
     world.submit = submit
     assert loop.run_until_complete(asyncio.wait_for(world.run_incarnation(), None))
     assert world.owner.attempts["r1", 1].state == "Succeeded"
-    assert world.owner.attempts["r2", 1].state == "Unknown", "it may have been started"
+    assert world.owner.attempts["r2", 1].state == "Unknown", "work that may have started must be Unknown"
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.EACCES, errno.EIO])

@@ -35,7 +35,7 @@ def crash_when_accepted(loop: VirtualLoop, world: World) -> str:
             world.crashes.at = len(world.crashes.passed)
         return False
 
-    assert not loop.run_until_complete(world.run_incarnation(accepted)), "it was killed"
+    assert not loop.run_until_complete(world.run_incarnation(accepted)), "the worker must be killed before it finishes"
     world.crashes = CrashInjector()
     return world.owner.incarnation
 
@@ -51,7 +51,9 @@ def test_the_next_incarnation_observes_the_work_and_reports_its_real_result(loop
     assert report_types(world) == [Accept, Finish]
     polls = [message for message in world.sent if isinstance(message, Poll)]
     assert [(row.run_id, row.phase, row.observable) for row in polls[0].held] == [("r1", "accepted", True)]
-    assert world.owner.attempts[RUN].reports[-1].incarnation == first, "the life that reserved it"
+    assert world.owner.attempts[RUN].reports[-1].incarnation == first, (
+        "the report must name the incarnation that reserved the attempt"
+    )
     check_invariants(world)
 
 
@@ -85,7 +87,7 @@ def test_a_stop_recorded_by_an_earlier_incarnation_is_resent_to_the_engine(loop:
             world.crashes.at = len(world.crashes.passed)
         return False
 
-    assert not loop.run_until_complete(world.run_incarnation(stopping)), "killed while the work was being stopped"
+    assert not loop.run_until_complete(world.run_incarnation(stopping)), "the worker must be killed during the stop"
     world.stopping.clear()  # the engine heard nothing of it
     world.stop_takes_s, world.crashes = 0.5, CrashInjector()
     assert loop.run_until_complete(world.run_incarnation())
@@ -154,7 +156,7 @@ def test_a_worker_that_hands_over_exits_at_once_and_reports_all_running_work(loo
         return {key for key, attempt in world.owner.attempts.items() if attempt.state == "Accepted"} == both
 
     assert loop.run_until_complete(world.run_incarnation(accepted, hands_over=True))
-    assert loop.time() - ended_s[0] < 2.0, "it does not wait for the work"
+    assert loop.time() - ended_s[0] < 2.0, "a hand-over must not wait for running work"
     life = world.owner.incarnation
     handed = {
         (report.run_id, report.by)

@@ -93,7 +93,7 @@ def test_an_owner_that_stays_behind_is_ignored_and_logged_also_after_a_restart(l
         run_for(loop, world, 30)
     assert not world.submitted
     assert [(line["epoch"], line["worker_epoch"]) for line in logs if line["log_level"] == "error"] == [(1, 5)]
-    assert witnessed(world).proof is None, "it may be a deposed owner"
+    assert witnessed(world).proof is None, "an older epoch alone must not count as a rollback"
 
 
 def test_what_was_witnessed_expires_if_an_earlier_release_adopts_a_generation(loop, world):

@@ -56,7 +56,7 @@ def test_unobservable_work_triggers_an_immediate_poll(loop: VirtualLoop, world: 
         return bool(last) and any(not each.observable for each in last[0].held)
 
     assert loop.run_until_complete(world.run_incarnation(unseen))
-    assert loop.time() - world.ends_at_s[RUN] < 1.0, "not after the whole wait of a poll"
+    assert loop.time() - world.ends_at_s[RUN] < 1.0, "the worker must not wait for its poll to time out"
 
 
 def test_a_stop_that_cannot_be_proved_stays_unresolved(loop: VirtualLoop, world: World) -> None:
@@ -92,7 +92,7 @@ def test_cancel_while_it_runs(loop: VirtualLoop, world: World) -> None:
 
     begun_s = loop.time()
     loop.run_until_complete(scenario())
-    assert loop.time() - begun_s < 50, "it was stopped, not waited for"
+    assert loop.time() - begun_s < 50, "the work must be stopped before it finishes by itself"
     assert world.owner.attempts[RUN].state == "Cancelled"
     assert report_types(world) == [Accept, ConfirmStopped]
 
@@ -150,7 +150,7 @@ def test_a_stop_during_submission_takes_effect_after_it(loop: VirtualLoop, world
     begun_s = loop.time()
     loop.run_until_complete(scenario())
     assert world.submitted[RUN] == 1
-    assert loop.time() < begun_s + 50, "it was stopped, not waited for"
+    assert loop.time() < begun_s + 50, "the work must be stopped before it finishes by itself"
     assert world.owner.attempts[RUN].state == "Cancelled"
     assert RUN not in world.alive
 

@@ -105,7 +105,9 @@ def test_concurrent_runs_share_commits(loop: VirtualLoop, world: World) -> None:
     assert loop.run_until_complete(world.run_incarnation(slots=100))
     assert all(attempt.state == "Succeeded" for attempt in world.owner.attempts.values())
     commits = [place for place in world.crashes.passed if place.startswith("after commit")]
-    assert len(commits) == 6, "of the lineage, the reservations, the consumptions, the receipts, the ends, the answers"
+    assert len(commits) == 6, (
+        "expected one commit each for the lineage, reservations, consumptions, receipts, results and acknowledgements"
+    )
 
 
 def test_a_poll_says_which_pools_this_process_serves(loop: VirtualLoop, world: World) -> None:
@@ -191,7 +193,7 @@ def test_an_unanswered_permit_request_is_given_up_at_its_limit(loop: VirtualLoop
     begun_s = loop.time()
     world.lose_reply = lambda message: isinstance(message, Permits) and loop.time() < begun_s + 70
     assert loop.run_until_complete(world.run_incarnation())
-    assert world.owner.attempts[RUN].reason == "not_consumed", "the permit existed, and was given back"
+    assert world.owner.attempts[RUN].reason == "not_consumed", "the unused permit must be forfeited"
     assert world.submitted[RUN] == 0
 
 

@@ -1,4 +1,9 @@
-"""Decides what a ledger commit writes, and what must be durable before anything acts on it. Pure."""
+"""Decides what a ledger commit writes, and what must be durable before anything acts on it. Pure.
+
+A commit survives a power loss only after the next sync. Until then, a change that `must_sync` is *withheld*: its caller
+waits, and polls and reports still see the previous version of the row. Otherwise the worker could launch work, lose
+power, and restart with a ledger which says that the work was never launched.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
@@ -36,23 +41,35 @@ def plan_commit(
     *,
     now_ms: int,
 ) -> CommitPlan:
-    """Apply the commands of several calls in order, each to the latest version of its row.
+    """Apply the commands of several callers in order, as one transaction.
 
     Args:
+        calls: the commands of each caller.
         visible_row: returns the version of a row that callers may already have seen.
-        unsynced: newer versions that earlier commits still withhold. Any decision about such a row depends on a change
-            that a power loss could undo, so it is withheld too, even if it is a denial.
+        unsynced: newer versions that earlier commits still withhold.
     """
-    rows, withheld, decisions = dict[Key, LedgerRow](), set[Key](), list[list[Decision]]()
+    changed: dict[Key, LedgerRow] = {}
+    withheld: set[Key] = set()
+    decisions_by_call: list[list[Decision]] = []
     for commands in calls:
-        decisions.append([])
+        decisions = []
         for key, command in commands:
-            before = rows.get(key) or unsynced.get(key) or visible_row(key)
+            # Decide on the newest version, durable or not. On an older one, a row could be both consumed and fenced.
+            before = changed.get(key) or unsynced.get(key) or visible_row(key)
             after, decision = step(before, command, now_ms=now_ms)
-            decisions[-1].append(decision)
+            decisions.append(decision)
             if after is not None and after != before:
-                rows[key] = after
-            if key in unsynced or (key in rows and must_sync(after, command)):
+                changed[key] = after
+            if key in changed and must_sync(after, command):
                 withheld.add(key)
-    waits = (any(key in withheld for key, _ in commands) for commands in calls)
-    return CommitPlan(rows, withheld, list(map(CallResult, decisions, waits)))
+            # This decision, even a denial, rests on an earlier change that a power loss could still undo.
+            if key in unsynced:
+                withheld.add(key)
+        decisions_by_call.append(decisions)
+
+    # This needs a second pass, because a later call can withhold a row that an earlier call changed too.
+    results = []
+    for commands, decisions in zip(calls, decisions_by_call, strict=True):
+        awaits_sync = any(key in withheld for key, _ in commands)
+        results.append(CallResult(decisions, awaits_sync))
+    return CommitPlan(changed, withheld, results)

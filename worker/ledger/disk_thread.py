@@ -1,4 +1,8 @@
-"""Where the ledger's blocking disk operations run: in a thread, or in the caller."""
+"""Where the ledger's blocking disk operations run: in a thread, or in the caller.
+
+A *job* here is one such operation, usually a sync. Launches wait for syncs, so a runner must never report a job as done
+before it has finished, or hide its error.
+"""
 
 import asyncio
 import queue
@@ -51,21 +55,28 @@ class DiskThread:
         self._jobs.put(partial(_run_and_notify, job, asyncio.get_running_loop(), on_done))
 
     def close(self) -> None:
+        # None ends the thread, after the jobs ahead of it. The caller can then close the files that those jobs use.
         self._jobs.put(None)
         self._thread.join()
 
     def _serve(self) -> None:
-        while (job := self._jobs.get()) is not None:
+        """Run the queued jobs in order, until `close`."""
+        while True:
+            job = self._jobs.get()
+            if job is None:
+                return
             job()
 
 
 def _run_and_notify(job: Job, loop: asyncio.AbstractEventLoop, on_done: OnDone) -> None:
+    """Run a job in this thread, then call `on_done` on the event loop, because the ledger is not thread-safe."""
     fault = _run(job)
     with suppress(RuntimeError):  # the loop has closed, so nothing waits
         loop.call_soon_threadsafe(on_done, fault)
 
 
 def _run(job: Job) -> Exception | None:
+    """Run a job and return its I/O error, if any. Raising it would end the thread, and leave the caller waiting."""
     try:
         job()
     except (OSError, sqlite3.Error) as fault:

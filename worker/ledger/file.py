@@ -1,7 +1,12 @@
 """Locks, validates and opens or creates the ledger's SQLite file.
 
+The ledger records which attempts a worker has launched. That record is reliable only if one process writes it at a
+time, it belongs to this worker, and its content is what was written. This module checks all three. The table `attempt`
+has a row per attempt, and the table `ledger` has the *metadata*, as names and values.
+
 Checksums on each row and on the metadata detect corruption. A corrupt row is ignored, so its attempt is not reported
-and becomes Unknown. SQLite's own check reads the whole file, so a large one gets it only after a corrupt page was met.
+and becomes Unknown. That repeats no work: the cluster never reads a missing row as "not launched", and grants no second
+permit. SQLite's own check reads the whole file, so a large one gets it only after a corrupt page was met.
 """
 
 # ruff: noqa: S608 -- only constant column names are interpolated; values are always bound
@@ -12,7 +17,6 @@ import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
-from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 from zlib import crc32
@@ -31,6 +35,7 @@ from fencepost.worker.ports import Randomness
 from fencepost.worker.protocol.history import Witnessed
 
 FORMAT: Final = 3
+"""The version of the file's layout, stored as SQLite's `user_version`."""
 MAX_CHECKED_BYTES: Final = 8 << 20
 """A larger file is checked at startup only if `SUSPECT` exists."""
 SUSPECT: Final = "ledger.suspect"
@@ -54,31 +59,22 @@ _SCHEMA: Final = (
 LOCK: Final = "lock"
 COPY_LOCK: Final = "copy.lock"
 _LOCKS: Final = ((LOCK, fcntl.LOCK_EX),)
-_COPY_LOCKS: Final = ((COPY_LOCK, fcntl.LOCK_EX), (LOCK, fcntl.LOCK_SH))
-"""An instance shares `LOCK` with its isolated tasks, so that version 0.1 skips the ledger while one of them runs.
+COPY_LOCKS: Final = ((COPY_LOCK, fcntl.LOCK_EX), (LOCK, fcntl.LOCK_SH))
+"""The locks of an instance, one of several workers that share a credential. `COPY_LOCK` excludes other instances.
 
-An embedded worker of that version would report every unfinished task in the ledger as dead.
+It shares `LOCK` with its isolated tasks, so that version 0.1 skips the ledger while one of them runs. An embedded
+worker of that version would report every unfinished task in the ledger as dead.
 """
 COLUMNS: Final = "run_id, attempt, state, answered_ms, body, sum"
-_METADATA: Final = "SELECT name, value FROM ledger WHERE name != 'sum' ORDER BY name"
-_SELECT_UNSETTLED: Final = (
-    "SELECT run_id, attempt FROM attempt WHERE answered_ms IS NULL UNION ALL"
-    " SELECT run_id, attempt FROM attempt WHERE state = 'lost' AND json_extract(body, '$.quiet') IS NOT 1"
-)
+SELECT_METADATA: Final = "SELECT name, value FROM ledger WHERE name != 'sum' ORDER BY name"
+_SELECT_UNANSWERED: Final = f"SELECT {COLUMNS} FROM attempt WHERE answered_ms IS NULL ORDER BY run_id, attempt"
+_SELECT_LOST: Final = f"SELECT {COLUMNS} FROM attempt WHERE state = 'lost' ORDER BY run_id, attempt"
 
 _encoder: Final = msgspec.json.Encoder()
 _decoder: Final = msgspec.json.Decoder(LedgerRow)
 _log = get_logger("worker.ledger")
 
 Stored = tuple[str, int, str, int | None, str, int | None]  # as `COLUMNS`
-
-
-class Backlog(Enum):
-    """The most urgent work that an unused ledger has for the process that takes it."""
-
-    UNREPORTED = auto()
-    LOST = auto()  # reported as lost, but a late outcome or a proof of its stop may still resolve it
-    NONE = auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +85,8 @@ class OpenLedgerFile:
         locks: descriptors that lock the directory until they are closed.
         ledger_id: a random ID, generated when the file was created.
         life: the start counter, including this start.
+        lineage: the ledger's cluster, and its generation, which rises with each restore from a backup.
+        witnessed: the latest position seen in that generation's history. It exposes voters that were reverted.
         unanswered: rows without a final acknowledgement, by run ID (and so by time) and attempt.
         lost: rows whose outcome cannot be observed, acknowledged or not.
     """
@@ -103,143 +101,83 @@ class OpenLedgerFile:
     lost: Sequence[LedgerRow]
 
 
-@dataclass(frozen=True, slots=True)
-class UnusedLedger:
-    """What a ledger held while no process had it, as in `OpenLedgerFile`. `lost` omits rows that have an outcome."""
-
-    cluster_id: str
-    life: int
-    unanswered: Sequence[LedgerRow]
-    lost: Sequence[LedgerRow]
-
-
 def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> OpenLedgerFile:
     """Lock a data directory, open, migrate or create its ledger, and increment its start counter. Raises Unfit."""
     path = data_dir / "ledger.db"
-    with ExitStack() as undoing:
+    required_locks = COPY_LOCKS if is_copy else _LOCKS
+    with ExitStack() as on_failure:
+        # Lock first. A second process would take the running attempts of the first for those of a crashed worker.
         locks = []
-        for name, mode in _COPY_LOCKS if is_copy else _LOCKS:
-            locks.append(_acquire_lock(data_dir, name, mode))
-            undoing.callback(os.close, locks[-1])
+        for name, mode in required_locks:
+            lock = acquire_lock(data_dir, name, mode)
+            on_failure.callback(os.close, lock)
+            locks.append(lock)
         try:
-            _check_existing(path, worker)
+            _check_existing(path, worker)  # before any write, so that a rejected file stays as it was
             _make_private(path)
-            db = undoing.enter_context(closing(sqlite3.connect(path, isolation_level=None, check_same_thread=False)))
+            # The event loop uses the connection, but other threads may open and close it.
+            db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
+            on_failure.callback(db.close)
             opened = _initialize_and_load(db, locks, worker, randomness)
-            (data_dir / SUSPECT).unlink(missing_ok=True)
+            (data_dir / SUSPECT).unlink(missing_ok=True)  # the check that it requested has passed
             _sync_folder(data_dir)
         except msgspec.ValidationError as fault:
+            # The row passed its checksum, so it is not corrupt, and skipping it would discard real evidence.
             raise Unfit(f"{path} contains an attempt from a newer version ({fault}): run that version") from fault
         except (sqlite3.Error, UnicodeDecodeError, OSError, msgspec.MsgspecError) as fault:
-            why = " ".join(str(fault).split())  # SQLite may quote a statement of several lines
-            raise Unfit(f"{path} cannot be used as a ledger ({why}): {_open_error_advice(fault, data_dir)}") from fault
-        undoing.pop_all()
+            advice = _open_error_advice(fault, data_dir)
+            raise Unfit(f"{path} cannot be used as a ledger ({one_line(fault)}): {advice}") from fault
+        on_failure.pop_all()  # the caller now owns the connection and the locks
     return opened
 
 
 def legacy_lineage(data_dir: Path) -> Lineage | None:
-    """Return the cluster ID and generation of an old-format ledger, or None. Raises Unfit if the folder is in use."""
+    """Return the cluster ID and generation of an old-format ledger, or None. Raises Unfit if the folder is in use.
+
+    This changes nothing. `open_file` would migrate the ledger, after which the old release could no longer open it.
+    """
     path = data_dir / "ledger.db"
-    # `open_file` reports a ledger that cannot be read.
+    # This hides no fault, because `open_file` reports a ledger that cannot be read.
     with suppress(sqlite3.Error, OSError, ValueError), ExitStack() as held:
-        if path.exists():
-            held.callback(os.close, _acquire_lock(data_dir, LOCK, fcntl.LOCK_EX))
-            db = held.enter_context(_open_read_only(path))
-            if 0 < db.execute("PRAGMA user_version").fetchone()[0] < FORMAT:
-                values = dict(db.execute("SELECT name, value FROM ledger"))
-                return Lineage(values.get("cluster_id", ""), int(values.get("generation", 0)))
+        if not path.exists():
+            return None
+        lock = acquire_lock(data_dir, LOCK, fcntl.LOCK_EX)
+        held.callback(os.close, lock)
+        db = held.enter_context(open_read_only(path))
+        if 0 < read_format(db) < FORMAT:
+            metadata = dict(db.execute("SELECT name, value FROM ledger"))
+            return Lineage(metadata.get("cluster_id", ""), int(metadata.get("generation", 0)))
     return None
 
 
-def read_backlog(data_dir: Path) -> Backlog:
-    """Return the backlog of an instance's ledger; NONE if it is in use or unreadable. Does not change the ledger."""
-    # `open_file` reports a ledger that cannot be read.
-    with suppress(Unfit, sqlite3.Error, OSError, ValueError), _inspect_instance(data_dir) as db:
-        if db.execute("SELECT 1 FROM attempt WHERE answered_ms IS NULL").fetchone():
-            return Backlog.UNREPORTED
-        if db.execute(_SELECT_UNSETTLED).fetchone():
-            return Backlog.LOST
-    return Backlog.NONE
-
-
-def read_unused_ledger(data_dir: Path, worker: str) -> UnusedLedger | None:
-    """Read an instance's ledger without changing it; None if it is in use, was never created or is another worker's.
-
-    Raises:
-        Unfit: it is unreadable, or from a newer version.
-    """
-    path = data_dir / "ledger.db"
-    try:
-        if data_dir.is_symlink() or not path.exists():
-            return None
-        with _inspect_instance(data_dir) as db:
-            (version,) = db.execute("PRAGMA user_version").fetchone()
-            _check_format(path, version)
-            values = dict(db.execute(_METADATA)) if version == FORMAT else {}
-            if values.get("worker") != worker:
-                return None
-            conditions = "answered_ms IS NULL", "state = 'lost'"
-            unanswered, lost = (
-                decode_valid_rows(filter(_is_intact, db.execute(f"SELECT {COLUMNS} FROM attempt WHERE {each}")))
-                for each in conditions
-            )
-        lost = [row for row in lost if row.outcome is None]
-        return UnusedLedger(values["cluster_id"], int(values["life"]), unanswered, lost)
-    except DataDirLocked:
-        return None
-    except (sqlite3.Error, OSError, ValueError, KeyError, TypeError, msgspec.MsgspecError) as fault:
-        why = " ".join(str(fault).split())
-        raise Unfit(f"{path} cannot be read ({why}): check the disk, permissions and Fencepost version") from fault
-
-
-@contextmanager
-def hold_unused_ledger(data_dir: Path, worker: str) -> Iterator[frozenset[tuple[str, int]]]:
-    """Lock an instance's directory, and yield the attempts that are not `Ledger.is_settled`. Works on a full disk.
-
-    Raises:
-        Unfit: the ledger is in use, missing, unreadable, newer or not this worker's.
-    """
-    with ExitStack() as held:
-        try:
-            if data_dir.is_symlink() or not (data_dir / "ledger.db").exists():
-                raise Unfit(f"{data_dir} is not the directory of an instance")
-            db = held.enter_context(_inspect_instance(data_dir))
-            owner = db.execute("SELECT value FROM ledger WHERE name = 'worker'").fetchone()
-            if owner != (worker,) or db.execute("PRAGMA user_version").fetchone()[0] > FORMAT:
-                raise Unfit(f"{data_dir} belongs to another worker or a newer version")
-            unsettled = frozenset(db.execute(_SELECT_UNSETTLED))
-        except (sqlite3.Error, OSError, ValueError) as fault:
-            raise Unfit(f"the ledger in {data_dir} cannot be read: {fault}") from fault
-        yield unsettled
-
-
-@contextmanager
-def _inspect_instance(data_dir: Path) -> Iterator[sqlite3.Connection]:
-    """Lock an instance's directory and open its ledger read-only. Raises DataDirLocked if it is in use."""
-    with ExitStack() as held:
-        for name, mode in _COPY_LOCKS:
-            held.callback(os.close, lock := _acquire_lock(data_dir, name, mode))
-            held.callback(fcntl.flock, lock, fcntl.LOCK_UN)  # closing is not enough if the application has forked
-        yield held.enter_context(_open_read_only(data_dir / "ledger.db"))
-
-
 def mark_if_corrupt(data_dir: Path, fault: Exception) -> None:
-    """After an error that reports a corrupt page, have the next start check the whole file."""
-    if getattr(fault, "sqlite_errorname", "").startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB")):
-        with suppress(OSError):
+    """After an error that reports a corrupt page, have the next start check the whole file.
+
+    A large file is not checked otherwise, so the worker would restart, take more work and fail on that page again.
+    """
+    error_name = getattr(fault, "sqlite_errorname", "")
+    if error_name.startswith(("SQLITE_CORRUPT", "SQLITE_NOTADB")):
+        with suppress(OSError):  # the caller must still report the original error
             (data_dir / SUSPECT).touch(0o600)
 
 
 def write_failure(data_dir: Path, fault: Exception) -> LedgerBroken:
-    """Return the error for a failed write or sync, after `mark_if_corrupt`."""
+    """Return the error that stops the worker after a failed write or sync, and apply `mark_if_corrupt`."""
     mark_if_corrupt(data_dir, fault)
-    why = "; ".join(filter(None, (str(fault), full_disk_advice(data_dir))))
+    details = (str(fault), full_disk_advice(data_dir))
+    why = "; ".join(detail for detail in details if detail)
     return LedgerBroken(f"a write to the ledger failed: {why}")
+
+
+def one_line(fault: Exception) -> str:
+    """Return an error's message as one line. SQLite may quote a statement of several."""
+    return " ".join(str(fault).split())
 
 
 def _open_error_advice(fault: Exception, data_dir: Path) -> str:
     """Return the fix for a ledger that cannot be opened."""
     if isinstance(fault, sqlite3.OperationalError | OSError):
+        # The ledger itself is probably intact, so the operator must not be advised to abandon it.
         fix = full_disk_advice(data_dir) or "check free disk space and write permissions"
         return f"{fix}. Keep the directory: with another data_dir, this worker's unfinished jobs become Unknown"
     return "repair it or use another data_dir"
@@ -247,47 +185,78 @@ def _open_error_advice(fault: Exception, data_dir: Path) -> str:
 
 def encode_row(run_id: str, attempt: int, row: LedgerRow) -> Stored:
     """Encode a row as the values of `COLUMNS`, including its checksum."""
-    state, body = row.state.value, _encoder.encode(row).decode()
-    return run_id, attempt, state, row.answered_ms, body, _row_checksum(run_id, attempt, state, row.answered_ms, body)
+    state = row.state.value
+    body = _encoder.encode(row).decode()
+    checksum = _row_checksum(run_id, attempt, state, row.answered_ms, body)
+    return run_id, attempt, state, row.answered_ms, body, checksum
 
 
 def decode_valid_rows(found: Iterable[Stored]) -> list[LedgerRow]:
-    """Decode stored rows, logging and skipping those that fail their checksum."""
+    """Decode stored rows. One that fails its checksum is logged and skipped, because it could report a false result."""
     rows = []
-    for row in found:
-        if _is_intact(row):
-            rows.append(_decoder.decode(row[-2]))
+    for stored in found:
+        run_id, attempt, _, _, body, _ = stored
+        if is_intact(stored):
+            rows.append(_decoder.decode(body))
         else:
-            _log.error("ignored a corrupt ledger row; its attempt is unknown", run_id=row[0], attempt=row[1])
+            _log.error("ignored a corrupt ledger row; its attempt is unknown", run_id=run_id, attempt=attempt)
     return rows
 
 
-def _is_intact(row: Stored) -> bool:
-    values, body, checksum = row[:-1], row[-2], row[-1]
-    # Corruption can also turn a text column into bytes.
-    return isinstance(body, str) and checksum in {None, _row_checksum(*values)}
+def is_intact(stored: Stored) -> bool:
+    """Return whether a stored row shows no sign of corruption."""
+    run_id, attempt, state, answered_ms, body, checksum = stored
+    is_text = isinstance(body, str)  # corruption can turn a text column into bytes
+    if not is_text:
+        return False
+    if checksum is None:
+        return True  # formats before 3 had no checksums
+    return checksum == _row_checksum(run_id, attempt, state, answered_ms, body)
+
+
+def read_format(db: sqlite3.Connection) -> int:
+    """Return the file's format; 0 if no ledger was ever committed to it."""
+    version: int = db.execute("PRAGMA user_version").fetchone()[0]
+    return version
+
+
+def read_metadata_entry(db: sqlite3.Connection, name: str) -> str | None:
+    found = db.execute("SELECT value FROM ledger WHERE name = ?", (name,)).fetchone()
+    return None if found is None else found[0]
 
 
 def update_metadata_checksum(db: sqlite3.Connection) -> None:
-    """Update the metadata checksum. Call it in the transaction that changes the metadata."""
-    db.execute("INSERT OR REPLACE INTO ledger VALUES ('sum', ?)", (str(_checksum(db.execute(_METADATA).fetchall())),))
+    """Call this in every transaction that changes the metadata, or the next start rejects the file as corrupt."""
+    db.execute("INSERT OR REPLACE INTO ledger VALUES ('sum', ?)", (_metadata_checksum(db),))
+
+
+def write_lineage(db: sqlite3.Connection, lineage: Lineage) -> None:
+    """Store the cluster ID and restore generation. Both entries exist in every opened ledger (`_migrate`)."""
+    entries = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]
+    db.executemany("UPDATE ledger SET value = ? WHERE name = ?", entries)
 
 
 def write_witnessed(db: sqlite3.Connection, generation: int, witnessed: Witnessed) -> None:
-    """Store what was seen in a generation. Earlier releases keep this entry, but may advance the generation."""
+    """Store the position seen in the cluster's history, labelled with its restore generation.
+
+    An earlier release may advance the generation and leave this entry as it is. Without the label, the old position
+    would then make the restored cluster look as if its voters had been reverted.
+    """
     value = _encoder.encode({generation: witnessed}).decode()
     db.execute("INSERT OR REPLACE INTO ledger VALUES ('witnessed', ?)", (value,))
 
 
-def _checksum(values: Sequence[object]) -> int:
-    """Return the CRC-32 of the ledger's metadata rows, computed from their repr."""
-    return crc32(repr(tuple(values)).encode(errors="replace"))
+def _metadata_checksum(db: sqlite3.Connection) -> str:
+    """Return the CRC-32 of all other metadata entries. Their order and repr are part of the stored format."""
+    entries = tuple(db.execute(SELECT_METADATA).fetchall())
+    return str(crc32(repr(entries).encode(errors="replace")))
 
 
 def _row_checksum(run_id: str, attempt: int, state: str, answered_ms: int | None, body: str) -> int:
-    """Return a row's CRC-32. This runs on every write, so it avoids reformatting the body."""
-    of = f"{run_id}/{attempt}/{state}/{answered_ms}"
-    return crc32(body.encode(errors="replace"), crc32(of.encode(errors="replace")))
+    """Return the CRC-32 of all of a row's columns, so that corruption cannot attach its body to another attempt."""
+    header = f"{run_id}/{attempt}/{state}/{answered_ms}"
+    header_checksum = crc32(header.encode(errors="replace"))
+    return crc32(body.encode(errors="replace"), header_checksum)
 
 
 def unusable_directory(data_dir: Path, fault: OSError) -> Unfit:
@@ -297,13 +266,17 @@ def unusable_directory(data_dir: Path, fault: OSError) -> Unfit:
     return Unfit(f"data_dir {data_dir} cannot be used: {fault.strerror}; {fix}")
 
 
-def _acquire_lock(data_dir: Path, name: str, mode: int) -> int:
-    """Lock a file in the data directory and return its descriptor. Creates the directory, but not its parent.
+def acquire_lock(data_dir: Path, name: str, mode: int) -> int:
+    """Lock a file in the data directory and return its descriptor. The kernel releases the lock if the process dies.
 
-    Raises Unfit, without waiting, if the lock is held or the directory is unusable.
+    Raises:
+        DataDirLocked: another process has the lock. This never waits for it.
+        Unfit: the directory is unusable, or cannot be locked.
     """
     try:
+        # The parent is not created. It may be a volume that is not mounted yet, and that holds the real ledger.
         data_dir.mkdir(mode=0o700, exist_ok=True)
+        # O_CLOEXEC keeps a job that outlives the worker from inheriting the lock.
         lock = os.open(data_dir / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as fault:
         raise unusable_directory(data_dir, fault) from fault
@@ -318,27 +291,31 @@ def _acquire_lock(data_dir: Path, name: str, mode: int) -> int:
 
 
 def _make_private(path: Path) -> None:
-    """Create the ledger file if it is missing, and set its files to mode 0600, which new WAL files inherit."""
+    """Create the ledger file if it is missing, and hide its files from other users: rows hold job output."""
+    # SQLite would create it with a wider mode. New WAL files inherit the mode of the database.
     os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
-    for each in (path, *(path.with_name(path.name + end) for end in ("-wal", "-shm"))):
+    for suffix in ("", "-wal", "-shm"):
         with suppress(FileNotFoundError):
-            each.chmod(0o600)
+            path.with_name(path.name + suffix).chmod(0o600)
 
 
 @contextmanager
-def _open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
-    """Open a ledger without changing any file, even if a crash has left a WAL.
+def open_read_only(path: Path) -> Iterator[sqlite3.Connection]:
+    """Open a ledger without changing any file, even if a crash has left a write-ahead log (WAL).
 
     The caller holds the folder's lock, so SQLite needs neither its own locks nor a WAL index on disk.
     """
     wal = path.with_name(path.name + "-wal")
-    options = "vfs=unix-none" if wal.exists() and wal.stat().st_size > 0 else "immutable=1"
+    has_wal = wal.exists() and wal.stat().st_size > 0
+    # `immutable` creates no WAL, but would ignore the commits in an existing one. `unix-none` reads them without locks.
+    options = "vfs=unix-none" if has_wal else "immutable=1"
     with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&{options}", uri=True)) as db:
-        db.execute("PRAGMA locking_mode = EXCLUSIVE")
+        db.execute("PRAGMA locking_mode = EXCLUSIVE")  # keeps the WAL index in memory
         yield db
 
 
-def _check_format(path: Path, version: int) -> None:
+def check_format(path: Path, version: int) -> None:
+    """Raise Unfit for a newer format, which may record launches in a way that this version would overlook."""
     if version > FORMAT:
         raise Unfit(f"{path} has format {version} but this version supports {FORMAT}: upgrade Fencepost")
 
@@ -347,71 +324,114 @@ def _check_existing(path: Path, worker: str) -> None:
     """Raise Unfit if an existing ledger is too new, another worker's or corrupt. Opens it read-only."""
     if not path.exists() or path.stat().st_size == 0:
         return
-    with _open_read_only(path) as db:
-        (version,) = db.execute("PRAGMA user_version").fetchone()
-        _check_format(path, version)
+    with open_read_only(path) as db:
+        version = read_format(db)
+        check_format(path, version)
         if version == 0:
-            if db.execute("SELECT 1 FROM sqlite_schema").fetchone():
+            # A ledger gets its tables and its format in one commit, so these tables are another program's.
+            if _has_tables(db):
                 raise Unfit(f"{path} is not a ledger: use another data_dir")
             return  # its creation was interrupted, and it is empty
-        (owner,) = db.execute("SELECT value FROM ledger WHERE name = 'worker'").fetchone() or (None,)
-        if owner is None:
+        name = read_metadata_entry(db, "worker")
+        if name is None:
             raise Unfit(f"{path} is corrupt (the worker name is missing): check the disk, and use another data_dir")
-        if owner != worker:
-            raise Unfit(f"{path} is the ledger of worker {owner!r}, not of {worker!r}: give each its own data_dir")
-        checksum = db.execute("SELECT value FROM ledger WHERE name = 'sum'").fetchone()
-        # A corrupt page would otherwise crash the worker at a later write.
-        is_checked = path.stat().st_size <= MAX_CHECKED_BYTES or path.with_name(SUSPECT).exists()
-        damaged = is_checked and db.execute("PRAGMA integrity_check(1)").fetchone() != ("ok",)
-        if damaged or (
-            version == FORMAT
-            and checksum is not None
-            and checksum[0] != str(_checksum(db.execute(_METADATA).fetchall()))
-        ):
+        # Attempts are bound to a worker's name, so their results could not be reported under another.
+        if name != worker:
+            raise Unfit(f"{path} is the ledger of worker {name!r}, not of {worker!r}: give each its own data_dir")
+        if _has_corrupt_page(db, path) or _has_corrupt_metadata(db, version):
             raise Unfit(f"{path} is corrupt: check the disk, and use another data_dir")
+
+
+def _has_tables(db: sqlite3.Connection) -> bool:
+    return db.execute("SELECT 1 FROM sqlite_schema").fetchone() is not None
+
+
+def _has_corrupt_page(db: sqlite3.Connection, path: Path) -> bool:
+    """Return whether SQLite's check finds a corrupt page, which would otherwise stop the worker after it took work."""
+    is_large = path.stat().st_size > MAX_CHECKED_BYTES
+    if is_large and not path.with_name(SUSPECT).exists():
+        return False  # the check would slow every start, and each row's checksum is still verified when it is read
+    verdict: str = db.execute("PRAGMA integrity_check(1)").fetchone()[0]
+    return verdict != "ok"
+
+
+def _has_corrupt_metadata(db: sqlite3.Connection, version: int) -> bool:
+    """Return whether the metadata fails its checksum. It identifies the ledger, so it cannot be skipped."""
+    stored = read_metadata_entry(db, "sum")
+    if version != FORMAT or stored is None:
+        return False  # earlier formats maintain no checksum
+    return stored != _metadata_checksum(db)
 
 
 def _initialize_and_load(
     db: sqlite3.Connection, locks: Sequence[int], worker: str, randomness: Randomness
 ) -> OpenLedgerFile:
-    """Durably create or migrate the schema and increment the start counter, and load the open rows."""
+    """Durably create or migrate the schema and increment the start counter, and load the unanswered and lost rows."""
     db.execute("PRAGMA journal_mode = WAL")
     db.execute("PRAGMA synchronous = FULL")
     db.execute("PRAGMA secure_delete = ON")  # a result or traceback can quote the job's arguments
+
+    # One transaction, so that neither a crash nor a row that cannot be decoded leaves a half-migrated ledger.
     db.execute("BEGIN IMMEDIATE")
-    if not db.execute("SELECT 1 FROM sqlite_schema").fetchone():
-        for statement in _SCHEMA:
-            db.execute(statement)
-        metadata = [("id", random_id(randomness)), ("worker", worker), ("life", "0")]
-        db.executemany("INSERT INTO ledger (name, value) VALUES (?, ?)", metadata)
-    if db.execute("PRAGMA user_version").fetchone()[0] < FORMAT:
-        # Format 1 kept its lineage only in its rows.
-        for name in ("cluster_id", "generation"):
-            seen = "SELECT ?, COALESCE(MAX(json_extract(body, '$.binding.' || ?)), ?) FROM attempt"
-            db.execute(f"INSERT OR IGNORE INTO ledger {seen}", (name, name, "" if name == "cluster_id" else "0"))
-        if not db.execute("SELECT 1 FROM pragma_table_info('attempt') WHERE name = 'sum'").fetchone():
-            db.execute("ALTER TABLE attempt ADD COLUMN sum INTEGER")
-        flag_live_attempts(db)
-        db.execute(f"PRAGMA user_version = {FORMAT}")
+    if not _has_tables(db):
+        _create_tables(db, worker, randomness)
+    if read_format(db) < FORMAT:
+        _migrate(db)
     db.execute(compact.SCHEMA)
+    # By this counter the cluster tells the current process from its predecessors, whose messages may arrive late.
     db.execute("UPDATE ledger SET value = CAST(value AS INTEGER) + 1 WHERE name = 'life'")
     update_metadata_checksum(db)
-    values = dict(db.execute("SELECT name, value FROM ledger").fetchall())
-    unanswered = decode_valid_rows(
-        db.execute(f"SELECT {COLUMNS} FROM attempt WHERE answered_ms IS NULL ORDER BY run_id, attempt")
-    )
-    lost = decode_valid_rows(db.execute(f"SELECT {COLUMNS} FROM attempt WHERE state = 'lost' ORDER BY run_id, attempt"))
-    db.execute("COMMIT")  # also syncs what a crashed process left unsynced
-    db.execute("PRAGMA synchronous = NORMAL")  # from here on, `Syncer` syncs and checkpoints
+    metadata = dict(db.execute("SELECT name, value FROM ledger").fetchall())
+    unanswered = decode_valid_rows(db.execute(_SELECT_UNANSWERED))
+    lost = decode_valid_rows(db.execute(_SELECT_LOST))
+    # This also syncs what a crashed process left unsynced, so every loaded row is durable before it is reported.
+    db.execute("COMMIT")
+
+    # From here on, `Syncer` syncs and checkpoints, so that SQLite does neither on the event loop.
+    db.execute("PRAGMA synchronous = NORMAL")
     db.execute("PRAGMA wal_autocheckpoint = 0")
-    lineage = Lineage(values["cluster_id"], int(values["generation"]))
-    by_generation = msgspec.json.decode(values.get("witnessed", "{}"), type=dict[int, Witnessed])
-    witnessed = by_generation.get(lineage.generation, Witnessed())
-    return OpenLedgerFile(db, locks, values["id"], int(values["life"]), lineage, witnessed, unanswered, lost)
+
+    lineage = Lineage(metadata["cluster_id"], int(metadata["generation"]))
+    by_generation = msgspec.json.decode(metadata.get("witnessed", "{}"), type=dict[int, Witnessed])
+    return OpenLedgerFile(
+        db=db,
+        locks=locks,
+        ledger_id=metadata["id"],
+        life=int(metadata["life"]),
+        lineage=lineage,
+        witnessed=by_generation.get(lineage.generation, Witnessed()),
+        unanswered=unanswered,
+        lost=lost,
+    )
+
+
+def _create_tables(db: sqlite3.Connection, worker: str, randomness: Randomness) -> None:
+    """Create an empty ledger, which `_migrate` completes in the same transaction."""
+    for statement in _SCHEMA:
+        db.execute(statement)
+    # The ID is random, so that a ledger which replaces a deleted one cannot report on that one's attempts.
+    metadata = [("id", random_id(randomness)), ("worker", worker), ("life", "0")]
+    db.executemany("INSERT INTO ledger (name, value) VALUES (?, ?)", metadata)
+
+
+def _migrate(db: sqlite3.Connection) -> None:
+    """Bring a new or older ledger to `FORMAT`, within the caller's transaction. Each step adds only what is missing."""
+    # Format 1 kept its cluster and generation only in its rows. Left blank, they would let it join any cluster.
+    copy_from_rows = (
+        "INSERT OR IGNORE INTO ledger"
+        " SELECT :name, COALESCE(MAX(json_extract(body, '$.binding.' || :name)), :default) FROM attempt"
+    )
+    db.execute(copy_from_rows, {"name": "cluster_id", "default": ""})
+    db.execute(copy_from_rows, {"name": "generation", "default": "0"})
+    has_checksums = db.execute("SELECT 1 FROM pragma_table_info('attempt') WHERE name = 'sum'").fetchone()
+    if not has_checksums:
+        db.execute("ALTER TABLE attempt ADD COLUMN sum INTEGER")
+    flag_live_attempts(db)
+    db.execute(f"PRAGMA user_version = {FORMAT}")
 
 
 def _sync_folder(folder: Path) -> None:
-    """Fsync a directory and its parent, because both the ledger and the directory may be new."""
+    """Fsync a directory and its parent. Both the ledger and the directory may be new, and vanish in a power loss."""
     for directory in (folder, folder.parent):
         handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:

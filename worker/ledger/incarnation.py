@@ -1,4 +1,8 @@
-"""The identity of one worker process, from start to exit."""
+"""The identity of one worker process, from start to exit: an *incarnation*.
+
+The *owner* (the leading voter) assigns each attempt to one incarnation, and no other may launch it. The owner's *epoch*
+rises with each takeover. A *lineage* is a cluster ID and a generation, which rises with each restore from a backup.
+"""
 
 from itertools import count
 
@@ -20,7 +24,8 @@ class Incarnation:
     """
 
     def __init__(self, *, worker: str, ledger: str, life: int, lineage: Lineage, randomness: Randomness) -> None:
-        """Create an incarnation with a new random ID; `life` is the ledger's start counter."""
+        # The ID is never reused. A restarted process with the same ID could use its predecessor's permits, and recovery
+        # would mistake the predecessor's unfinished attempts for its own.
         self.id = random_id(randomness)
         self.worker = worker
         self.ledger = ledger
@@ -32,23 +37,34 @@ class Incarnation:
     def next_number(self) -> int:
         """Advance the message sequence number and return it, starting at 1.
 
-        A poll takes its number together with its held list, and a permit request after its reservation is durable. A
-        poll numbered after a permit request therefore lists that reservation.
+        Messages can arrive out of order. A poll takes its number when it reads the ledger's rows, and a permit request
+        after its reservation is durable. A poll numbered after a permit request therefore lists that reservation, and
+        the owner does not mistake an older poll for a sign that the attempt has vanished.
         """
         return next(self._numbers)
 
     def classify_reply(self, reply: PollReply, highest_epoch: int) -> LineageRelation:
-        """Compare a reply's cluster ID and restore generation with ours.
+        """Compare the sender of a poll reply with what this worker has seen. The caller ignores an EARLIER reply.
 
-        An epoch below the ledger's `highest_epoch` also counts as EARLIER, unless its owner confirms a rollback.
+        Args:
+            highest_epoch: the highest epoch that the ledger has seen in its generation.
         """
         relation = compare_lineages(self.lineage, lineage_of(reply))
-        is_superseded = reply.epoch < highest_epoch and not reply.rollback
-        return LineageRelation.EARLIER if relation is LineageRelation.SAME and is_superseded else relation
+        if relation is not LineageRelation.SAME:
+            return relation  # epochs are comparable only within one lineage
+        # A lower epoch may come from a deposed owner, whose instructions are stale. The exception is an owner which
+        # confirms that the voters were reverted to old data: the worker must learn of that, and stop launching.
+        if reply.epoch < highest_epoch and not reply.rollback:
+            return LineageRelation.EARLIER
+        return LineageRelation.SAME
 
     def adopt_epoch_and_lineage(self, reply: PollReply) -> None:
-        """Remember a reply's owner epoch, cluster ID and restore generation. The ledger must already have the latter two."""
-        self.lineage, self.epoch = lineage_of(reply), reply.epoch
+        """Use a reply's epoch and lineage in later messages.
+
+        The ledger must store the lineage first, which bars the reservations of earlier generations from launching.
+        """
+        self.lineage = lineage_of(reply)
+        self.epoch = reply.epoch
 
 
 def lineage_of(reply: PollReply) -> Lineage:
@@ -57,5 +73,5 @@ def lineage_of(reply: PollReply) -> Lineage:
 
 
 def random_id(randomness: Randomness) -> str:
-    """Return 128 random bits as 32 hex digits."""
+    """Return 128 random bits as 32 hex digits, enough to be unique without coordination."""
     return f"{randomness.getrandbits(128):032x}"

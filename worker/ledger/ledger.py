@@ -1,9 +1,20 @@
-"""The ledger: a SQLite file of attempts, synced before any action that depends on it.
+"""The ledger: a worker's SQLite file of attempts, synced before any action that depends on it.
 
-Rows follow only `row.TRANSITIONS`, so a restart can never make a consumed permit usable again.
+An attempt is *reserved*, gets a permit from the cluster, and launches only after it has durably *consumed* that permit.
+A *fence* closes a reservation instead. Rows change only by `row.TRANSITIONS`, which allows one of the two, once, so a
+restart can never make a permit usable again. A row is *unanswered* until the cluster acknowledges its final report, and
+*lost* if its result is unknown. Old answered rows are *compact*: they keep only a few fields, in a second table.
+
+A change passes through three stages, all on the event loop:
+
+1. Queued (`steps`), so that concurrent callers share a transaction.
+2. Committed (`_commit`). It survives a crash of the process, but not yet a power loss.
+3. Published (`_publish`) to the caches that polls and reports read. If a power loss must not undo the change
+   (`row.must_sync`), it is *withheld* from this stage, and its caller waits, until a sync has made it durable.
+
+The ledger also keeps the latest position that it has seen in the cluster's history. That exposes a *rollback*: voters
+that were reverted to old data. A declared restore from a backup starts a new *generation* instead.
 """
-
-# ruff: noqa: S608 -- the names of the columns are constants; values are always bound
 
 import asyncio
 import os
@@ -13,7 +24,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Self
 
-import msgspec
 from msgspec.structs import replace
 
 from fencepost.worker.capability import MINT, LaunchCapability
@@ -24,11 +34,11 @@ from fencepost.worker.ledger.commit_plan import Commands, plan_commit
 from fencepost.worker.ledger.database import LedgerDatabase
 from fencepost.worker.ledger.disk_thread import DiskRunner, InlineRunner
 from fencepost.worker.ledger.file import (
-    COLUMNS,
     OpenLedgerFile,
     encode_row,
     open_file,
     update_metadata_checksum,
+    write_lineage,
     write_witnessed,
 )
 from fencepost.worker.ledger.lineage import Lineage, advance
@@ -52,27 +62,19 @@ from fencepost.worker.protocol.history import HistoryMark, RollbackProof, Witnes
 __all__ = ["Key", "Ledger"]
 
 _Committed = tuple[list[Decision], int]
-"""The decisions, and the number of the commit that must be durable before they are returned (0: none)."""
+"""One caller's decisions, and the number of the commit that must be durable before they are returned."""
+_NO_COMMIT: Final = 0  # commits are numbered from 1, so waiting for this one returns at once
 
-_UPSERT: Final = (
-    f"INSERT INTO attempt ({COLUMNS}) VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT (run_id, attempt) DO UPDATE SET"
-    " state = excluded.state, answered_ms = excluded.answered_ms, body = excluded.body, sum = excluded.sum"
-)
-_UPDATE_OPEN: Final = "UPDATE attempt SET state = ?, body = ?, sum = ? WHERE run_id = ? AND attempt = ?"
-"""For a row that stays unacknowledged. Assigning `answered_ms` would rewrite its index entry even if unchanged."""
-_SELECT_BY_KEYS: Final = (
-    f"SELECT {COLUMNS} FROM json_each(?) CROSS JOIN attempt"
-    " WHERE run_id = json_extract(value, '$[0]') AND attempt = json_extract(value, '$[1]')"
-)
-_SELECT_BY_RUNS: Final = f"SELECT {COLUMNS} FROM json_each(?) CROSS JOIN attempt WHERE run_id = value"
+
+def _by_key(rows: Iterable[LedgerRow]) -> dict[Key, LedgerRow]:
+    return {(row.binding.run_id, row.binding.attempt): row for row in rows}
 
 
 class Ledger:
     """The attempts in `data_dir/ledger.db`, guarded by a lock on `data_dir/lock`.
 
-    A commit survives a crash of the process at once, and a power loss after the next sync. A failed write or sync
-    raises LedgerBroken in every waiting and later caller. Unacknowledged and lost rows are cached in memory. A change
-    that `must_sync` reaches the cache, and so polls and reports, only once it is durable.
+    The lock makes this process the only writer, so its caches cannot go stale. After a failed write or sync the file's
+    content is unknown, so every waiting and later caller gets LedgerBroken, and the worker exits.
 
     Attributes:
         id: 32 random hex digits, generated when the file was created.
@@ -84,25 +86,35 @@ class Ledger:
     """
 
     def __init__(self, file: OpenLedgerFile, clock: Clock, worker: str, runner: DiskRunner) -> None:
-        """Take over an opened ledger file, and arrange for forked children to close its locks."""
+        """Take over an opened ledger file and its locks."""
         self.id = file.ledger_id
         self.worker = worker
         self.life = file.life
-        self.lineage = self._stored_lineage = file.lineage
-        self.witnessed = self._stored_witnessed = file.witnessed
-        self._locks = list(file.locks)
-        forks.close_in_children(self, Ledger._close_locks)
         self._clock = clock
-        self._unanswered = {(row.binding.run_id, row.binding.attempt): row for row in file.unanswered}
-        self._lost = {(row.binding.run_id, row.binding.attempt): row for row in file.lost}
-        self._unsynced: dict[Key, LedgerRow] = {}  # committed, and withheld from the caches until they are durable
+        self._locks = list(file.locks)
+        # A forked child that kept the locks could outlive this process, and lock its successor out.
+        forks.close_in_children(self, Ledger._close_locks)
+
+        # The metadata changes in memory first. The next write stores whatever differs from the file.
+        self.lineage = file.lineage
+        self.witnessed = file.witnessed
+        self._stored_lineage = file.lineage
+        self._stored_witnessed = file.witnessed
+        self._must_store_metadata = False  # forces that write, even if no row changes
+
         self._queued: list[tuple[Commands, asyncio.Future[_Committed]]] = []
-        self._must_store_metadata = False
-        data_dir = Path(file.db.execute("PRAGMA database_list").fetchone()[2]).parent
-        self._syncer = Syncer(data_dir / "ledger.db", runner, self._commit_queued)
-        self._db = LedgerDatabase(file.db, data_dir, self._syncer)
-        self.retention = LedgerRetention(self._db, self._syncer, ChainMap(self._unsynced, self._unanswered), self._lost)
+        self._unsynced: dict[Key, LedgerRow] = {}  # committed, and withheld from the two caches below
+        self._unanswered = _by_key(file.unanswered)
+        self._lost = _by_key(file.lost)
         self._subscribers: list[set[Key]] = []
+
+        # SQLite's path is absolute, so it stays valid if a task changes the working directory.
+        _, _, path = file.db.execute("PRAGMA database_list").fetchone()
+        data_dir = Path(path).parent
+        self._syncer = Syncer(data_dir / "ledger.db", runner, after_checkpoint=self._commit_queued)
+        self._db = LedgerDatabase(file.db, data_dir, self._syncer)
+        in_use = ChainMap(self._unsynced, self._unanswered)
+        self.retention = LedgerRetention(self._db, self._syncer, in_use=in_use, lost=self._lost)
 
     @classmethod
     def open(
@@ -118,16 +130,23 @@ class Ledger:
         """Lock a data directory, open, migrate or create its ledger, and increment its start counter. Blocks.
 
         Args:
+            is_copy: the worker is one of several instances that share a credential (`copies.py`).
             runner: creates what runs the later syncs.
 
         Raises:
             Unfit: the directory is unusable or locked, or the file is invalid, has a newer format or belongs to another
                 worker. No data was changed.
         """
-        return cls(open_file(data_dir, worker, randomness, is_copy=is_copy), clock, worker, runner())
+        file = open_file(data_dir, worker, randomness, is_copy=is_copy)
+        return cls(file, clock, worker, runner())
 
     def close(self, *, keep_lock: bool = False) -> None:
-        """Close the database and release the lock; with `keep_lock`, hold it until the process exits. Idempotent."""
+        """Sync and close the database, and only then release the lock. Idempotent.
+
+        Args:
+            keep_lock: hold the lock until a later `close` or the process's exit. While tasks still run in this process,
+                that keeps a successor from opening the ledger and reporting them as stopped.
+        """
         self._syncer.close()
         self._db.connection.close()
         if not keep_lock:
@@ -141,7 +160,7 @@ class Ledger:
             self.close(keep_lock=keep_lock)
 
     def hold_lock(self, descriptor: int) -> None:
-        """Take over another lock's descriptor, and close it after the ledger's own."""
+        """Take over another lock's descriptor. It is closed last, so whoever waits for it finds the ledger unlocked."""
         self._locks.insert(0, descriptor)
 
     def _close_locks(self) -> None:
@@ -150,31 +169,35 @@ class Ledger:
             os.close(self._locks.pop())
 
     def row(self, run_id: str, attempt: int) -> LedgerRow | None:
-        """Return an attempt's row, if any. A missing row does not prove that it was never launched."""
-        known = self._unanswered.get((run_id, attempt))
-        if known is not None:
-            return known
-        found = self._db.select_rows(
-            f"SELECT {COLUMNS} FROM attempt WHERE run_id = ? AND attempt = ?", (run_id, attempt)
-        )
-        found = found or [row for row in self.retention.compact_rows_of([run_id]) if row.binding.attempt == attempt]
-        return found[0] if found else None
+        """Return an attempt's row, if any. An uncached row comes from the file, and may not be durable yet.
+
+        A missing row does not prove that the attempt was never launched: it may be corrupt, or have been deleted.
+        """
+        key = (run_id, attempt)
+        # The cache goes first, because the file may already hold a change that is still withheld.
+        found = self._unanswered.get(key) or self._db.full_row(key)
+        if found is not None:
+            return found
+        compacted = self.retention.compact_rows_of([run_id])
+        return _by_key(compacted).get(key)
 
     def rows_of_runs(self, run_ids: Iterable[str]) -> list[LedgerRow]:
-        """Return the rows of all attempts of these runs."""
-        listed = list(run_ids)
-        full = self._db.select_rows(_SELECT_BY_RUNS, (msgspec.json.encode(listed).decode(),)) if listed else []
-        return [*full, *self.retention.compact_rows_of(listed)]
+        """Return the rows of all attempts of these runs. Compact rows count, because they too can prove a rollback."""
+        run_ids = list(run_ids)
+        return self._db.full_rows_of_runs(run_ids) + self.retention.compact_rows_of(run_ids)
 
     def is_empty(self) -> bool:
-        """Return whether the file has no row, not even a corrupt one."""
+        """Return whether the file has no row, not even a corrupt one, so that deleting it would forget no attempt."""
         with self._db.reporting_failure() as db:
             return db.execute("SELECT 1 FROM attempt UNION ALL SELECT 1 FROM compact LIMIT 1").fetchone() is None
 
     def is_settled(self, key: Key) -> bool:
         """Return whether an attempt has nothing left to report, and is known to have stopped. True without a row."""
+        if key in self._unanswered:
+            return False
+        # Lost work may still be running, unless its host has proved that it stopped (`quiet`).
         lost = self._lost.get(key)
-        return key not in self._unanswered and (lost is None or lost.quiet)
+        return lost is None or lost.quiet
 
     def unanswered(self) -> Sequence[LedgerRow]:
         """Return the rows without a final acknowledgement, oldest first."""
@@ -190,7 +213,7 @@ class Ledger:
         return self._unanswered.get(key)
 
     def subscribe(self) -> set[Key]:
-        """Subscribe to changes: return a set that receives the key of every row written. The subscriber clears it."""
+        """Return a set that receives the key of every row that is published from now on. The subscriber clears it."""
         changed = set[Key]()
         self._subscribers.append(changed)
         return changed
@@ -201,7 +224,9 @@ class Ledger:
 
     async def step(self, run_id: str, attempt: int, command: Command) -> Decision:
         """Apply one command to one row (see `steps`)."""
-        return (await self.steps([((run_id, attempt), command)]))[0]
+        key = (run_id, attempt)
+        decisions = await self.steps([(key, command)])
+        return decisions[0]
 
     async def steps(self, commands: Commands) -> list[Decision]:
         """Apply commands in order, in one transaction; return their decisions once those that `must_sync` are durable.
@@ -210,18 +235,18 @@ class Ledger:
         """
         committed: asyncio.Future[_Committed] = asyncio.get_running_loop().create_future()
         self._queued.append((commands, committed))
-        if len(self._queued) == 1:
+        if len(self._queued) == 1:  # the first caller commits for all
             try:
                 await asyncio.sleep(0)  # let other ready callers join this commit
             finally:
-                self._commit_queued()
+                self._commit_queued()  # even if this caller is cancelled, or the others would wait forever
         decisions, commit = await committed
         await self._syncer.wait_synced(commit)
         return decisions
 
     async def sync(self) -> None:
         """Wait until every earlier change is durable and cached."""
-        await self.steps([])
+        await self.steps([])  # returns once everything that was queued before it is committed
         self._syncer.start_sync()
         await self._syncer.wait_synced(self._syncer.written)
 
@@ -236,39 +261,57 @@ class Ledger:
     async def consume(
         self, run_id: str, attempt: int, command: Consume, *, asked_mono_s: float, receipt: Receipt | None = None
     ) -> LaunchCapability | Denied:
-        """Durably consume a reserved row's permit. This is the only source of launch capabilities.
+        """Durably consume a reserved row's permit, and return the single-use capability that a launch requires.
 
-        The capability expires `command.limit_s` after the permit request at `asked_mono_s`, however slow the commit.
-        A `receipt` is stored in the same commit, unless the row remains unconsumed.
+        Nothing else creates capabilities, and a row is consumed only once, so an attempt launches at most once.
+
+        Args:
+            asked_mono_s: when the permit was first requested, on the monotonic clock.
+            receipt: stored in the same commit, to save one. A row that remains unconsumed denies it.
         """
-        commands: list[Command] = [command] if receipt is None else [command, StoreReceipt(receipt)]
-        decision, *_ = await self.steps([((run_id, attempt), each) for each in commands])
-        if isinstance(decision, Denied):
-            return decision
+        key = (run_id, attempt)
+        commands: list[tuple[Key, Command]] = [(key, command)]
+        if receipt is not None:
+            commands.append((key, StoreReceipt(receipt)))
+        # This waits for the sync. A crash after it can lose the launch, but cannot repeat it.
+        decisions = await self.steps(commands)
+        consumption = decisions[0]
+        if isinstance(consumption, Denied):
+            return consumption
+        # Counted from the request, so that a slow reply or sync cannot extend the permit beyond the cluster's deadline.
         expires_at_s = asked_mono_s + command.limit_s
         return LaunchCapability(run_id, attempt, command.token, mint=MINT, expires_at_s=expires_at_s)
 
     def adopt_lineage(self, lineage: Lineage, why: str) -> list[Key]:
-        """Adopt the cluster ID and restore generation; bar older reservations from launching and return their keys.
+        """Adopt a cluster ID and generation; fence the reservations of earlier generations and return their keys.
 
-        The fences precede every queued command, so that no such permit is consumed. Follow it with `sync`.
+        A restored cluster may not know their permits, so it could not account for their launch. The fences share the
+        generation's commit, so a crash cannot separate the two. Follow this with `sync`.
         """
+        latest_rows = self._unanswered | self._unsynced
         fenced = [
             key
-            for key, row in (self._unanswered | self._unsynced).items()
+            for key, row in latest_rows.items()
             if row.state is RowState.RESERVED and row.binding.generation < lineage.generation
         ]
         if lineage.generation != self.lineage.generation:
+            # A restore loses history by design. The old position would make it look like a rollback.
             self.witnessed = Witnessed()
         self.lineage = lineage
-        unawaited: asyncio.Future[_Committed] = asyncio.get_running_loop().create_future()
-        unawaited.cancel()
-        self._queued.insert(0, ([(key, Fence(why)) for key in fenced], unawaited))
+
+        fences = [(key, Fence(why)) for key in fenced]
+        no_caller: asyncio.Future[_Committed] = asyncio.get_running_loop().create_future()
+        no_caller.cancel()  # `_commit_queued` delivers no result to a cancelled future
+        # The fences go first, because a `Consume` of one of these rows may already be queued.
+        self._queued.insert(0, (fences, no_caller))
         self._store_metadata()
         return fenced
 
     def record_position(self, *, epoch: int = 0, token: int = 0, mark: HistoryMark | None = None) -> None:
-        """Raise `witnessed` to committed values. They are stored with the next write."""
+        """Raise `witnessed` to a position that the cluster has committed. Any other could later look like a rollback.
+
+        It is stored with the next write, so at the latest with the `consume` that precedes a launch.
+        """
         self.witnessed = advance(self.witnessed, self.lineage.generation, epoch=epoch, token=token, mark=mark)
 
     def store_witnessed(self) -> None:
@@ -277,7 +320,10 @@ class Ledger:
             self._store_metadata()
 
     def record_rollback(self, proof: RollbackProof) -> None:
-        """Store the first proof that the cluster has lost history. It lasts until the next generation."""
+        """Record the first proof of a rollback, which bars all launches but notifications until the next generation.
+
+        It takes effect at once, and is stored so that a restart does not lift the bar.
+        """
         if self.witnessed.proof is None:
             self.witnessed = replace(self.witnessed, proof=proof)
             self._store_metadata()
@@ -287,75 +333,108 @@ class Ledger:
         """Commit `lineage` and `witnessed` now, or as soon as a running WAL checkpoint has finished."""
         self._must_store_metadata = True
         self._commit_queued()
-        self._syncer.raise_if_failed()
+        self._syncer.raise_if_failed()  # `_commit_queued` passes a failure only to the callers in the queue
 
     def _commit_queued(self) -> None:
-        """Commit all queued commands and wake their callers. During a WAL checkpoint, this is deferred to its end."""
+        """Commit all queued commands, and pass each caller its result or the failure."""
         if self._syncer.is_checkpointing:
+            # A write would block the event loop on SQLite's lock. The syncer calls this again after the checkpoint.
             return
-        queued, self._queued = self._queued, []
+        calls = [commands for commands, _ in self._queued]
+        futures = [committed for _, committed in self._queued]
+        self._queued = []
         try:
-            answers = self._commit([commands for commands, _ in queued])
+            results = self._commit(calls)
         except LedgerBroken as fault:
+            # The callers shared one transaction, so none of them may act as if its change were stored.
             self._syncer.fail(fault)
-            for _, committed in queued:
+            for committed in futures:
                 if not committed.done():
                     committed.set_exception(fault)
             return
-        for (_, committed), answer in zip(queued, answers, strict=True):
-            if not committed.done():
-                committed.set_result(answer)
+        for committed, result in zip(futures, results, strict=True):
+            if not committed.done():  # its caller may have been cancelled
+                committed.set_result(result)
 
     def _commit(self, calls: Sequence[Commands]) -> list[_Committed]:
-        """Carry out `plan_commit`: write its rows in one transaction, and start a sync if any is withheld."""
+        """Apply several callers' commands, write the changed rows in one transaction, and publish or withhold each.
+
+        Nothing here awaits, so no row can change between the decision and the write.
+        """
         self._syncer.raise_if_failed()
         now_ms = self._clock.wall_ms()
-        acknowledged = self._load_acknowledged(key for commands in calls for key, _ in commands)
-        rows, withheld, results = plan_commit(
-            calls, lambda key: self._unanswered.get(key) or acknowledged.get(key), self._unsynced, now_ms=now_ms
-        )
-        if rows or self._must_store_metadata:
-            self._write(rows, None if self.lineage == self._stored_lineage else self.lineage)
+        acknowledged = self._load_acknowledged(calls)
+
+        def visible_row(key: Key) -> LedgerRow | None:
+            return self._unanswered.get(key) or acknowledged.get(key)
+
+        plan = plan_commit(calls, visible_row, self._unsynced, now_ms=now_ms)
+        # The write precedes any change of the caches, so that a failure leaves them unchanged.
+        if plan.rows or self._must_store_metadata:
+            self._write(plan.rows)
+        # If nothing was written, this is the previous commit, which covers any unsynced row that a decision rests on.
         commit = self._syncer.written
-        self._publish({key: row for key, row in rows.items() if key not in withheld})
-        if withheld:
-            unsynced = {key: row for key, row in rows.items() if key in withheld}
-            self._unsynced.update(unsynced)
-            self._syncer.after_sync(partial(self._publish, unsynced))
+
+        self._publish({key: row for key, row in plan.rows.items() if key not in plan.withheld})
+        if plan.withheld:
+            withheld_rows = {key: row for key, row in plan.rows.items() if key in plan.withheld}
+            self._unsynced.update(withheld_rows)
+            self._syncer.after_sync(partial(self._publish, withheld_rows))
             self._syncer.start_sync()
-        return [(decisions, commit if awaits_sync else 0) for decisions, awaits_sync in results]
 
-    def _load_acknowledged(self, keys: Iterable[Key]) -> dict[Key, LedgerRow]:
-        """Read, in one query, the stored rows of those `keys` that are not cached."""
-        uncached = [key for key in keys if key not in self._unanswered]
-        found = self._db.select_rows(_SELECT_BY_KEYS, (msgspec.json.encode(uncached).decode(),)) if uncached else ()
+        results = []
+        for result in plan.results:
+            awaited_commit = commit if result.awaits_sync else _NO_COMMIT
+            results.append((result.decisions, awaited_commit))
+        return results
+
+    def _load_acknowledged(self, calls: Sequence[Commands]) -> dict[Key, LedgerRow]:
+        """Read the rows that these commands name and the cache lacks, from both tables.
+
+        An attempt whose row was overlooked would seem new, and could be reserved and launched again.
+        """
+        uncached = []
+        for commands in calls:
+            for key, _ in commands:
+                if key not in self._unanswered:
+                    uncached.append(key)
+        full = self._db.full_rows(uncached)
         compacted = self.retention.compact_rows_of(run_id for run_id, _ in uncached)
-        return {(row.binding.run_id, row.binding.attempt): row for row in (*compacted, *found)}
+        return _by_key(compacted + full)  # if an attempt has both, the full row wins
 
-    def _write(self, rows: Mapping[Key, LedgerRow], lineage: Lineage | None = None) -> None:
-        """Commit rows, `witnessed` and an optional lineage together."""
+    def _write(self, rows: Mapping[Key, LedgerRow]) -> None:
+        """Commit rows with any changed metadata, so that no launch is stored without the history that permitted it."""
+        is_lineage_changed = self.lineage != self._stored_lineage
         with self._db.transaction() as db:
-            if lineage is not None:
-                metadata = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]
-                db.executemany("UPDATE ledger SET value = ? WHERE name = ?", metadata)
-            if lineage is not None or self.witnessed != self._stored_witnessed:
-                write_witnessed(db, (lineage or self.lineage).generation, self.witnessed)
+            if is_lineage_changed:
+                write_lineage(db, self.lineage)
+            if is_lineage_changed or self.witnessed != self._stored_witnessed:
+                write_witnessed(db, self.lineage.generation, self.witnessed)
                 update_metadata_checksum(db)
-            if compacted := [compact.encode(row) for row in rows.values() if row.is_compact]:
+            compacted = [compact.encode(row) for row in rows.values() if row.is_compact]
+            if compacted:
                 db.executemany(compact.PUT, compacted)
-            stored = [encode_row(*key, row) for key, row in rows.items() if not row.is_compact]
-            was_open = rows.keys() <= self._unanswered.keys() and self._unsynced.keys().isdisjoint(rows)
-            stay_open = was_open and all(row.answered_ms is None for row in rows.values())
-            updates = ((state, body, checksum, *key) for *key, state, _, body, checksum in stored)
-            if not stay_open or db.executemany(_UPDATE_OPEN, updates).rowcount != len(stored):
-                db.executemany(_UPSERT, stored)
-        self._stored_witnessed, self._stored_lineage, self._must_store_metadata = self.witnessed, self.lineage, False
+            full = [encode_row(run_id, attempt, row) for (run_id, attempt), row in rows.items() if not row.is_compact]
+            self._db.put_full_rows(full, stay_unanswered=self._stay_unanswered(rows))
+        self._stored_lineage = self.lineage
+        self._stored_witnessed = self.witnessed
+        self._must_store_metadata = False
+
+    def _stay_unanswered(self, rows: Mapping[Key, LedgerRow]) -> bool:
+        """Return whether all these rows are unanswered, in the file and as given. That allows a cheaper write."""
+        for key, row in rows.items():
+            if key in self._unsynced:
+                return False  # the file is ahead of the cache, so the cache cannot tell
+            if key not in self._unanswered or row.answered_ms is not None:
+                return False
+        return True
 
     def _publish(self, rows: Mapping[Key, LedgerRow]) -> None:
-        """Update the caches with committed rows, and notify subscribers."""
+        """Show committed rows to polls, reports and subscribers. The rows must be durable, or not need to be."""
         for changed in self._subscribers:
             changed.update(rows)
         for key, row in rows.items():
+            # A later commit may have withheld a newer version, which must stay there until its own sync.
             if self._unsynced.get(key) is row:
                 del self._unsynced[key]
             self._lost.pop(key, None)

@@ -1,4 +1,13 @@
-"""What a ledger records besides attempts: its lineage (cluster and restore generation), history and host. Pure."""
+"""What a ledger records besides attempts: its cluster, the history that it has seen, and its host. Pure.
+
+A declared restore from a backup starts a new *generation*. Voters that are reverted to old data without one (a
+*rollback*) cannot notice it, and would run finished work again. Workers detect it, because two numbers only rise within
+a generation: the *epoch*, with each new owner (leading voter), and the fencing *token*, with each permit to launch. A
+*mark* is an owner's signed statement of both. Every poll presents the stored mark, for the owner to check.
+
+A *claim* assigns an attempt to a worker, and its *binding* holds the values that identify that assignment. A worker
+that finds a rollback launches no job until a restore, so these checks must never accuse a healthy cluster.
+"""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -23,7 +32,7 @@ class Lineage:
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """Where an incarnation runs.
+    """Where an incarnation (one lifetime of a worker process) runs. Field names are part of the stored format.
 
     Attributes:
         machine: a unique machine identity; None if there is no reliable one, as in a container.
@@ -41,12 +50,12 @@ class Host:
 
     def was_rebooted_since(self, earlier: "Host | None") -> bool:
         """Return whether this is the same machine after a reboot, which proves that earlier processes are gone."""
-        return (
-            earlier is not None
-            and self.machine is not None
-            and self.machine == earlier.machine
-            and self.boot != earlier.boot
-        )
+        if earlier is None or self.machine is None:
+            return False
+        # A new boot ID alone proves nothing. The disk may have been copied or moved from a machine that still runs.
+        if self.machine != earlier.machine:
+            return False
+        return self.boot != earlier.boot
 
 
 class LineageRelation(Enum):
@@ -60,25 +69,35 @@ class LineageRelation(Enum):
 
 def compare_lineages(known: Lineage, received: Lineage) -> LineageRelation:
     """Classify `received` as another cluster, or as an earlier, the same or a later restore generation."""
-    if known.cluster_id not in {"", received.cluster_id}:
+    # A new ledger joins the first cluster that answers. After that, its rows mean nothing to any other.
+    has_cluster = known.cluster_id != ""
+    if has_cluster and received.cluster_id != known.cluster_id:
         return LineageRelation.FOREIGN
+    # Voters that a restore has replaced may still be running. Their work could repeat that of the restored cluster.
     if received.generation < known.generation:
         return LineageRelation.EARLIER
-    return LineageRelation.SAME if received == known else LineageRelation.LATER
+    if received == known:
+        return LineageRelation.SAME
+    return LineageRelation.LATER
 
 
 def advance(seen: Witnessed, generation: int, *, epoch: int, token: int, mark: HistoryMark | None) -> Witnessed:
-    """Return `seen` raised to a committed epoch, token and mark. Evidence of a rollback is never overwritten.
-
-    A mark replaces only one that it covers. Marks of other generations are ignored.
-    """
+    """Return `seen` raised to a committed epoch, token and mark. Nothing falls, because replies can arrive late."""
     if seen.proof is not None:
+        # A rollback was found. The cluster's new history must not overwrite the evidence of the one that it lost.
         return seen
-    kept = seen.mark
-    if mark is not None and mark.generation == generation:
-        epoch, token = max(epoch, mark.epoch), max(token, mark.token)
-        kept = mark if kept is None or (mark.epoch >= kept.epoch and mark.token >= kept.token) else kept
-    return Witnessed(max(seen.epoch, epoch), max(seen.token, token), kept)
+    highest_epoch = max(seen.epoch, epoch)
+    highest_token = max(seen.token, token)
+    if mark is None or mark.generation != generation:  # positions are comparable only within a generation
+        return Witnessed(epoch=highest_epoch, token=highest_token, mark=seen.mark)
+
+    # If the stored mark is ahead in either number, it shows history that the new mark does not, so it stays.
+    covers_stored_mark = seen.mark is None or (mark.epoch >= seen.mark.epoch and mark.token >= seen.mark.token)
+    return Witnessed(
+        epoch=max(highest_epoch, mark.epoch),
+        token=max(highest_token, mark.token),
+        mark=mark if covers_stored_mark else seen.mark,
+    )
 
 
 def mark_of_permit(seen: Witnessed, granted: HistoryMark | None) -> HistoryMark | None:
@@ -89,28 +108,40 @@ def mark_of_permit(seen: Witnessed, granted: HistoryMark | None) -> HistoryMark 
     """
     if seen.mark is None or granted is None:
         return granted
-    is_same_owner = (granted.epoch, granted.acquired_ms) == (seen.mark.epoch, seen.mark.acquired_ms)
+    # After a rollback, two owners can have the same epoch. The time at which each took over tells them apart.
+    is_same_owner = granted.epoch == seen.mark.epoch and granted.acquired_ms == seen.mark.acquired_ms
     return granted if is_same_owner else None
 
 
 def contradicts(claimed: Binding, consumed: Binding, reply_epoch: int) -> bool:
-    """Return whether an open claim proves that the cluster has lost a permit which this ledger consumed for that run.
+    """Return whether a claim proves that the cluster has lost a permit which this ledger consumed for the same run.
 
-    An attempt's binding never changes, and a later attempt exists only once the earlier ones are closed. A deposed
-    owner can repeat a claim, or list one that a later epoch has closed; neither proves anything.
+    Args:
+        reply_epoch: the epoch of the owner that sent the claim.
     """
     if not _is_same_numbering(claimed, consumed):
         return False
     if claimed.attempt == consumed.attempt:
+        # A claim can be delivered twice, but its binding never changes. Another one means that the first was lost.
         return claimed != consumed
-    return claimed.attempt < consumed.attempt and consumed.epoch <= reply_epoch
+    if claimed.attempt > consumed.attempt:
+        return False  # this may be an ordinary retry
+    # The consumed attempt was created only after the claimed one had finished. An owner that was deposed before then
+    # may not know that. Any other owner does, unless it has lost history.
+    return consumed.epoch <= reply_epoch
 
 
 def follows(claimed: Binding, consumed: Binding) -> bool:
-    """Return whether a claim is for a later attempt of the same run, so that the cluster must know the consumed one."""
+    """Return whether a claim is for a later attempt of the same run.
+
+    An intact cluster then still knows the consumed attempt's permit, so the caller can test for a rollback by asking.
+    """
     return _is_same_numbering(claimed, consumed) and claimed.attempt > consumed.attempt
 
 
 def _is_same_numbering(claimed: Binding, consumed: Binding) -> bool:
-    """Return False if a restore or a forced backfill may have created the run again."""
+    """Return whether the attempt numbers of two bindings of one run are comparable.
+
+    They are not if a restore or a forced backfill may have created the run again. A healthy cluster does that.
+    """
     return claimed.generation == consumed.generation and not may_repeat_number(claimed.attempt)

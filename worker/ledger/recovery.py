@@ -1,4 +1,15 @@
-"""Crash recovery: unfinished work of earlier incarnations is reattached or marked lost, and never relaunched."""
+"""Crash recovery: decides what to record about work that an earlier *incarnation* (worker process) left unfinished.
+
+Nothing is launched again. The engine *reattaches* to work that it can still observe. Any other row is marked *lost*,
+which makes a permitted attempt Unknown, and is then rechecked for a late result.
+
+A lost row is *alive* if its work was seen running, and *quiet* if there is a *proof of stop*: the work is not running
+and cannot start. The cluster may then confirm a cancellation or let the next run start, so a false proof could make two
+runs overlap. Finding no process is never a proof, because the work may run where this worker cannot see it.
+
+These functions only return ledger commands, which the caller commits. `host` is where this incarnation runs, and
+`row.host` is where the work was launched. Without both, the host proves nothing.
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -14,19 +25,23 @@ from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import INTERRUPTED
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
-_RESTARTED: Final = "the host has rebooted, so the job is not running and cannot start"
-_EMPTIED: Final = "the previous worker's cgroup is empty, so the job is not running and cannot start"
-_EMPTIED_UNCONFINED: Final = (
+_UNFINISHED: Final = frozenset({RowState.RESERVED, RowState.CONSUMED, RowState.ACCEPTED})
+_ENDS_WITH_WORKER: Final = frozenset(name for name, kind in TARGET_KINDS.items() if kind.is_delivery)
+"""Webhooks, which the worker process sends itself."""
+_RUNS_ON_HOST: Final = frozenset(name for name, kind in TARGET_KINDS.items() if kind.runs_on_host)
+"""Commands and tasks. A pod or remote job continues whatever happens to the worker's host."""
+
+_REBOOTED: Final = "the host has rebooted, so the job is not running and cannot start"
+_CGROUP_EMPTY: Final = "the previous worker's cgroup is empty, so the job is not running and cannot start"
+_CGROUP_EMPTY_WITHOUT_PROOF: Final = (
     "; the previous worker's cgroup is empty, which is no proof: a process can leave it, for example with su or sudo -i"
 )
-_ENDS_WITH_WORKER: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.is_delivery)
-_RUNS_ON_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if row.runs_on_host)
 _SENDER_EXITED: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
-_OUT_OF_SIGHT: Final = Liveness(
+_IN_ANOTHER_CONTAINER: Final = Liveness(
     "it ran in another container, whose processes this worker cannot see; it stops when that container exits",
     alive=False,
 )
-_OUTSIDE: Final = Liveness("it is not running in this worker's container, but may be outside it", alive=False)
+_OUTSIDE_CONTAINER: Final = Liveness("it is not running in this worker's container, but may be outside it", alive=False)
 _TASK_ENDED: Final = (
     "stopped by a shutdown of its worker: the task ignored the stop request, so its threads and processes were killed"
 )
@@ -39,88 +54,158 @@ def recover_rows(
 ) -> tuple[list[tuple[LedgerRow, Work]], list[tuple[Key, MarkLost | StoreReceipt]]]:
     """Reattach to the unfinished rows of earlier incarnations where possible, and plan to mark the others lost.
 
-    Args:
-        host: the identity of this host, if known; it may prove that lost work has stopped.
-
     Returns:
-        The reattached rows with their work, and the ledger commands to commit first. These store missing receipts
-        and mark the other rows lost, with evidence. After a crash before that commit, recovery starts over.
+        The reattached rows with their work, and the ledger commands to commit first. Reattaching never starts work,
+        so recovery can start over after a crash before that commit.
     """
-    open_states = {RowState.RESERVED, RowState.CONSUMED, RowState.ACCEPTED}
     resumed: list[tuple[LedgerRow, Work]] = []
     commands: list[tuple[Key, MarkLost | StoreReceipt]] = []
     for row in rows:
-        if row.state not in open_states or row.binding.incarnation == incarnation:
+        if row.state not in _UNFINISHED or row.binding.incarnation == incarnation:
             continue
-        key = (row.binding.run_id, row.binding.attempt)
+        binding = row.binding
         is_hidden = _is_hidden(row, engine, host)
-        work = None if row.state is RowState.RESERVED or is_hidden else engine.reattach(work_ref(row))
-        if work is not None:
-            resumed.append((row, work))
-            if row.receipt is None and work.receipt is not None:
-                commands.append((key, StoreReceipt(work.receipt)))
-            _log.info("attempt_resumed", run_id=key[0], attempt=key[1])
+        work = None
+        # A reserved row launched nothing. The PIDs of hidden work mean nothing here, so it would seem to have died.
+        if row.state is not RowState.RESERVED and not is_hidden:
+            work = engine.reattach(work_ref(row))
+        if work is None:
+            loss = _mark_lost(row, engine, host, is_hidden=is_hidden)
+            commands.append((_key(row), loss))
+            _log.warning("attempt_lost", run_id=binding.run_id, attempt=binding.attempt, evidence=loss.evidence)
             continue
-        loss = loss_command(row, engine, is_hidden=is_hidden)
-        proof = _SENDER_EXITED if row.kind in _ENDS_WITH_WORKER else _proof_of_stop(row, engine, host)
-        if proof is not None:
-            loss = MarkLost(f"{proof}; before that: {loss.evidence}", quiet=True)
-        elif note := _cgroup_evidence(row, engine, host):
-            loss = MarkLost(loss.evidence + note, loss.alive, loss.quiet)
-        commands.append((key, loss))
-        _log.warning("attempt_lost", run_id=key[0], attempt=key[1], evidence=loss.evidence)
+        resumed.append((row, work))
+        if row.receipt is None and work.receipt is not None:
+            # The crash came between the launch and the commit of its receipt.
+            commands.append((_key(row), StoreReceipt(work.receipt)))
+        _log.info("attempt_resumed", run_id=binding.run_id, attempt=binding.attempt)
     return resumed, commands
 
 
+def _mark_lost(row: LedgerRow, engine: HostEngine, host: Host | None, *, is_hidden: bool) -> MarkLost:
+    """Return the command that marks an earlier incarnation's row lost, with a proof of stop if there is one."""
+    loss = _describe_loss(row, engine, is_hidden=is_hidden)
+    if row.kind in _ENDS_WITH_WORKER:
+        # This process holds the ledger's lock, so the worker that was sending the request has stopped.
+        return _mark_stopped(_SENDER_EXITED, loss.evidence)
+    proof = _proof_of_stop(row, engine, host)
+    if proof is not None:
+        return _mark_stopped(proof, loss.evidence)
+    evidence = loss.evidence + _cgroup_note(row, engine, host)
+    return MarkLost(evidence, alive=loss.alive, quiet=loss.quiet)
+
+
+def _mark_stopped(proof: str, earlier_evidence: str) -> MarkLost:
+    """Return the command that records a proof of stop. The row stays lost: the work may still have had its effect."""
+    return MarkLost(f"{proof}; before that: {earlier_evidence}", quiet=True)
+
+
+def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLost:
+    """Return a `MarkLost` that gives the operator the row's last recorded step, and what the engine sees now."""
+    if row.state is RowState.RESERVED:
+        # A launch waits until the row is durably consumed, so no crash leaves launched work in this state.
+        return MarkLost(
+            "reserved_only: this ledger never consumed the permit, so the worker never launched the job;"
+            " the process that reserved it has exited"
+        )
+
+    # The engine is not asked about hidden work, where finding no process would mislead.
+    if not is_hidden:
+        liveness = engine.check_liveness(work_ref(row))
+    elif row.host is not None and row.host.container is not None:
+        liveness = _IN_ANOTHER_CONTAINER
+    else:
+        liveness = _OUTSIDE_CONTAINER
+
+    if row.receipt is not None:
+        phase = "observer_lost: the job was launched, and the worker monitoring it exited"
+    elif liveness.quiet:
+        phase = "consumed_without_receipt"  # the engine has a proof, which its description gives
+    else:
+        phase = "consumed_without_receipt: it may or may not have been launched"
+    if row.stop_noted_ms is not None:
+        phase += "; a stop had been requested"
+    return MarkLost(f"{phase}; {liveness.description}", alive=liveness.alive, quiet=liveness.quiet)
+
+
 def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
-    """Return whether a command or isolated task ran in another PID namespace of this boot, so its PIDs mean nothing."""
-    if row.kind != "command" or row.host is None or host is None or row.host.boot != host.boot:
+    """Return whether a command ran in another container of this boot, so that its PIDs mean nothing here."""
+    if row.kind != "command" or row.host is None or host is None:  # an isolated task is stored as a command too
         return False
-    earlier, current = row.host.container, host.container
-    return earlier is not None and (current is None or not earlier.shares_namespace_with(current))
+    if row.host.boot != host.boot:
+        return False  # containers are comparable only within one boot
+    if row.host.container is None:
+        return False
+    if host.container is None:
+        return True  # the host sees the container's processes, but under other PIDs
+    return not row.host.container.shares_namespace_with(host.container)
 
 
 def _is_hidden(row: LedgerRow, engine: HostEngine, host: Host | None) -> bool:
-    """Return whether a command or isolated task has no result, and ran where this worker cannot see its processes."""
-    if row.kind != "command" or row.host is None or host is None or row.host.boot != host.boot:
+    """Return whether a command has no result, and may still be running where this worker cannot see its processes."""
+    if row.kind != "command" or row.host is None or host is None:  # an isolated task is stored as a command too
         return False
-    if row.host.container is None and host.container is not None:  # on the host, or by a release that recorded none
+    if row.host.boot != host.boot:
+        return False  # containers are comparable only within one boot
+    if row.host.container is None and host.container is not None:
+        # It ran on the host, or under a release that recorded no container. It is here only if it can be seen.
         is_elsewhere = not engine.check_liveness(work_ref(row)).alive
     else:
         is_elsewhere = _is_in_another_container(row, host)
+    # A finished command leaves its result in the data directory, where any container can read it.
     return is_elsewhere and engine.late_outcome(work_ref(row)) is None
 
 
 def may_run_unseen(row: LedgerRow, engine: HostEngine, host: Host, *, sees_pods: bool) -> bool:
-    """Return whether recovery here would lose work that a worker elsewhere on this volume may be able to follow."""
+    """Return whether recovery here would mark work lost that another worker on this volume may be able to observe.
+
+    The caller then gives that worker time to take the ledger first, which avoids a needless Unknown.
+    """
     if row.state not in {RowState.CONSUMED, RowState.ACCEPTED}:
         return False
     if row.kind == "pod":
         return not sees_pods
+    # Work that has provably stopped leaves nothing for another worker to observe.
     return _is_hidden(row, engine, host) and _proof_of_stop(row, engine, host) is None
 
 
 def has_only_stop_proof(row: LedgerRow) -> bool:
-    """Return whether a lost attempt has provably stopped without a result, so that its policy may keep it Unknown."""
-    return row.quiet and row.outcome is None and row.kind not in _ENDS_WITH_WORKER
+    """Return whether a lost attempt has provably stopped without a result.
+
+    Its policy may keep it Unknown. If it is cancelled later, this ledger must repeat the proof to confirm the stop.
+    """
+    if row.kind in _ENDS_WITH_WORKER:
+        return False  # a webhook is never Unknown: it is sent again
+    return row.quiet and row.outcome is None
 
 
 def stuck_tasks(rows: Iterable[LedgerRow], incarnation: str) -> list[Key]:
-    """Return an incarnation's in-process tasks that were called, and have neither a result nor a proof of their stop."""
-    unfinished = (row for row in rows if row.receipt is not None and row.outcome is None and not row.quiet)
-    own = (row.binding for row in unfinished if row.kind == "task" and row.binding.incarnation == incarnation)
-    return list(dict.fromkeys((binding.run_id, binding.attempt) for binding in own))
+    """Return an incarnation's in-process tasks that may still be running. Its shutdown kills and reports them."""
+    keys: list[Key] = []
+    for row in rows:
+        # Killing this process's threads proves nothing about other work, or about what an earlier process left behind.
+        if row.kind != "task" or row.binding.incarnation != incarnation:
+            continue
+        if row.receipt is None:
+            continue  # a task is called only after its receipt is stored
+        has_stopped = row.outcome is not None or row.quiet
+        if not has_stopped:
+            keys.append(_key(row))
+    return list(dict.fromkeys(keys))  # without duplicates: callers list a row twice if it is both lost and unanswered
 
 
 def interrupt_tasks(keys: Iterable[Key], now_ms: int) -> list[tuple[Key, StoreOutcome | MarkLost]]:
-    """Return the commands that record `stuck_tasks` as interrupted, once their threads and processes are gone."""
+    """Return the commands that record `stuck_tasks` as interrupted: stopped, but neither succeeded nor failed.
+
+    That is a proof of stop, so call this only once their threads and processes are gone.
+    """
     outcome = Outcome(
         succeeded=False,
         reason=INTERRUPTED,
         exit_code=None,
         ended_ms=now_ms,
         evidence=_TASK_ENDED,
-        before_stop=True,
+        before_stop=True,  # the shutdown ended them, not a cancellation
         result=RESULTS[Ending.NO_RESULT],
     )
     return [(key, outcome_command(outcome)) for key in keys]
@@ -134,95 +219,134 @@ def recheck_lost(
     scan_processes: bool = False,
     shared_proof: str | None = None,
 ) -> StoreOutcome | MarkLost | None:
-    """Recheck a lost attempt; return the command that records a late outcome or new evidence, if there is any.
+    """Recheck a lost attempt; return the command that records the strongest new evidence, if there is any.
 
     Args:
         scan_processes: also scan all processes for survivors, which is slow.
-        shared_proof: another instance's proof that the row's container has ended.
+        shared_proof: another instance's proof that the container of the row's worker has ended.
     """
-    is_final = row.quiet and row.kind == "pod"  # the proof came from the kubelet's final status
-    outcome = None if is_final else engine.late_outcome(work_ref(row))
+    if row.quiet and row.kind == "pod":
+        return None  # the proof came from the pod's final status, so no result can follow
+    # A result comes first, even after a proof of stop, which does not say whether the work succeeded.
+    outcome = engine.late_outcome(work_ref(row))
     if outcome is not None:
         return outcome_command(outcome)
     if row.quiet:
-        return None
-    proof = _proof_of_stop(row, engine, host, may_scan=scan_processes or not row.alive)
-    if proof is None and shared_proof is not None and row.kind in _RUNS_ON_HOST:
-        proof = f"another instance confirms that {shared_proof}, so the job is not running and cannot start"
+        return None  # weaker evidence must not replace a proof
+
+    # A survivor outside an empty cgroup would cause a scan at every check, so such a row waits for `scan_processes`.
+    may_scan = scan_processes or not row.alive
+    proof = _proof_of_stop(row, engine, host, may_scan=may_scan)
     if proof is not None:
-        return MarkLost(f"{proof}; before that: {row.evidence}", quiet=True)
-    if row.kind == "pod":  # may also be found running again, after an outage
-        now = engine.check_liveness(work_ref(row))
-        return None if now.alive == row.alive else MarkLost(now.description, now.alive)
-    may_scan = scan_processes and not _is_in_another_container(row, host)
-    if row.alive and may_scan and not (now := engine.check_liveness(work_ref(row))).alive:
-        return MarkLost(f"the surviving processes have exited; {now.description}{_cgroup_evidence(row, engine, host)}")
-    return None
+        return _mark_stopped(proof, row.evidence)
+    # The end of the worker's container stops neither a pod nor a remote job.
+    if shared_proof is not None and row.kind in _RUNS_ON_HOST:
+        proof = f"another instance confirms that {shared_proof}, so the job is not running and cannot start"
+        return _mark_stopped(proof, row.evidence)
+    return _recheck_liveness(row, engine, host, scan_processes=scan_processes)
+
+
+def _recheck_liveness(
+    row: LedgerRow, engine: HostEngine, host: Host | None, *, scan_processes: bool
+) -> MarkLost | None:
+    """Return the command that updates a lost row's `alive`, if that has changed. It is never a proof of stop."""
+    if row.kind == "pod":
+        # This can change either way: a pod may be found running again after an outage of the Kubernetes API.
+        liveness = engine.check_liveness(work_ref(row))
+        if liveness.alive == row.alive:
+            return None
+        return MarkLost(liveness.description, alive=liveness.alive)
+
+    if not row.alive or not scan_processes:
+        return None
+    if _is_in_another_container(row, host):
+        return None  # a scan from here would miss the survivors, and report that they have exited
+    liveness = engine.check_liveness(work_ref(row))
+    if liveness.alive:
+        return None
+    note = _cgroup_note(row, engine, host)
+    return MarkLost(f"the surviving processes have exited; {liveness.description}{note}")
 
 
 def recheck_on_host(
     rows: Iterable[LedgerRow], engine: HostEngine, host: Host | None
 ) -> list[tuple[Key, StoreOutcome | MarkLost]]:
-    """Return the results of `recheck_lost`, with scans, for the acknowledged commands and tasks among lost rows."""
-    return [
-        ((row.binding.run_id, row.binding.attempt), found)
-        for row in rows
-        if row.kind in _RUNS_ON_HOST and row.answer is not None and row.outcome is None
-        if (found := recheck_lost(row, engine, host, scan_processes=True)) is not None
-    ]
+    """Apply `recheck_lost`, with scans, to the lost commands and tasks in the ledger of an exited instance."""
+    commands = []
+    for row in rows:
+        if row.kind not in _RUNS_ON_HOST:
+            continue  # this worker may have no access to a pod or remote job, and would report it as gone
+        if row.answer is None:
+            continue  # the ledger denies new evidence until the previous report is acknowledged
+        if row.outcome is not None:
+            continue  # it was interrupted, and there is nothing more to learn
+        command = recheck_lost(row, engine, host, scan_processes=True)
+        if command is not None:
+            commands.append((_key(row), command))
+    return commands
 
 
 def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None, *, may_scan: bool = True) -> str | None:
-    """Describe what proves that an attempt stopped for good: a reboot, its container's end or an empty cgroup."""
-    if host is None or row.host is None or row.kind not in _RUNS_ON_HOST:
+    """Describe what proves that an attempt stopped for good: a reboot, its container's end or an empty cgroup.
+
+    Args:
+        may_scan: allow the slow scan of all processes, without which an empty cgroup is no proof.
+    """
+    if host is None or row.host is None:
         return None
+    if row.kind not in _RUNS_ON_HOST:
+        return None  # a pod or remote job survives all three
     if host.was_rebooted_since(row.host):
-        return _RESTARTED
-    container = row.host.container if row.host.boot == host.boot and row.host != host else None
-    if container and host.container and (end := engine.proof_of_container_end(container, host.container)):
-        return f"{end}, so the job is not running and cannot start"
-    proof = _empty_cgroup(row, engine, host) if row.host.is_confined and may_scan else None
-    return None if proof is None or engine.check_liveness(work_ref(row)).alive else proof
+        return _REBOOTED
+
+    # No process can leave its container. The engine must confirm the end, because a free ledger lock shows only that
+    # the worker has exited.
+    is_same_boot = row.host.boot == host.boot  # containers are comparable only within one boot
+    is_other_process = row.host != host
+    if is_same_boot and is_other_process and row.host.container and host.container:
+        container_end = engine.proof_of_container_end(row.host.container, host.container)
+        if container_end:
+            return f"{container_end}, so the job is not running and cannot start"
+
+    # A job that is not confined can leave its cgroup, for example with `sudo -i`.
+    if row.host.is_confined and may_scan and _is_earlier_cgroup_empty(row, engine, host):
+        # A process of the job that is found anyway outweighs the empty cgroup.
+        has_survivor = engine.check_liveness(work_ref(row)).alive
+        if not has_survivor:
+            return _CGROUP_EMPTY
+    return None
 
 
-def _empty_cgroup(row: LedgerRow, engine: HostEngine, host: Host | None) -> str | None:
-    """Describe the empty cgroup of an attempt's earlier incarnation; None if it is not known to be empty."""
+def _is_earlier_cgroup_empty(row: LedgerRow, engine: HostEngine, host: Host | None) -> bool:
+    """Return whether the kernel confirms that the cgroup of the incarnation which launched the work has no process."""
     if host is None or row.host is None or row.kind not in _RUNS_ON_HOST:
-        return None
-    earlier = row.host.cgroup if row.host.boot == host.boot else None
-    return _EMPTIED if earlier not in {None, host.cgroup} and engine.is_cgroup_empty(earlier) else None
+        return False
+    if row.host.boot != host.boot:
+        return False  # the disk may come from another machine, whose cgroups this kernel does not know
+    cgroup = row.host.cgroup
+    if cgroup is None:
+        return False
+    if cgroup == host.cgroup:
+        return False  # this worker is in it
+    return engine.is_cgroup_empty(cgroup)
 
 
-def _cgroup_evidence(row: LedgerRow, engine: HostEngine, host: Host | None) -> str:
-    """Return a note to append if the attempt's cgroup is empty, although that proves nothing."""
-    return _EMPTIED_UNCONFINED if _empty_cgroup(row, engine, host) else ""
+def _cgroup_note(row: LedgerRow, engine: HostEngine, host: Host | None) -> str:
+    """Return a note for the operator if the attempt's cgroup is empty, although that gave no proof; otherwise ""."""
+    return _CGROUP_EMPTY_WITHOUT_PROOF if _is_earlier_cgroup_empty(row, engine, host) else ""
 
 
-def loss_command(row: LedgerRow, engine: Engine, *, is_hidden: bool = False) -> MarkLost:
-    """Return the command that marks a row lost, citing its last phase and, if it was consumed, the host's state."""
-    if row.state is RowState.RESERVED:
-        return MarkLost(
-            "reserved_only: this ledger never consumed the permit, so the worker never launched the job;"
-            " the process that reserved it has exited"
-        )
-    stop = "" if row.stop_noted_ms is None else "; a stop had been requested"
-    unseen = _OUT_OF_SIGHT if row.host and row.host.container else _OUTSIDE
-    host = unseen if is_hidden else engine.check_liveness(work_ref(row))
-    if row.receipt is None:
-        perhaps = "" if host.quiet else ": it may or may not have been launched"
-        phase = f"consumed_without_receipt{perhaps}{stop}"
-    else:
-        phase = f"observer_lost: the job was launched, and the worker monitoring it exited{stop}"
-    return MarkLost(f"{phase}; {host.description}", host.alive, host.quiet)
+def _key(row: LedgerRow) -> Key:
+    return row.binding.run_id, row.binding.attempt
 
 
 def work_ref(row: LedgerRow) -> WorkRef:
-    """Extract the fields that an engine needs to find a row's work."""
+    """Extract the fields that an engine needs to find a row's work. They do not allow it to launch any."""
     return WorkRef(
         run_id=row.binding.run_id,
         attempt=row.binding.attempt,
         execution_id=row.receipt.execution_id if row.receipt is not None else None,
-        kind=ISOLATED_TASK if row.isolated_task else row.kind,
+        kind=ISOLATED_TASK if row.isolated_task else row.kind,  # it is stored as a command, but has its own engine
         claim=row.claim,
         consumed_ms=row.consumed_ms,
         stop_requested=row.stop_noted_ms is not None,

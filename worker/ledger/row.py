@@ -1,6 +1,15 @@
-"""The state machine of a ledger row. Its transition table prevents a second submission of an attempt.
+"""The state machine of a ledger row, which prevents a second launch of an attempt.
 
-The functions are pure; `ledger/ledger.py` loads and stores the rows.
+The *owner* (the leading voter) assigns an attempt to one *incarnation* (one lifetime of a worker process), and grants
+it at most one *permit* to launch. The worker records each step in the attempt's row:
+
+    reserved -> consumed -> accepted -> ended
+
+Work is launched only after the step from `reserved` to `consumed` is durable. No transition leads back to `reserved`,
+so that step happens at most once. A row that will never launch is `fenced`, and one without a known result is `lost`.
+
+The worker derives its reports from the row, and repeats them until the row is *acknowledged*: it holds the owner's
+final answer. The functions here are pure; `ledger.py` loads and stores the rows.
 """
 
 from enum import Enum
@@ -21,7 +30,7 @@ Key = tuple[str, int]
 """A run ID and an attempt number."""
 
 MAX_EVIDENCE: Final = 1024
-_ENDS_WITH_HOST: Final = frozenset(kind for kind, row in TARGET_KINDS.items() if not row.runs_elsewhere)
+_ENDS_WITH_HOST: Final = frozenset(name for name, kind in TARGET_KINDS.items() if not kind.runs_elsewhere)
 EVICTED: Final = (
     f"the output was evicted to make room on the worker's disk; see {cite('docs/jobs/job-logs.md')} to keep more"
 )
@@ -42,11 +51,11 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The durable state of one attempt. Field names are part of the stored format.
 
     Attributes:
-        binding: the claim's binding, which names the incarnation that reserved it.
+        binding: identifies the attempt, and the worker, ledger and incarnation that it was assigned to.
         reservation: the idempotency key of the permit request.
         kind: selects the engine after a restart. A newer release may have stored an unknown kind.
         host: where the attempt was reserved and launched, if known.
-        claim: for a remote job, the result of `claim_to_store`.
+        claim: only for a remote job, what a later incarnation needs to query or stop it (`claim_to_store`).
         permit_known: the owner confirmed that a permit exists.
         token: the fencing token of the consumed permit.
         accept_answered: the owner has answered the `Accept` report.
@@ -87,7 +96,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def is_compact(self) -> bool:
-        """Whether most fields are blank (see `compact`)."""
+        """Whether this old row was shrunk to save space, so that most of its fields are blank (`compact.py`)."""
         return self.fingerprint is not None
 
 
@@ -181,17 +190,6 @@ class MarkLost(Struct, frozen=True):
     outcome: Outcome | None = None
 
 
-def outcome_command(outcome: Outcome) -> StoreOutcome | MarkLost:
-    """Return the command that stores an outcome.
-
-    Interrupted work is stored as lost but provably stopped. Every release reads such a row, and its report, as neither
-    a success nor a failure to retry.
-    """
-    if outcome.reason == RESULT_LOST:
-        return MarkLost(outcome.evidence, quiet=True)
-    return MarkLost(outcome.evidence, quiet=True, outcome=outcome) if outcome.is_interrupted else StoreOutcome(outcome)
-
-
 class AcknowledgeAccept(Struct, frozen=True):
     """The owner answered the `Accept` report."""
 
@@ -231,10 +229,10 @@ Command = (
 class Reason(Enum):
     """Why a command changed nothing."""
 
-    ILLEGAL_MOVE = "illegal_move"
-    OTHER_INCARNATION = "other_incarnation"
-    GRANT_EXPIRED = "grant_expired"
-    SETTLED = "settled"
+    ILLEGAL_MOVE = "illegal_move"  # the row's state does not allow it
+    OTHER_INCARNATION = "other_incarnation"  # another process reserved the attempt
+    GRANT_EXPIRED = "grant_expired"  # the permit is too old to use
+    SETTLED = "settled"  # the row is already acknowledged
 
 
 class Done(Struct, frozen=True):
@@ -250,39 +248,45 @@ class Denied(Struct, frozen=True):
 
 Decision = Done | Denied
 
-_R = RowState
+# (state, command) -> next state. A pair that is not listed is denied.
 TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState](
     {
-        (None, Reserve): _R.RESERVED,
-        (None, Adopt): _R.ACCEPTED,
-        (_R.RESERVED, Consume): _R.CONSUMED,
-        (_R.RESERVED, Fence): _R.FENCED,
-        (_R.RESERVED, RecordStop): _R.FENCED,
-        (_R.RESERVED, MarkLost): _R.LOST,
-        (_R.CONSUMED, StoreReceipt): _R.ACCEPTED,
-        (_R.CONSUMED, StoreOutcome): _R.ENDED,
-        (_R.CONSUMED, RecordStop): _R.CONSUMED,
-        (_R.CONSUMED, MarkLost): _R.LOST,
-        (_R.ACCEPTED, AcknowledgeAccept): _R.ACCEPTED,
-        (_R.ACCEPTED, StoreOutcome): _R.ENDED,
-        (_R.ACCEPTED, RecordStop): _R.ACCEPTED,
-        (_R.ACCEPTED, RecordHistory): _R.ACCEPTED,
-        (_R.ACCEPTED, MarkLost): _R.LOST,
-        (_R.ENDED, AcknowledgeAccept): _R.ENDED,
-        (_R.ENDED, Acknowledge): _R.ENDED,
-        (_R.ENDED, ExtendRetention): _R.ENDED,
-        (_R.ENDED, RecordEviction): _R.ENDED,
-        (_R.FENCED, RecordStop): _R.FENCED,
-        (_R.FENCED, RecordPermit): _R.FENCED,
-        (_R.FENCED, Acknowledge): _R.FENCED,
-        (_R.FENCED, ExtendRetention): _R.FENCED,
-        (_R.LOST, StoreOutcome): _R.ENDED,
-        (_R.LOST, MarkLost): _R.LOST,
-        (_R.LOST, RecordStop): _R.LOST,
-        (_R.LOST, AcknowledgeAccept): _R.LOST,
-        (_R.LOST, Acknowledge): _R.LOST,
-        (_R.LOST, ExtendRetention): _R.LOST,
-        (_R.LOST, RecordEviction): _R.LOST,
+        # Only an attempt without a row can be reserved, so an assignment that arrives twice starts nothing new.
+        (None, Reserve): RowState.RESERVED,
+        # Adopted work is already running. Its row starts past `Consume`, so this worker cannot launch it again.
+        (None, Adopt): RowState.ACCEPTED,
+        # `Consume` and `Fence` both need `reserved`, so only the first succeeds. A fence thus proves "never launched".
+        (RowState.RESERVED, Consume): RowState.CONSUMED,
+        (RowState.RESERVED, Fence): RowState.FENCED,
+        (RowState.RESERVED, RecordStop): RowState.FENCED,
+        (RowState.RESERVED, MarkLost): RowState.LOST,
+        # From here on the work may be running. A stop request is only recorded: the engine must confirm the stop.
+        (RowState.CONSUMED, StoreReceipt): RowState.ACCEPTED,
+        (RowState.CONSUMED, StoreOutcome): RowState.ENDED,
+        (RowState.CONSUMED, RecordStop): RowState.CONSUMED,
+        (RowState.CONSUMED, MarkLost): RowState.LOST,
+        (RowState.ACCEPTED, AcknowledgeAccept): RowState.ACCEPTED,
+        (RowState.ACCEPTED, StoreOutcome): RowState.ENDED,
+        (RowState.ACCEPTED, RecordStop): RowState.ACCEPTED,
+        (RowState.ACCEPTED, RecordHistory): RowState.ACCEPTED,
+        (RowState.ACCEPTED, MarkLost): RowState.LOST,
+        # `ended` and `fenced` are final, because the owner may start the next attempt once either is reported.
+        (RowState.ENDED, AcknowledgeAccept): RowState.ENDED,
+        (RowState.ENDED, Acknowledge): RowState.ENDED,
+        (RowState.ENDED, ExtendRetention): RowState.ENDED,
+        (RowState.ENDED, RecordEviction): RowState.ENDED,
+        (RowState.FENCED, RecordStop): RowState.FENCED,
+        (RowState.FENCED, RecordPermit): RowState.FENCED,
+        (RowState.FENCED, Acknowledge): RowState.FENCED,
+        (RowState.FENCED, ExtendRetention): RowState.FENCED,
+        # `lost` is not final: a result or a proof of stop may still be found.
+        (RowState.LOST, StoreOutcome): RowState.ENDED,
+        (RowState.LOST, MarkLost): RowState.LOST,
+        (RowState.LOST, RecordStop): RowState.LOST,
+        (RowState.LOST, AcknowledgeAccept): RowState.LOST,
+        (RowState.LOST, Acknowledge): RowState.LOST,
+        (RowState.LOST, ExtendRetention): RowState.LOST,
+        (RowState.LOST, RecordEviction): RowState.LOST,
     }
 )
 
@@ -290,96 +294,137 @@ TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], Row
 def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[LedgerRow | None, Decision]:
     """Apply a command to a row (None if it does not exist); return the resulting row and the decision.
 
-    Pure. Denies moves outside `TRANSITIONS` and most changes to an acknowledged row. A late outcome or new evidence
-    for a lost row requires its acknowledgement and clears it, so that the row is reported again.
+    A denied command leaves the row unchanged.
     """
     state = row.state if row is not None else None
-    target = TRANSITIONS.get((state, type(command)))
-    if target is None:
+    next_state = TRANSITIONS.get((state, type(command)))
+    if next_state is None:
         return row, Denied(Reason.ILLEGAL_MOVE, state)
     if row is None:
-        assert isinstance(command, Reserve | Adopt), "only these make a row"
-        return _new_row(command, target, now_ms), Done()
-    # New evidence waits until the previous report is acknowledged, so that the two answers cannot be confused.
-    is_lost = state is RowState.LOST
-    is_update = is_lost and isinstance(command, StoreOutcome | MarkLost)
-    needs_answer = isinstance(command, ExtendRetention | RecordEviction) or (
-        is_lost and isinstance(command, RecordStop)
-    )
-    if (row.answer is not None) is not (is_update or needs_answer):
-        return row, Denied(Reason.SETTLED if row.answer is not None else Reason.ILLEGAL_MOVE, state)
-    if is_update:
+        assert isinstance(command, Reserve | Adopt), "only Reserve and Adopt create a row"
+        return _new_row(command, next_state, now_ms), Done()
+
+    reason = _denial_reason(row, command)
+    if reason is not None:
+        return row, Denied(reason, state)
+    if state is RowState.LOST and isinstance(command, StoreOutcome | MarkLost):
+        # The owner has not seen this evidence. Clearing the acknowledgement makes the worker report the row again.
         row = replace(row, answer=None, answered_ms=None)
-    refusal = _denial_reason(row, command)
-    if refusal is not None:
-        return row, Denied(refusal, state)
-    return _update_fields(replace(row, state=target), command, now_ms), Done()
+    row = replace(row, state=next_state)
+    return _update_fields(row, command, now_ms), Done()
+
+
+def outcome_command(outcome: Outcome) -> StoreOutcome | MarkLost:
+    """Return the command that stores the outcome of work that has stopped.
+
+    Work without a definite result may have had its effect. Stored as a failure, it could be retried and so run twice.
+    It is stored as lost but provably stopped instead, which every release reads as neither a success nor a failure.
+    """
+    if outcome.reason == RESULT_LOST:
+        return MarkLost(outcome.evidence, quiet=True)
+    if outcome.is_interrupted:
+        return MarkLost(outcome.evidence, quiet=True, outcome=outcome)
+    return StoreOutcome(outcome)
 
 
 def must_sync(row: LedgerRow | None, command: Command) -> bool:
     """Return whether a command must be durable before anything acts on it. `row` is the row after the command.
 
-    If a power loss undoes an acknowledgement, the report is repeated. If one undoes the receipt or result of work that
-    ends with the host, the row is still consumed, and the cluster has the result or records an unknown outcome.
+    Most must. If a power loss undid a `Consume`, for example, the ledger would show launched work as never launched.
     """
     if isinstance(command, StoreReceipt | StoreOutcome):
+        # A power loss that undoes these leaves the row consumed, so nothing is launched again. If it also ends the
+        # work, the cluster keeps a reported result or records an unknown one. A pod or remote job survives it, and the
+        # next incarnation continues from what the row says.
         return row is None or row.kind not in _ENDS_WITH_HOST
+    # If a power loss undoes an acknowledgement, the worker repeats the report, which has no effect.
     return not isinstance(command, Acknowledge | AcknowledgeAccept)
 
 
 def _new_row(command: Reserve | Adopt, state: RowState, now_ms: int) -> LedgerRow:
+    """Return the first version of a row."""
     row = LedgerRow(
         binding=command.binding, reservation="", reserved_ms=now_ms, kind=command.kind, claim=command.claim, state=state
     )
     if isinstance(command, Reserve):
         return replace(row, reservation=command.reservation, host=command.host, isolated_task=command.isolated_task)
+    # Another worker consumed the permit and launched the work. Only its result is left to report.
     receipt = command.receipt
     return replace(row, permit_known=True, consumed_ms=receipt.started_ms, receipt=receipt, accept_answered=True)
 
 
 def _denial_reason(row: LedgerRow, command: Command) -> Reason | None:
-    """Return the reason to deny a command that the transition table allows, if there is one.
+    """Return the reason to deny a command that `TRANSITIONS` allows, if there is one."""
+    is_acknowledged = row.answer is not None
+    if _requires_acknowledged_row(row, command):
+        if not is_acknowledged:
+            return Reason.ILLEGAL_MOVE
+    elif is_acknowledged:
+        # The owner has this row's final report, and would never learn of the change.
+        return Reason.SETTLED
 
-    Denies consuming an expired or another incarnation's permit, and stopping lost work that is not remote or a pod.
-    """
-    if isinstance(command, RecordStop) and row.state is RowState.LOST and row.claim is None and row.kind != "pod":
-        return Reason.ILLEGAL_MOVE  # only a remote job or a pod can still be stopped
-    if not isinstance(command, Consume):
-        return None
-    if command.incarnation != row.binding.incarnation:
-        return Reason.OTHER_INCARNATION
-    return Reason.GRANT_EXPIRED if command.waited_s > command.limit_s else None
+    if isinstance(command, Consume):
+        # A permit is valid for one process. A successor cannot even tell its age, which only that process measured.
+        if command.incarnation != row.binding.incarnation:
+            return Reason.OTHER_INCARNATION
+        # Once a permit has expired, an operator may attest that the attempt is stopped. It must not start after that.
+        if command.waited_s > command.limit_s:
+            return Reason.GRANT_EXPIRED
+
+    if isinstance(command, RecordStop) and row.state is RowState.LOST:
+        # Only a remote job or a pod can still be sent a stop. Recording one for other lost work would report its late
+        # result as the effect of a stop that it never received.
+        is_remote_job = row.claim is not None
+        if not is_remote_job and row.kind != "pod":
+            return Reason.ILLEGAL_MOVE
+    return None
 
 
-def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow:  # noqa: C901, PLR0911, PLR0912 - one line per command
-    """Return the row with the data of an already validated command applied."""
+def _requires_acknowledged_row(row: LedgerRow, command: Command) -> bool:
+    """Return whether a command applies only after the row's acknowledgement. All others apply only before it."""
+    if isinstance(command, ExtendRetention | RecordEviction):
+        return True  # retention starts at the acknowledgement
+    # A lost row does not change while its report is pending. The answer to that report would be taken for an answer to
+    # the new evidence, which would then never be sent.
+    return row.state is RowState.LOST and isinstance(command, StoreOutcome | MarkLost | RecordStop)
+
+
+def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow:  # noqa: C901, PLR0911, PLR0912 - one case per command
+    """Copy a command's data into the row. `step` has already allowed the command and set the new state."""
     match command:  # the steps of a normal run come first, because cases are tried in order
         case Consume():
             return replace(row, token=command.token, permit_known=True, consumed_ms=now_ms)
         case StoreReceipt():
             return replace(row, receipt=command.receipt)
         case StoreOutcome():
-            return replace(row, outcome=command.outcome, receipt=row.receipt if command.was_submitted else None)
+            # A receipt that was stored in advance would report refused work as started.
+            receipt = row.receipt if command.was_submitted else None
+            return replace(row, outcome=command.outcome, receipt=receipt)
         case Acknowledge():
             return replace(row, answer=command.answer, answered_ms=now_ms)
         case Reserve() | Adopt():
-            raise AssertionError("these only make a row")
-        case Fence(why=why, permit_known=known):
-            return replace(row, evidence=why[:MAX_EVIDENCE], permit_known=known)
-        case RecordPermit(exists=exists):
-            return replace(row, permit_known=exists)
+            raise AssertionError("Reserve and Adopt never apply to an existing row")
+        case Fence():
+            return replace(row, evidence=command.why[:MAX_EVIDENCE], permit_known=command.permit_known)
+        case RecordPermit():
+            return replace(row, permit_known=command.exists)
         case RecordStop():
-            return row if row.stop_noted_ms is not None else replace(row, stop_noted_ms=now_ms)
-        case MarkLost(evidence=evidence, alive=alive, quiet=quiet):
-            outcome = command.outcome or row.outcome
-            return replace(row, evidence=evidence[:MAX_EVIDENCE], alive=alive, quiet=quiet, outcome=outcome)
-        case RecordHistory(history=history):
-            return replace(row, history=history)
+            if row.stop_noted_ms is not None:
+                return row  # the owner repeats a stop request until it is confirmed; keep the time of the first
+            return replace(row, stop_noted_ms=now_ms)
+        case MarkLost():
+            evidence = command.evidence[:MAX_EVIDENCE]
+            outcome = command.outcome or row.outcome  # a repeated proof of stop must not erase an interruption
+            return replace(row, evidence=evidence, alive=command.alive, quiet=command.quiet, outcome=outcome)
+        case RecordHistory():
+            return replace(row, history=command.history)
         case AcknowledgeAccept():
             return replace(row, accept_answered=True)
         case ExtendRetention():
             return replace(row, answered_ms=now_ms)
         case RecordEviction():
-            return replace(row, outcome=row.outcome and replace(row.outcome, output_loss=EVICTED))
+            if row.outcome is None:
+                return row
+            return replace(row, outcome=replace(row.outcome, output_loss=EVICTED))
         case _:
             assert_never(command)

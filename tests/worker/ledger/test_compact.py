@@ -59,7 +59,7 @@ def test_a_compact_attempt_cannot_be_reserved_again(loop, world, run_id):
             assert isinstance(loop.run_until_complete(ledger.step(each, 1, Reserve(binding_of(each), "x2"))), Denied)
         row, claimed = ledger.row(run_id, 1), binding_of(run_id)
         assert (row.is_compact, row.token, ledger.row("fenced", 1).token) == (True, 1 << 40, None)
-        assert consumed_binding(row, claimed) == claimed, "a repeated claim proves no rollback"
+        assert consumed_binding(row, claimed) == claimed, "a compact row must recognize its own claim"
         assert consumed_binding(row, other := replace(claimed, incarnation="i2")) != other
 
 

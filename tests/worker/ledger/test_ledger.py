@@ -84,7 +84,7 @@ async def test_a_permit_yields_only_one_capability_even_across_restarts(folder: 
     assert await again.consume("r1", 1, CONSUME, asked_mono_s=0) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
     assert await again.step("r1", 1, Reserve(BINDING, "x2")) == Denied(Reason.ILLEGAL_MOVE, RowState.CONSUMED)
     assert await again.consume("r9", 1, CONSUME, asked_mono_s=0) == Denied(Reason.ILLEGAL_MOVE, None), (
-        "no row is no permission"
+        "a permit must not be consumed without a reservation"
     )
     again.close()
 
@@ -153,9 +153,7 @@ async def test_several_attempts_share_a_page_of_the_file(folder: Path) -> None:
     for command in (CONSUME, StoreReceipt(Receipt("x" * 100, 1)), end, Acknowledge("recorded")):
         await ledger.steps([(key, command) for key in keys])
     ledger.close()
-    assert (folder / "w1" / "ledger.db").stat().st_size < 2_500 * len(keys), (
-        "else each step of a run writes a whole page"
-    )
+    assert (folder / "w1" / "ledger.db").stat().st_size < 2_500 * len(keys), "rows must share pages"
 
 
 async def test_a_failed_write_fails_all_waiters(folder: Path) -> None:
@@ -165,7 +163,7 @@ async def test_a_failed_write_fails_all_waiters(folder: Path) -> None:
     asked = (ledger.consume(binding.run_id, 1, CONSUME, asked_mono_s=0) for binding in bindings(3))
     found = await asyncio.gather(*asked, return_exceptions=True)
     assert [type(each) for each in found] == [LedgerBroken] * 3
-    assert {row.state for row in ledger.unanswered()} == {RowState.RESERVED}, "it knows only what is on disk"
+    assert {row.state for row in ledger.unanswered()} == {RowState.RESERVED}, "a failed write must not be cached"
     ledger.close()
 
 
@@ -224,7 +222,7 @@ async def test_only_old_acknowledged_rows_are_offered_and_deleted(folder: Path) 
     assert [row.answered_ms for row in ledger.retention.answered_rows(before_ms=6_000, limit=10)] == [5_000]
     assert [row.answered_ms for row in ledger.retention.answered_rows(before_ms=9_000, limit=1)] == [5_000]
     await ledger.retention.delete_rows([("r1", 1), ("r1", 3), ("r1", 9)])
-    assert [ledger.row("r1", n) is not None for n in (1, 2, 3)] == [False, True, True], "the third has still to report"
+    assert [ledger.row("r1", n) is not None for n in (1, 2, 3)] == [False, True, True], "unreported rows must stay"
     assert [row.binding.run_id for row in ledger.unanswered()] == ["r1"]
     ledger.close()
 

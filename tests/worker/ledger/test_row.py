@@ -89,7 +89,7 @@ def test_a_permit_is_consumed_only_once_and_only_from_a_reservation() -> None:
     into = {state for (state, _), target in TRANSITIONS.items() if target is RowState.CONSUMED and state is not target}
     assert into == {RowState.RESERVED}
     back = {state for (state, _), target in TRANSITIONS.items() if target is RowState.RESERVED}
-    assert back == {None}, "nothing leads back to a reservation"
+    assert back == {None}, "no existing row may return to the reserved state"
 
 
 def test_another_incarnation_never_consumes() -> None:

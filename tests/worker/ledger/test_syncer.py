@@ -97,7 +97,9 @@ async def test_a_reservation_and_a_consumption_take_effect_only_once_synced(ledg
     await settle()
     again = asyncio.ensure_future(ledger.consume("r1", 1, CONSUME, asked_mono_s=0))
     await settle()
-    assert (consuming.done(), ledger.row("r1", 1).state) == (False, RowState.RESERVED), "no start may be reported"
+    assert (consuming.done(), ledger.row("r1", 1).state) == (False, RowState.RESERVED), (
+        "a consumption must stay invisible until it is synced"
+    )
     await disk.finish()
     assert (type(consuming.result()), type(again.result())) == (LaunchCapability, Denied)
     assert ledger.row("r1", 1).state is RowState.ACCEPTED
@@ -152,7 +154,7 @@ async def test_a_failed_sync_is_fatal_even_if_nothing_waits_for_it(ledger, disk,
     for call in (ledger.watch(), ledger.step("r1", 1, Acknowledge("recorded"))):
         with pytest.raises(LedgerBroken, match="Input/output error"):
             await call
-    assert disk.jobs == [], "a second sync could succeed without the lost pages"
+    assert disk.jobs == [], "a failed sync must not be retried"
 
 
 async def test_a_failed_sync_gives_no_capability(ledger, disk):
