@@ -37,6 +37,10 @@ class Effects:
     def count(self) -> int:
         return self._path.stat().st_size // (_DIGITS + 1)
 
+    def last_s(self) -> float:
+        """Return the Unix time of the last effect."""
+        return self._path.stat().st_mtime
+
     def check_each_ran_once(self, jobs: int) -> None:
         """Raise `Failed` unless the effects are exactly those of the jobs 0 to `jobs` - 1."""
         found = Counter(map(int, self._path.read_bytes().split()))

@@ -7,13 +7,15 @@ from typing import Final, NamedTuple
 from bench.support import clients
 from bench.support.delays import Condition, Delays
 from bench.support.effects import Effects
-from bench.support.processes import Processes
+from bench.support.processes import Failed, Processes
 
 SETTLE_S: Final = 1.5
 """Lets new workers open their connections. DBOS also takes up to a second to notice a queue."""
 TIMEOUT_S: Final = 1_800.0
 POLL_S: Final = 0.1
 EARLY_SHARE: Final = 0.02
+"""The share of the jobs that has run when tables that are still filling are first analyzed."""
+CLOCK_ERROR_S: Final = 0.01
 
 
 class JobQueue(NamedTuple):
@@ -56,4 +58,6 @@ def measure(queue: JobQueue, submission: clients.Submission, condition: Conditio
         queue.workers.wait_for("the jobs to run", lambda: effects.count() >= jobs, TIMEOUT_S, POLL_S)
         finished_s = queue.workers.wait_for("the results", lambda: queue.last_result_s(jobs), every_s=POLL_S)
     effects.check_each_ran_once(jobs)
+    if finished_s < effects.last_s() - CLOCK_ERROR_S:
+        raise Failed("the stored time of the last result is before the last job ran, which would overstate the rate")
     return Result(round(jobs / (finished_s - timing.started_s), 1), round(timing.elapsed_s, 3))

@@ -75,7 +75,7 @@ class Product:
             voters.post("/v1/apply", {"pools": [{"name": "default", "limit": slots}]})
         self._owner = leader_of(voters)
         self._epoch = self._status()["epoch"]
-        voters.processes.wait_for("the worker to connect", self.worker_count)
+        voters.processes.wait_for("the worker to connect", self.worker_count, every_s=POLL_S)
 
     def start_delays_ms(self, jobs_per_s: int, seconds: int) -> list[float]:
         """Run `jobs_per_s` one-second schedules for `seconds`; return each occurrence's start delay, inf if skipped."""
