@@ -9,6 +9,7 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from fencepost.models.common import JOB_PREFIX as JOB_PREFIX  # noqa: PLC0414 - re-export
+from fencepost.models.uuid7 import format_uuid
 from fencepost.models.uuid7 import uuid7 as uuid7  # noqa: PLC0414 - re-export
 from fencepost.models.uuid7 import uuid7_ms as uuid7_ms  # noqa: PLC0414 - re-export
 from fencepost.worker.protocol import COPY_PATTERN, NAME_PATTERN
@@ -41,8 +42,7 @@ def run_id(cluster_id: str, schedule_id: str, occurrence: str, at_ms: int) -> st
     """
     hash_bits = occurrence_hash(cluster_id, schedule_id, occurrence)
     high, low = hash_bits >> 62, hash_bits & ((1 << 62) - 1)
-    text = f"{at_ms << 80 | 0x8 << 76 | high << 64 | 0b10 << 62 | low:032x}"
-    return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
+    return format_uuid(at_ms << 80 | 0x8 << 76 | high << 64 | 0b10 << 62 | low)
 
 
 def occurrence_hash(cluster_id: str, schedule_id: str, occurrence: str, bits: int = _HASH_BITS) -> int:

@@ -3,7 +3,6 @@
 import hashlib
 import re
 from typing import Final, Protocol
-from uuid import UUID
 
 _VERSION: Final = 7
 _CANONICAL: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}")
@@ -19,7 +18,13 @@ class RandomBits(Protocol):
 def uuid7(now_ms: int, randomness: RandomBits) -> str:
     """Return a UUIDv7: Unix milliseconds, then 74 random bits (RFC 9562, 5.7)."""
     high, low = randomness.getrandbits(12), randomness.getrandbits(62)
-    return str(UUID(int=(now_ms & (1 << 48) - 1) << 80 | _VERSION << 76 | high << 64 | 0b10 << 62 | low))
+    return format_uuid((now_ms & (1 << 48) - 1) << 80 | _VERSION << 76 | high << 64 | 0b10 << 62 | low)
+
+
+def format_uuid(value: int) -> str:
+    """Return `str(UUID(int=value))`, which is slower."""
+    text = f"{value:032x}"
+    return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
 
 
 def uuid7_ms(text: str) -> int | None:

@@ -131,23 +131,23 @@ class Survey:
         self.slices += 1
         frozen = queries.head(db).frozen
         for work in found:
+            worker_problem = _worker_problem(work, fleet)
             ready_ms = None if frozen else self._ready_ms(work, now_ms)
             if ready_ms is not None:
                 scope = work.namespace, work.pool
                 self.ready_since_ms[scope] = min(ready_ms, self.ready_since_ms.get(scope, ready_ms))
-                self._count_if_startable(work, fleet)
+                self._count_if_startable(work, fleet, has_fitting_worker=worker_problem is None)
             for name, last_date in work.calendar_ends:
                 self.calendars[last_date, work.namespace, name] += 1
-            if (problem := _worker_problem(work, fleet) or _run_problem(work, ready_ms, now_ms)) is not None:
+            if (problem := worker_problem or _run_problem(work, ready_ms, now_ms)) is not None:
                 self._group(work, problem).add(work, problem, ready_ms)
         if self.has_more_jobs:
             self._count_later_jobs(db)
         return found
 
-    def _count_if_startable(self, work: Waiting, fleet: Fleet) -> None:
+    def _count_if_startable(self, work: Waiting, fleet: Fleet, *, has_fitting_worker: bool) -> None:
         """Count a ready run, unless its pool has workers and none fits it: more of the same would not help."""
         has_workers = fleet.diagnose(None, work.pool, work.namespace) is None
-        has_fitting_worker = _worker_problem(work, fleet) is None
         if has_fitting_worker or not has_workers:
             endpoint = work.target.endpoint if isinstance(work.target, WebhookTarget) else None
             self.ready_runs[work.namespace, work.pool, endpoint] += 1

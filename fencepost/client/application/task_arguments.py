@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, get_args, get_origin
 import msgspec
 
 from fencepost.client.application.values import (
+    SCALARS,
     Encoded,
     comparable,
     encode,
@@ -74,8 +75,14 @@ def base64_arguments(args: object) -> list[str]:
     return [name for name, each in named if isinstance(each, Encoded) and each.assumes_base64]
 
 
+def _has_bytes_or_records(value: object) -> bool:
+    if type(value) in SCALARS:
+        return False
+    return any(isinstance(each, _BYTES) or _is_record(each) for each in _parts(value))
+
+
 def _encode_argument(task: str, name: str, value: object) -> object:
-    if isinstance(value, Encoded) or not any(isinstance(each, _BYTES) or _is_record(each) for each in _parts(value)):
+    if isinstance(value, Encoded) or not _has_bytes_or_records(value):
         return value  # both libraries read the same JSON
     decoder = _parameter_decoder(registered().get(task), name)
     if decoder is None:

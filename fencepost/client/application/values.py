@@ -97,13 +97,18 @@ def equals_json(value: object, stored: object) -> bool:
     return False
 
 
+SCALARS: Final = frozenset({type(None), str, int, float, bool, *_SPELLED_MANY_WAYS})
+"""Types that are flat already. Their subclasses are not."""
+_json_encoder: Final = json.JSONEncoder(allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+
+
 def flatten(value: object, override: Callable[[object], object] = lambda _: NotImplemented) -> object:
     """Reduce a value to lists, dictionaries by `Key`, JSON scalars and `_SPELLED_MANY_WAYS`.
 
     Args:
         override: flattens any part of the value in another way, or returns NotImplemented.
     """
-    if value is None or type(value) in {str, int, float, bool, *_SPELLED_MANY_WAYS}:
+    if type(value) in SCALARS:
         return value
     if (flat := override(value)) is not NotImplemented:
         return flat
@@ -115,10 +120,7 @@ def flatten(value: object, override: Callable[[object], object] = lambda _: NotI
 def _flatten_container(value: object, inner: Callable[[object], object]) -> object:
     """Flatten a collection or dataclass, using `inner` for its members. msgspec flattens anything else."""
     if isinstance(value, Mapping):
-        keyed = {
-            Key(_key_text(inner(k) if isinstance(k, bytes) else k), _to_base_class(k)): inner(v)
-            for k, v in value.items()
-        }
+        keyed = {_flatten_key(key, inner): inner(member) for key, member in value.items()}
         if len({key.text for key in keyed}) < len(keyed):
             raise ValueError("two keys of a dictionary are the same in JSON, like 1 and '1'; use keys of one type")
         return dict(sorted(keyed.items(), key=lambda item: item[0].text))
@@ -246,6 +248,13 @@ def _encode_other(value: object) -> object:
     )
 
 
+def _flatten_key(key: object, inner: Callable[[object], object]) -> Key:
+    if type(key) is str:
+        return Key(key, key)
+    text = _key_text(inner(key) if isinstance(key, bytes) else key)
+    return Key(text, _to_base_class(key))
+
+
 def _key_text(key: object) -> str:
     if type(key := _to_base_class(key)) is str:
         return key
@@ -255,7 +264,7 @@ def _key_text(key: object) -> str:
 
 def encode(flat: object) -> str:
     """Return the compact JSON of a result of `flatten`."""
-    return json.dumps(_to_builtins(flat), allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+    return _json_encoder.encode(_to_builtins(flat))
 
 
 def _to_builtins(flat: object) -> object:
