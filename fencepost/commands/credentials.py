@@ -116,7 +116,7 @@ def _add_limits(parser: Parser, *, require_targets: bool) -> None:
         "--rate-limit",
         metavar="N",
         type=_rate_limit_argument,
-        help="changes per second, including jobs (default: 20, and 1,000 jobs)",
+        help="changes per second, including jobs (default: 20, and 2,000 jobs)",
     )
 
 

@@ -32,7 +32,7 @@ from fencepost.provisioning.voter_folders import aside_path, create_disks, load_
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Event
-from fencepost.runner.checkpoint.tables import events, queries, schema
+from fencepost.runner.checkpoint.tables import events, queries, schema_upgrade
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB
 from fencepost.runner.ids import format_timestamp
 
@@ -229,7 +229,7 @@ def _load_backup(
             db.execute("BEGIN")
             origin = image.load(file, db)
             _check_origin(request, origin, node, now_ms)
-            schema.complete(db)  # an older version may have written it
+            schema_upgrade.complete(db)  # an older version may have written it
             newest = next(iter(queries.events(db, run_id=None, limit=1)), None)
             old = [*_old_voters(origin, {data_dir.parent for data_dir in data_dirs}, newest)]
             plausible_times = (each.active_until_ms for each in old if each.active_until_ms < now_ms + MAX_SKEW_MS)

@@ -24,7 +24,7 @@ from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.sqlite import open_reader
 from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 from fencepost.runner.checkpoint.ops import Command
-from fencepost.runner.checkpoint.tables import schema
+from fencepost.runner.checkpoint.tables import schema_upgrade
 from fencepost.worker import protocol as workers
 from tests.support.checkpoint import CLUSTER
 from tests.support.history import read_history
@@ -128,7 +128,7 @@ def test_a_saved_image_matches_the_saved_tables(tmp_path: Path) -> None:
             there.backup(saved)
         found = []
         for db in (restored, saved):
-            schema.complete(db)
+            schema_upgrade.complete(db)
             found.append(read_history(db, limit=50))
     assert len(found[0]) > 2
     assert found[0] == found[1]

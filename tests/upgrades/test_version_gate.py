@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.versions import EVENTS_SINCE, SINCE, required_version
 from fencepost.runner.checkpoint.tables import schema
+from fencepost.runner.checkpoint.tables.schema_upgrade import RETIRED_INDEXES
 from fencepost.runner.schedule_spec import OnEvents
 from tests.support.releases import CLUSTER_VERSIONS, PREVIOUS, fixtures_of
 from tests.upgrades.formats import describe_sql, describe_structs, recorded_name
@@ -47,10 +48,13 @@ def command_violations(released, current, gated):
 
 
 def table_violations(released, current):
-    """Yield each difference that changes row digests, or that `schema.complete` cannot apply to an existing file."""
+    """Yield each difference that changes row digests, or that `complete` cannot apply to an existing file."""
     for name, old in released.items():
         new = current.get(name, {})
-        if "columns" not in old:
+        if name in RETIRED_INDEXES:
+            if new or not old["sql"].startswith("CREATE INDEX"):
+                yield f"{name}: only a plain index can be retired, and its name cannot be reused"
+        elif "columns" not in old:
             if new != old:
                 yield f"{name}: an index or trigger was changed or removed"
         elif new.get("columns", [])[: len(old["columns"])] != old["columns"]:

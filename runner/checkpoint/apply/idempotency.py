@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Ope
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.checkpoint.tables import events, queries
+from fencepost.runner.checkpoint.tables.insert_buffer import ResultRow
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 RESULT_RETENTION_MS: Final = 7 * 24 * 3_600_000
@@ -28,7 +29,8 @@ def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResu
 
     A key is refused if it is too long, was used for another request, or predates a restore or pruning.
     """
-    stored = queries.stored_result(commit.cache.db, operation.key)  # results are not cached, so nothing is flushed
+    is_new = operation.key in commit.cache.unused.keys
+    stored = None if is_new else queries.stored_result(commit.cache.db, operation.key)
     if stored is not None:
         digest, result = stored
         if digest != operation.digest:
@@ -43,8 +45,8 @@ def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResu
     if result.kind == "partial":  # its key stays unused until the last step
         return result
     # If the client's clock is ahead, retention counts from the key's own timestamp.
-    row = (operation.key, operation.digest, _encoder.encode(result), max(commit.now_ms, minted_ms))
-    commit.cache.db.execute("INSERT INTO operations (key, digest, result, kept_from_ms) VALUES (?, ?, ?, ?)", row)
+    row = ResultRow(operation.key, operation.digest, _encoder.encode(result), max(commit.now_ms, minted_ms))
+    commit.cache.insert_result(row)
     return result
 
 
@@ -62,7 +64,7 @@ def key_time_ms(key: str, *, default_ms: int) -> int:
     if len(key) != _UUID_CHARS or key[_UUID_VERSION_AT] != "7":
         return default_ms
     stamp = key[:8] + key[9:13]
-    return int(stamp, 16) if set(stamp) <= _HEX else default_ms
+    return int(stamp, 16) if _HEX.issuperset(stamp) else default_ms
 
 
 def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:

@@ -4,7 +4,7 @@ A job is a one-off schedule whose unique name holds the caller's ID. Once due, i
 columns are not cached, so they are read and written without a flush.
 """
 
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import (
     FIXED_QUOTA,
     CancelJob,
+    JobChange,
     PruneJobs,
     RescheduleJob,
     StartJobs,
@@ -28,15 +29,16 @@ from fencepost.runner.checkpoint.ops.job_ops import (
 )
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, payloads, queries, routine_events
+from fencepost.runner.checkpoint.tables.cache import Cache
+from fencepost.runner.checkpoint.tables.insert_buffer import JobRow
 from fencepost.runner.checkpoint.tables.jobs import Job
-from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import MAX_TIMESTAMP_MS, NAME, format_timestamp, job_id
-from fencepost.runner.schedule_spec import At, ScheduleSpec
-from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from fencepost.runner.schedule_spec import At, ScheduleSpec, TriggerSpec
+from fencepost.worker.protocol import Target, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
@@ -45,26 +47,13 @@ RECHECK_MS: Final = 60_000
 OUTCOME_UNKNOWN: Final = "job_outcome_unknown"
 NO_SUCH_JOB: Final = "no_such_job"
 
-_INSERT: Final = (
-    "INSERT INTO schedules (schedule_id, namespace, name, spec, digest, job_bytes, job_due_ms, watermark_ms,"
-    " anchor_ms, created_ms, definition_revision, revision, enabled, listens)"
-    " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, 0, ?)"
-)
-# A trigger counts every row of `schedules` as a definition. This moves a job to its own quota, or back.
-_CHARGE: Final = (
-    "UPDATE stored SET definitions = definitions - :sign, jobs = IFNULL(jobs, 0) + :sign,"
-    " bytes = bytes - :sign * (SELECT LENGTH(spec) FROM schedules WHERE schedule_id = :id),"
-    " job_bytes = IFNULL(job_bytes, 0) + :sign * :size WHERE namespace = :namespace"
-)
 _START: Final = "UPDATE schedules SET job_due_ms = NULL, job_check_ms = ? WHERE schedule_id = ? AND job_due_ms <= ?"
 _CANCEL: Final = "UPDATE schedules SET job_due_ms = NULL, job_cancelled_ms = ?, job_check_ms = ? WHERE schedule_id = ?"
 _RESCHEDULE: Final = "UPDATE schedules SET job_due_ms = ? WHERE schedule_id = ?"
 _DELAYED: Final = "UPDATE schedules SET job_delayed_ms = ? WHERE schedule_id = ?"
 _POSTPONE: Final = "UPDATE schedules SET job_check_ms = ? WHERE schedule_id = ?"
-_STORED_KEYS: Final = (
-    *("namespace", "name", "schedule_id", "trigger", "timezone", "overlap", "pool", "on_unknown", "retry"),
-    *("retention_s", "deadline_s", "catch_up"),
-)
+_JOB_TARGETS: Final = (TaskTarget, WebhookTarget)
+_AUDITED_AS: Final = {SubmitJob: "submit_job", CancelJob: "cancel_job", RescheduleJob: "reschedule_job"}
 _CONCURRENT: Final = NewRunPlacement(skipped=None, holds_slot=False, concurrent=True, overlap_exempt=True)
 
 _encoder = msgspec.json.Encoder(order="deterministic")
@@ -77,25 +66,95 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
     """
     if (duplicate := _find_duplicate(commit, op.spec)) is not None:
         return duplicate
-    spec = op.spec if op.delay_ms is None else replace(op.spec, trigger=At((commit.now_ms + op.delay_ms,)))
-    target, db = target_bytes(spec.target), commit.cache.db
-    job = Job(spec, digest_of(target), commit.now_ms, is_scheduled=True, cancelled_ms=None, size=len(target))
-    if (reason := _refusal_reason(commit, job)) is not None:
-        return OpResult("refused", reason, detail={"pool": spec.pool} if reason == "unknown_pool" else {})
-    if op.bounded and (refusal := _check_quota(commit, job, op)) is not None:
+    trigger = op.spec.trigger if op.delay_ms is None else At((commit.now_ms + op.delay_ms,))
+    target = target_bytes(op.spec.target)
+    if (reason := _refusal_reason(commit, op.spec, trigger, len(target))) is not None:
+        return OpResult("refused", reason, detail={"pool": op.spec.pool} if reason == "unknown_pool" else {})
+    if op.bounded and (refusal := _check_quota(commit, op, len(target))) is not None:
         return refusal
-    defined = (spec.schedule_id, spec.namespace, spec.name, _encode_compactly(spec), job.digest, job.size)
-    times = (job.at_ms, job.at_ms, commit.now_ms, commit.now_ms)
-    db.execute(_INSERT, (*defined, *times, commit.revision, commit.revision, listens_of(spec)))
-    if op.delay_ms and commit.has(Feature.CLOCK_REWIND):
-        db.execute(_DELAYED, (commit.now_ms, spec.schedule_id))
-    _charge_quota(commit, job, 1)
-    payloads.store(db, job.digest, target)
-    _audit(commit, job, Cause(op.operation.principal, "submit_job"), SCHEDULED)
     # Only the owner knows whether the clocks can be trusted, so it starts all other jobs.
-    if op.delay_ms == 0 and not commit.head.frozen and create_run_if_due(commit, spec.schedule_id):
-        job = replace(job, is_scheduled=False)
-    return _job_result(commit, job, created=True)
+    starts_now = op.delay_ms == 0 and not commit.head.frozen
+    settings = _stored_settings(op.spec, trigger)
+    job = Job(
+        spec=ScheduleSpec(**settings),
+        digest=digest_of(target),
+        submitted_ms=commit.now_ms,
+        is_scheduled=not starts_now,
+        cancelled_ms=None,
+        size=len(target),
+    )
+    row = _new_row(commit, job, _encoder.encode(settings), has_delay=bool(op.delay_ms))
+    commit.cache.insert_job(row, target)
+    if not starts_now:
+        _audit(commit, job, op, SCHEDULED)
+        return _job_result(commit, job, None, created=True)
+    schedule = _schedule_of(row, job.spec)
+    run = _build_run(commit, schedule)
+    _audit(commit, job, op, SCHEDULED, run_id=run.run_id)
+    _insert_run(commit, schedule, run)
+    return _job_result(commit, job, run, created=True)
+
+
+def _stored_settings(spec: ScheduleSpec, trigger: TriggerSpec) -> dict[str, Any]:
+    """Return a job's definition without its payload and unused settings, so that its row needs no overflow page."""
+    if isinstance(spec.target, TaskTarget):
+        target: Target = replace(spec.target, args={}, defaults=msgspec.UNSET)
+    else:
+        target = replace(spec.target, body="")
+    return {
+        "catch_up": spec.catch_up,
+        "deadline_s": spec.deadline_s,
+        "name": spec.name,
+        "namespace": spec.namespace,
+        "on_unknown": spec.on_unknown,
+        "overlap": spec.overlap,
+        "pool": spec.pool,
+        "retention_s": spec.retention_s,
+        "retry": spec.retry,
+        "schedule_id": spec.schedule_id,
+        "target": target,
+        "timezone": spec.timezone,
+        "trigger": trigger,
+    }
+
+
+def _new_row(commit: Commit, job: Job, encoded_spec: bytes, *, has_delay: bool) -> JobRow:
+    """Build a new job's row. If the job starts now, the row is already as `create_run_if_due` would leave it."""
+    at_ms = job.at_ms
+    return JobRow(
+        schedule_id=job.spec.schedule_id,
+        namespace=job.spec.namespace,
+        name=job.spec.name,
+        spec=encoded_spec,
+        digest=job.digest,
+        job_bytes=job.size,
+        job_due_ms=at_ms if job.is_scheduled else None,
+        job_check_ms=None if job.is_scheduled else commit.now_ms + job.spec.retention_s * 1_000,
+        job_delayed_ms=commit.now_ms if has_delay and commit.has(Feature.CLOCK_REWIND) else None,
+        kept_runs=0 if job.is_scheduled else 1,
+        watermark_ms=at_ms,
+        anchor_ms=commit.now_ms,
+        created_ms=commit.now_ms,
+        definition_revision=commit.revision,
+        revision=commit.revision,
+    )
+
+
+def _schedule_of(row: JobRow, spec: ScheduleSpec) -> Schedule:
+    """Return the record that reading a new job's row back would give."""
+    return Schedule(
+        spec=spec,
+        schedule_id=row.schedule_id,
+        enabled=False,
+        definition_revision=row.definition_revision,
+        watermark_ms=row.watermark_ms,
+        anchor_ms=row.anchor_ms,
+        slot_run_id=None,
+        revision=row.revision,
+        digest=row.digest,
+        kept_runs=row.kept_runs,
+        created_ms=row.created_ms,
+    )
 
 
 def answer_stale_submission(commit: Commit, op: SubmitJob) -> OpResult:
@@ -140,20 +199,30 @@ def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
     check_ms = commit.now_ms + schedule.spec.retention_s * 1_000
     if commit.cache.db.execute(_START, (check_ms, schedule_id, commit.now_ms)).rowcount == 0:
         return False
+    run = _build_run(commit, schedule)
+    commit.cache.update_schedule(schedule_id, kept_runs=schedule.kept_runs + 1, revision=commit.revision)
+    _insert_run(commit, commit.cache.schedule_of(run), run)
+    return True
+
+
+def _build_run(commit: Commit, schedule: Schedule) -> Run:
+    """Build a job's run. Its ID derives from the time as submitted, and its deadline from the current due time."""
     assert isinstance(schedule.spec.trigger, At), "a job is a one-off schedule"
-    at_ms, due_ms = schedule.spec.trigger.instants_ms[0], schedule.watermark_ms
-    start_deadline_ms = min(due_ms + schedule.spec.deadline_s * 1_000 + 1, MAX_TIMESTAMP_MS)
-    run = replace(
-        planned_run(commit, schedule, at_ms, _CONCURRENT),
-        start_deadline_ms=start_deadline_ms,
-        expires_ms=start_deadline_ms,
-    )
+    at_ms = schedule.spec.trigger.instants_ms[0]
+    due_ms = schedule.watermark_ms
+    run = planned_run(commit, schedule, at_ms, _CONCURRENT)
+    deadline_ms = min(due_ms + schedule.spec.deadline_s * 1_000 + 1, MAX_TIMESTAMP_MS)
+    if deadline_ms != run.start_deadline_ms:
+        run = replace(run, start_deadline_ms=deadline_ms, expires_ms=deadline_ms)
     if due_ms != at_ms:
         run = replace(run, not_before_ms=due_ms, triggered_ms=due_ms)
-    commit.cache.insert_first_run(run)
+    return run
+
+
+def _insert_run(commit: Commit, schedule: Schedule, run: Run) -> None:
+    commit.cache.insert_job_run(schedule, run)
     commit.mark_changed(f"run:{run.run_id}")
     commit.audit_routine(routine_events.MATERIALISED, commit.voter, run.run_id)
-    return True
 
 
 def reschedule(commit: Commit, op: RescheduleJob) -> OpResult:
@@ -179,8 +248,8 @@ def reschedule(commit: Commit, op: RescheduleJob) -> OpResult:
         commit.tables.execute(_RESCHEDULE, (due_ms, job.spec.schedule_id))  # flushes the watermark for `jobs.by_name`
         if commit.has(Feature.CLOCK_REWIND):
             commit.tables.execute(_DELAYED, (None if op.delay_ms is None else commit.now_ms, job.spec.schedule_id))
-        _audit(commit, job, Cause(op.operation.principal, "reschedule_job"), SCHEDULED)
-    return _job_result(commit, replace(job, watermark_ms=due_ms))
+        _audit(commit, job, op, SCHEDULED)
+    return _current_result(commit, replace(job, watermark_ms=due_ms))
 
 
 def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
@@ -195,12 +264,12 @@ def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
     if job.is_scheduled:
         check_ms = commit.now_ms + job.spec.retention_s * 1_000
         commit.cache.db.execute(_CANCEL, (commit.now_ms, check_ms, job.spec.schedule_id))
-        _audit(commit, job, Cause(op.operation.principal, "cancel_job"), RunState.CANCELLED.value)
+        _audit(commit, job, op, RunState.CANCELLED.value)
     elif run is not None and run.state is not RunState.CANCELLED:
         result = cancel.cancel(commit, CancelOp(op.operation, run.run_id, op.only_pending))
         if result.kind != "done":
             return result
-    return _job_result(commit, replace(job, is_scheduled=False))
+    return _current_result(commit, replace(job, is_scheduled=False))
 
 
 def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
@@ -231,85 +300,94 @@ def _delete_job(commit: Commit, job: Job) -> None:
         commit.tables.execute("DELETE FROM events WHERE run_id = ?", (run_id,))
     else:
         prune.delete_runs(commit, schedule, [ExpiredRun(run_id, run.state.value, run.digest, job.at_ms, 1)])
-    _charge_quota(commit, job, -1)
-    commit.cache.delete_schedule(schedule_id)
+    commit.cache.delete_job(schedule_id)
     payloads.delete_unused(commit.tables, job.digest)
 
 
 def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
     """Return the result for a submission whose ID is in use: that job, or a conflict. None if the ID is free."""
+    if spec.full_name in commit.cache.unused.names:
+        return None
     job = jobs.by_name(commit.cache.db, spec.namespace, spec.name)
     if job is None:
         return None
     if job.digest != digest_of(target_bytes(spec.target)):
         return OpResult("refused", "job_conflict")
-    return _job_result(commit, job)
+    return _current_result(commit, job)
 
 
-def _refusal_reason(commit: Commit, job: Job) -> str | None:
+def _refusal_reason(commit: Commit, spec: ScheduleSpec, trigger: TriggerSpec, target_size: int) -> str | None:
     """Return the reason code if a new job is invalid; otherwise None."""
-    spec = job.spec
-    violations = {
-        "bad_name": NAME.fullmatch(spec.namespace) is None or not spec.is_job,
-        "malformed_plan": not isinstance(spec.target, TaskTarget | WebhookTarget),
-        "out_of_range": not isinstance(spec.trigger, At) or not 0 <= job.at_ms <= MAX_TIMESTAMP_MS,
-        "target_too_large": job.size - defaults_bytes(spec.target) > MAX_TARGET_BYTES,
-        "unknown_pool": commit.cache.pool(spec.pool) is None,
-        endpoints.UNKNOWN_ENDPOINT: endpoints.names_unknown_endpoint(commit, spec, ()),
-        "schedule_id_taken": queries.has_schedule(commit.cache.db, spec.schedule_id),
-    }
-    return next((reason for reason, applies in violations.items() if applies), None)
+    if NAME.fullmatch(spec.namespace) is None or not spec.is_job:
+        return "bad_name"
+    if type(spec.target) not in _JOB_TARGETS:
+        return "malformed_plan"
+    if not isinstance(trigger, At) or not 0 <= trigger.instants_ms[0] <= MAX_TIMESTAMP_MS:
+        return "out_of_range"
+    if target_size - defaults_bytes(spec.target) > MAX_TARGET_BYTES:
+        return "target_too_large"
+    return _reference_problem(commit.cache, spec)
 
 
-def _check_quota(commit: Commit, job: Job, op: SubmitJob) -> OpResult | None:
+def _reference_problem(cache: Cache, spec: ScheduleSpec) -> str | None:
+    """Return the reason code if a new job names a missing pool or endpoint, or has another schedule's ID."""
+    if cache.pool(spec.pool) is None:
+        return "unknown_pool"
+    if type(spec.target) is WebhookTarget and cache.endpoint(spec.namespace, spec.target.endpoint) is None:
+        return endpoints.UNKNOWN_ENDPOINT
+    if spec.schedule_id not in cache.unused.schedule_ids and queries.has_schedule(cache.db, spec.schedule_id):
+        return "schedule_id_taken"
+    return None
+
+
+def _check_quota(commit: Commit, op: SubmitJob, target_size: int) -> OpResult | None:
     """Refuse a new job that exceeds its namespace's quota. No retained job is ever removed to make room."""
-    quota, namespace = op.quota or FIXED_QUOTA, job.spec.namespace
-    count, size = jobs.usage(commit.cache.db, namespace)
+    quota = op.quota or FIXED_QUOTA
+    namespace = op.spec.namespace
+    count, size = commit.cache.job_usage(namespace)
     if count >= quota.jobs:
         usage = {"unit": "jobs", "used": count, "limit": quota.jobs, "added": 1}
-    elif size + job.size > quota.size:
-        usage = {"unit": "job_bytes", "used": size, "limit": quota.size, "added": job.size}
+    elif size + target_size > quota.size:
+        usage = {"unit": "job_bytes", "used": size, "limit": quota.size, "added": target_size}
     else:
         return None
     detail = {"quota": {"namespace": namespace, **usage}} if commit.has(Feature.JOB_QUOTAS) else {}
     return OpResult("refused", "too_many_jobs", detail=detail)
 
 
-def _encode_compactly(spec: ScheduleSpec) -> bytes:
-    """Encode a job's definition without its payload and unused settings, so that its row needs no overflow page."""
-    payload: dict[str, object] = (
-        {"args": {}, "defaults": msgspec.UNSET} if isinstance(spec.target, TaskTarget) else {"body": ""}
-    )
-    target = replace(spec.target, **payload)
-    return _encoder.encode({key: getattr(spec, key) for key in _STORED_KEYS} | {"target": target})
-
-
-def _charge_quota(commit: Commit, job: Job, sign: int) -> None:
-    """Charge (1) a newly inserted job to the job quota, or refund (-1) one that is about to be deleted."""
-    values = {"sign": sign, "id": job.spec.schedule_id, "size": job.size, "namespace": job.spec.namespace}
-    commit.cache.db.execute(_CHARGE, values)
-
-
-def _audit(commit: Commit, job: Job, cause: Cause, state: str) -> None:
+def _audit(commit: Commit, job: Job, op: JobChange, state: str, *, run_id: str | None = None) -> None:
     """Mark a job as changed and write an audit event under the ID of its future run, with which it is pruned."""
     fact = Fact("schedule", namespace=job.spec.namespace, name=job.spec.name)
-    commit.audit(replace(cause, fact=fact), run_id=job.run_id(commit.head.cluster_id), to_state=state)
+    cause = Cause(op.operation.principal, _AUDITED_AS[type(op)], fact=fact)
+    commit.audit(cause, run_id=run_id or job.run_id(commit.head.cluster_id), to_state=state)
     commit.mark_changed(f"schedule:{job.spec.schedule_id}")
 
 
-def _job_result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
-    """Return a `done` result with the job's ID, due time, state and run ID."""
+def _current_result(commit: Commit, job: Job) -> OpResult:
+    """Return the `_job_result` of a job that existed before."""
     run = None if job.is_scheduled else commit.cache.run(job.run_id(commit.head.cluster_id))
-    identity = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": format_timestamp(job.due_ms)}
-    progress = {"state": job.state(run), "run_id": None if run is None else run.run_id, "created": created}
-    maybe_delivered = (
-        run is not None
+    return _job_result(commit, job, run, created=False)
+
+
+def _job_result(commit: Commit, job: Job, run: Run | None, *, created: bool) -> OpResult:
+    """Return a `done` result with the job's ID, due time, state and run ID."""
+    detail = {
+        "namespace": job.spec.namespace,
+        "id": job_id(job.spec.name),
+        "at": format_timestamp(job.due_ms),
+        "state": job.state(run),
+        "run_id": None if run is None else run.run_id,
+        "created": created,
+    }
+    if (
+        not created
+        and run is not None
         and run.is_delivery
-        and not created
         and commit.has(Feature.MAYBE_DELIVERED)
         and deliveries.may_have_been_delivered(commit.tables, run)
-    )
-    return OpResult("done", detail={**identity, **progress, **({"maybe_delivered": True} if maybe_delivered else {})})
+    ):
+        detail["maybe_delivered"] = True
+    return OpResult("done", detail=detail)
 
 
 CHANGES: Final[Handlers] = {SubmitJob: submit, CancelJob: cancel_job, RescheduleJob: reschedule}

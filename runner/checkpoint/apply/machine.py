@@ -1,12 +1,20 @@
-"""The state machine that every voter applies: one command is one compare-and-set, made of small total operations."""
+"""The replicated state machine: applies each committed Raft command to the checkpoint's SQLite tables.
+
+The *owner* is the leading voter, which alone proposes commands. Each takeover starts a new *epoch*, and each applied
+command a new *revision*. The *head* row holds both. A command is a compare-and-set on them, with a list of operations.
+
+Every voter must derive the same rows and results from the same log, or a failover could forget a permit and grant it
+again. So a handler reads only its operation and the tables, and refuses bad input instead of raising. Behaviour that
+differs between releases depends on the command's version (`commit.has`), never on the release that applies it.
+"""
 
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
-from typing import Final, Literal, get_args, get_origin, get_type_hints
+from types import NoneType
+from typing import Final, cast
 
 from msgspec import UNSET, Struct, UnsetType
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict, astuple, replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import ops
@@ -64,7 +72,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     WorkStranded,
 )
 from fencepost.runner.checkpoint.records import Attempt, Pool, Run, Schedule
-from fencepost.runner.checkpoint.tables import queries, schema, time_jumps
+from fencepost.runner.checkpoint.tables import queries, schema, schema_upgrade, time_jumps
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import AttemptsByWorker, OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCount, RunCounts
@@ -74,6 +82,8 @@ from fencepost.runner.ids import MAX_TIMESTAMP_MS, MIN_TIMESTAMP_MS
 TABLES: Final = schema.TABLES
 MAX_REFUSALS: Final = 10_000
 
+_RESULT_MAY_BE_LOST: Final = frozenset({"key_before_restore", "key_too_old"})
+"""Refusals of an idempotency key whose result a restore or pruning may have removed."""
 _REFUSALS: Final = "SELECT revision, ordinal FROM events WHERE op = 'refused' ORDER BY revision DESC, ordinal DESC"
 _PRUNE_REFUSALS: Final = f"DELETE FROM events WHERE (revision, ordinal) IN ({_REFUSALS} LIMIT -1 OFFSET ?)"  # noqa: S608 -- a constant
 _FIRST_HEAD: Final = (
@@ -117,8 +127,8 @@ class Checkpoint:
         db.execute("INSERT INTO pools (name, capacity, revision) VALUES (?, ?, 0)", pool)
 
     def upgrade_schema(self, db: sqlite3.Connection) -> None:
-        """Add missing tables, columns and indexes, inside the caller's transaction."""
-        schema.complete(db)
+        """Update the schema, inside the caller's transaction. No row changes, so voters can upgrade one at a time."""
+        schema_upgrade.complete(db)
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> CommandResult:
         """Apply one command inside the caller's transaction. Some writes stay in the cache until `flush`.
@@ -142,12 +152,18 @@ class Checkpoint:
         self._cache_on(db).flush()
 
     def committed(self) -> None:
-        """Publish flushed changes to `open_attempts` and `run_counts`, once the cluster has committed them."""
+        """Publish flushed changes to `open_attempts` and `run_counts`, once the cluster has committed them.
+
+        The leader applies a command before it commits. A worker must not learn of a claim that may still be undone.
+        """
         self._open_attempts.committed()
         self._run_counts.committed()
 
     def clear_caches(self) -> None:
-        """Drop all cached state after a rollback or a snapshot install, and call `on_credentials`."""
+        """Drop all cached state after a rollback or a snapshot install, and call `on_credentials`.
+
+        The cache may hold changes that the tables no longer have. Deciding from them, this voter would diverge.
+        """
         self._cache = None
         self._open_attempts.invalidate()
         self._run_counts.discard_uncommitted()
@@ -171,7 +187,9 @@ class Checkpoint:
 
     def pools(self, db: sqlite3.Connection) -> dict[str, Pool]:
         """Return all pools by name, with cached slot counts; `db` is the connection that commands are applied on."""
-        return {pool.name: pool for pool in map(self._cache_on(db).pool, queries.pool_limits(db)) if pool is not None}
+        cache = self._cache_on(db)
+        pools = [cache.pool(name) for name in queries.pool_limits(db)]
+        return {pool.name: pool for pool in pools if pool is not None}
 
     def run_counts(self) -> Mapping[RunCount, int]:
         """Return a read-only view of run counts per schedule and state since this process started."""
@@ -192,63 +210,101 @@ class Checkpoint:
 
 
 def _apply_command(cache: Cache, command: ops.Command, short_handlers: short_path.ShortHandlers) -> CommandResult:
-    """Apply the ops as one new revision and advance checkpoint time, unless the epoch or revision mismatches."""
+    """Apply the operations in order as one new revision, unless the command expects another epoch or revision."""
     head = cache.head()
+    # A deposed owner may still have a command in flight. It must decide nothing once its successor has taken over.
     if command.expect_epoch != head.epoch:
         return CommandResult("stale", head.epoch, head.revision, head.now_ms)
+    # The owner chose these operations from the rows of one revision. This also rejects a command that is repeated.
     if command.expect_revision != head.revision:
         return CommandResult("conflict", head.epoch, head.revision, head.now_ms)
-    # Checkpoint time moves back only in `rewind`, and stays within the range of timestamps.
-    now_ms = max(head.now_ms, min(command.now_ms, MAX_TIMESTAMP_MS - _HEADROOM_MS))
-    commit = Commit(cache, replace(head, revision=head.revision + 1, now_ms=now_ms), command.actor, command.version)
-    if now_ms - head.now_ms > time_jumps.MIN_JUMP_MS and head.now_ms and commit.has(Feature.CLOCK_REWIND):
-        time_jumps.record(cache.db, head.now_ms, now_ms)
-    handlers, results = short_handlers if short_path.applies_to(commit) else {}, []
+    commit = _begin_revision(cache, command)
+    # These two change no result. They replace a query per operation by one per command.
     cache.load_schedules([op.schedule_id for op in command.ops if type(op) is Materialise])
+    cache.look_up_submissions([op for op in command.ops if type(op) is SubmitJob])
+    handlers = short_handlers if short_path.applies_to(commit) else {}
+    results = []
     for op in command.ops:
+        # A short handler writes what the general one would, or writes nothing and returns None.
         short_handler = handlers.get(type(op))
         result = None if short_handler is None else short_handler(commit, op)
-        results.append(_apply_op(commit, op) if result is None else result)
+        if result is None:
+            result = _apply_op(commit, op)
+        results.append(result)
     cache.put_head(commit.head)
     return CommandResult("applied", commit.head.epoch, commit.head.revision, commit.head.now_ms, tuple(results))
 
 
-def _apply_op(commit: Commit, op: Op) -> OpResult:
-    """Apply or refuse one op, trigger dependants of finished runs, and return the result with changes and events.
+def _begin_revision(cache: Cache, command: ops.Command) -> Commit:
+    """Return the context of the next revision, at the command's time. A voter's own clock would differ from its peers'."""
+    head = cache.head()
+    proposed_ms = min(command.now_ms, MAX_TIMESTAMP_MS - _HEADROOM_MS)
+    # An owner with a slow clock must not reopen deadlines that have passed. Only `rewind` moves the time back.
+    now_ms = max(head.now_ms, proposed_ms)
+    next_head = replace(head, revision=head.revision + 1, now_ms=now_ms)
+    commit = Commit(cache, next_head, command.actor, command.version)
+    is_first_command = head.now_ms == 0
+    is_jump = now_ms - head.now_ms > time_jumps.MIN_JUMP_MS and not is_first_command
+    if is_jump and commit.has(Feature.CLOCK_REWIND):
+        # If the new time proves wrong, `rewind` needs to know where it began.
+        time_jumps.record(cache.db, head.now_ms, now_ms)
+    return commit
 
-    A caller's change is checked against its target scope and applied only once per idempotency key.
-    An op with out-of-range integers is refused, as is any but `Acquire` while there is no owner.
-    """
-    if not _is_storable(op):
+
+def _apply_op(commit: Commit, op: Op) -> OpResult:
+    """Apply or refuse one operation, and return its result with the rows that it changed and the events that it raised."""
+    if not _is_storable(astuple(op)):
         return OpResult("refused", "out_of_range")
+    # Claims and permits are bound to an owner and its epoch, so nothing is decided without one.
     if commit.head.owner is None and not isinstance(op, ops.Acquire):
         return OpResult("refused", "no_owner")
-    change = _CHANGES.get(type(op))
-    if change is None:
-        result = _UNKEYED_OPS[type(op)](commit, op)
+    if type(op) in _CHANGES:
+        result = _apply_change(commit, cast("ops.Change", op))
     else:
-        commit.operation = op.operation  # type: ignore[union-attr]  # each has one
-        result = idempotency.apply_once(commit, op.operation, lambda: _check_scope(commit, op) or change(commit, op))  # type: ignore[union-attr]  # every change has `operation`
-        commit.operation = None
-        if type(op) is SubmitJob and result.reason in {"key_before_restore", "key_too_old"}:
-            result = jobs.answer_stale_submission(commit, op)
-        elif type(op) is RewindClock and result.reason in {"key_before_restore", "key_too_old"}:
-            result = rewind.rewind(commit, op)  # under a future time, every key may look old; repeating this is safe
-    if commit.finished_runs and (cancelled := dependants.trigger_dependants(commit)):  # tells the owner to wake workers
-        result = replace(
-            result, detail={**result.detail, "cancelled": [*result.detail.get("cancelled", ()), *cancelled]}
-        )
+        result = _UNKEYED_OPS[type(op)](commit, op)
+    if commit.finished_runs:
+        # In the same command, so that no failover can come between a run's result and the runs that depend on it.
+        cancelled = dependants.trigger_dependants(commit)
+        if cancelled:  # by their overlap policy; the owner must wake the workers that have to stop them
+            all_cancelled = [*result.detail.get("cancelled", ()), *cancelled]
+            result = replace(result, detail={**result.detail, "cancelled": all_cancelled})
     return replace(result, changed=commit.take_changed(), news=commit.take_events())
 
 
-def _check_scope(commit: Commit, op: Op) -> OpResult | None:
-    """Return the refusal of a change that reaches beyond its caller's target patterns, or None."""
-    targets = UNSET if commit.operation is None else commit.operation.targets
-    return None if targets is UNSET else ScopeCheck(commit, targets).check_change(op)
+def _apply_change(commit: Commit, op: ops.Change) -> OpResult:
+    """Apply a caller's request once per idempotency key, so that a retry after a lost response repeats nothing."""
+    handler = _CHANGES[type(op)]
+    commit.operation = op.operation
+    result = idempotency.apply_once(commit, op.operation, lambda: _check_scope(commit, op) or handler(commit, op))
+    commit.operation = None
+    if result.reason not in _RESULT_MAY_BE_LOST:
+        return result
+    # The key may have been used before, so the refusal stands, with two exceptions.
+    if type(op) is SubmitJob:
+        # This writes nothing. A job that still exists can answer for the earlier try.
+        return jobs.answer_stale_submission(commit, op)
+    if type(op) is RewindClock:
+        # Under a time in the future, every key may look old, and the clock could never be repaired.
+        # Repeating a rewind is safe: it never plans a period again in which runs may have been created.
+        return rewind.rewind(commit, op)
+    return result
+
+
+def _check_scope(commit: Commit, op: ops.Change) -> OpResult | None:
+    """Return the refusal of a change that reaches beyond the tasks and endpoints that its credential allows, or None.
+
+    The check runs here, and not in the API, because the schedule that a request names may change while it is queued.
+    """
+    targets = op.operation.targets
+    if targets is UNSET:  # the credential is not restricted
+        return None
+    return ScopeCheck(commit, targets).check_change(op)
 
 
 def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
     """Make `op.owner` the owner under a new epoch and record an audit event.
+
+    From here on, `_apply_command` rejects every command of the previous owner, which expects the old epoch.
 
     The first owner lifts the default pool's limit, which Unknown runs would fill. Upgraded and restored clusters have
     had an owner, and keep theirs.
@@ -260,9 +316,8 @@ def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
     before = commit.head.owner
     commit.head = replace(commit.head, epoch=commit.head.epoch + 1, owner=op.owner)
     commit.mark_changed("head")
-    commit.audit(
-        Cause(op.owner, "acquire", fact=Fact("acquired", epoch=commit.head.epoch)), from_state=before, to_state=op.owner
-    )
+    cause = Cause(op.owner, "acquire", fact=Fact("acquired", epoch=commit.head.epoch))
+    commit.audit(cause, from_state=before, to_state=op.owner)
     return OpResult("done", detail={"owner": op.owner, "epoch": commit.head.epoch})
 
 
@@ -275,8 +330,11 @@ def _accept_clock(commit: Commit, op: AcceptClock) -> OpResult:
 def _write_audit_lines(commit: Commit, op: Note) -> OpResult:
     """Write audit events. Only `MAX_REFUSALS` refusals are kept, because unauthenticated callers can cause them."""
     for line in op.lines:
-        fact = None if line.fields is UNSET else Fact(line.what, **asdict(line.fields))
-        commit.audit(Cause(line.actor, line.what, line.why if fact is None else None, fact=fact))
+        if line.fields is UNSET:
+            cause = Cause(line.actor, line.what, why=line.why)
+        else:
+            cause = Cause(line.actor, line.what, fact=Fact(line.what, **asdict(line.fields)))
+        commit.audit(cause)
     if any(line.what == REFUSED for line in op.lines):
         commit.tables.execute(_PRUNE_REFUSALS, (MAX_REFUSALS,))
     return OpResult("done")
@@ -330,51 +388,24 @@ _HEADROOM_MS: Final = 7 * 24 * 3_600_000
 """Keeps the current time plus a window or backoff within the range of timestamps."""
 
 
-def _is_storable(value: Struct) -> bool:
-    """Return whether every integer in an operation fits both a column and a timestamp."""
-    numbers, others = _integer_fields(type(value))
-    for name in numbers:
-        number = getattr(value, name)
-        if number is not None and not MIN_TIMESTAMP_MS <= number <= MAX_TIMESTAMP_MS:
-            return False
-    for name in others:
-        member = getattr(value, name)
-        if member and not _integers_in_range(member):
+_WITHOUT_INTEGERS: Final = frozenset({str, bool, NoneType, UnsetType, dict})
+"""Types that `_is_storable` skips. A dictionary is stored encoded, so its integers reach no column."""
+
+
+def _is_storable(values: tuple[object, ...]) -> bool:
+    """Return whether every integer, also in nested tuples and structs, fits both a column and a timestamp.
+
+    Any other would raise when it is written, which fails the whole command, or later when it is formatted.
+    """
+    for value in values:
+        if type(value) in _WITHOUT_INTEGERS:
+            continue
+        if type(value) is int:
+            if not MIN_TIMESTAMP_MS <= value <= MAX_TIMESTAMP_MS:
+                return False
+        elif type(value) is tuple:
+            if value and not _is_storable(value):
+                return False
+        elif isinstance(value, Struct) and not _is_storable(astuple(value)):
             return False
     return True
-
-
-def _integers_in_range(value: object) -> bool:
-    """Return whether the integers in `value`, nested ones included, are within the storable range."""
-    if type(value) is int:
-        return MIN_TIMESTAMP_MS <= value <= MAX_TIMESTAMP_MS
-    if type(value) is tuple:
-        if len(value) > 1 and set(map(type, value)) == {int}:  # a deferred plan lists many times
-            return _integers_in_range(min(value)) and _integers_in_range(max(value))
-        return all(map(_integers_in_range, value))
-    return not isinstance(value, Struct) or _is_storable(value)
-
-
-_INTEGER_TYPES: Final = (int, int | None)
-_NON_INTEGER_TYPES: Final = (
-    str,
-    str | None,
-    bool,
-    tuple[str, ...],
-    tuple[str, ...] | None,
-    tuple[tuple[str, str], ...] | UnsetType,
-)
-
-
-@cache
-def _integer_fields(kind: type[Struct]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the names of integer fields and of fields that may contain integers."""
-    hints = get_type_hints(kind)
-    numbers = tuple(name for name, hint in hints.items() if hint in _INTEGER_TYPES)
-    others = (name for name, hint in hints.items() if hint not in _INTEGER_TYPES and hint not in _NON_INTEGER_TYPES)
-    return numbers, tuple(name for name in others if not _is_text(hints[name]))
-
-
-def _is_text(hint: object) -> bool:
-    """Return whether a type is a choice among strings."""
-    return get_origin(hint) is Literal and all(isinstance(each, str) for each in get_args(hint))

@@ -4,7 +4,9 @@ The check is part of applying a change, so a schedule cannot be redefined betwee
 that are not listed here are refused.
 """
 
+import sqlite3
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from itertools import chain
 from typing import Final
 
@@ -47,10 +49,16 @@ class ScopeCheck:
     """
 
     def __init__(self, commit: Commit, targets: Sequence[str]) -> None:
-        self._commit, self._db, self._targets = commit, commit.tables, targets
+        self._commit = commit
+        self._targets = targets
         self._checked: set[str] = set()
         self._idle: set[str] = set()  # known to have no unfinished run
         self._dependants: dict[str, dict[str, dict[str, str]]] = {}
+
+    @cached_property
+    def _db(self) -> sqlite3.Connection:
+        """The flushed tables. A new job does not need them, so a batch of jobs is still written together."""
+        return self._commit.tables
 
     def check_change(self, op: ops.Op) -> OpResult | None:  # noqa: PLR0911 - one per operation
         """Check everything that an operation could start or alter. Missing objects are left to its handler.
@@ -62,6 +70,8 @@ class ScopeCheck:
                 return self._check_apply(op)
             case Trigger() | Backfill() | SetEnabled() | Delete():
                 return self._check_schedule(queries.schedule_named(self._db, op.namespace, op.name))
+            case SubmitJob() if op.spec.full_name in self._commit.cache.unused.names:
+                return self._check_definition(op.spec, None)
             case SubmitJob():
                 return self._check_definition(
                     op.spec, queries.schedule_named(self._db, op.spec.namespace, op.spec.name)

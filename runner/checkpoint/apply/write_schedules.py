@@ -7,7 +7,6 @@ leader's savepoint, each costs time in proportion to the pages changed so far, s
 # ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 from collections.abc import Mapping, Sequence
-from itertools import chain
 from typing import Any, Final
 
 import msgspec
@@ -22,13 +21,12 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import payloads
+from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import AppliedBy, FullName, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget
 from fencepost.worker.protocol.frozen_target import digest_of
-
-ROWS_PER_STATEMENT: Final = 100
 
 NO_TARGET: Final = CommandTarget(argv=("",))
 """Replaces the target of a deleted schedule, which may be long or hold secrets. No schedule file can contain it."""
@@ -150,10 +148,8 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
 
 
 def _write_in_batches(commit: Commit, statement: str, rows: Sequence[tuple[object, ...]]) -> None:
-    for start in range(0, len(rows), ROWS_PER_STATEMENT):
-        batch = rows[start : start + ROWS_PER_STATEMENT]
-        placeholders = ", ".join([f"({', '.join('?' * len(batch[0]))})"] * len(batch))
-        commit.db.execute(statement.format(rows=placeholders), list(chain.from_iterable(batch)))
+    if rows:  # `commit.db` clears the cache
+        execute_for_rows(commit.db, statement, rows)
 
 
 def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str) -> tuple[object, ...]:

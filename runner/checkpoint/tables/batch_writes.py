@@ -8,10 +8,10 @@ several times more slowly than an integer. Records are therefore grouped by the 
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from enum import EnumType
 from functools import lru_cache
-from itertools import compress, repeat
+from itertools import chain, compress, repeat
 from operator import attrgetter, is_not, ne
 from typing import Any, Final, Generic, TypeVar
 
@@ -21,6 +21,8 @@ from msgspec.structs import astuple, fields
 T = TypeVar("T", bound=Struct)
 
 _STATEMENTS_KEPT: Final = 256
+_ROWS_PER_STATEMENT: Final = (100, 20, 4, 1)
+"""Each size is another statement to compile and cache, so there are only a few."""
 _Names = tuple[str, ...]
 _Mask = tuple[bool, ...]
 """Whether a statement writes each field of a record."""
@@ -28,11 +30,41 @@ _Statement = tuple[str, Callable[[Any], tuple[object, ...]]]
 """SQL, and the function that returns its parameters for a record."""
 
 
+def execute_for_rows(db: sqlite3.Connection, template: str, rows: Sequence[Sequence[object]]) -> list[Any]:
+    """Execute a statement with `VALUES {rows}` on several rows at a time, in order, and return what it selects.
+
+    For each statement, SQLite opens every index of the table. If the table has a trigger, it also copies each page that
+    the statement changes to a statement journal. Rows that share a statement share both costs.
+    """
+    selected = []
+    start = 0
+    for size in _ROWS_PER_STATEMENT:
+        while start + size <= len(rows):
+            sql = _with_placeholders(template, size, len(rows[0]))
+            values = list(chain.from_iterable(rows[start : start + size]))
+            selected += db.execute(sql, values).fetchall()
+            start += size
+    return selected
+
+
+@lru_cache(_STATEMENTS_KEPT)
+def _with_placeholders(template: str, rows: int, columns: int) -> str:
+    row = f"({', '.join('?' * columns)})"
+    return template.format(rows=", ".join([row] * rows))
+
+
 class TableWriter(Generic[T]):
     """Writes records to a table whose columns have their fields' encoded names. Nullable columns must have no default."""
 
     def __init__(
-        self, table: str, record: type[T], *, key: _Names = (), mutable: _Names = (), derived: _Names = ()
+        self,
+        table: str,
+        record: type[T],
+        *,
+        key: _Names = (),
+        mutable: _Names = (),
+        derived: _Names = (),
+        multi_row: bool = False,
     ) -> None:
         """Describe the table.
 
@@ -40,7 +72,10 @@ class TableWriter(Generic[T]):
             key: the fields that identify the row to update.
             mutable: the only fields that an update writes.
             derived: fields that have no column.
+            multi_row: insert with `execute_for_rows`. That always needs a statement journal, so it pays only where
+                the table has a trigger or the rows land on few pages.
         """
+        self._multi_row = multi_row
         self._table, self._key, self._mutable, self._derived = table, key, mutable, derived
         self._paths = {field.name: _bindable_path(field.name, field.type) for field in fields(record)}
         self._columns = {field.name: field.encode_name for field in fields(record)}
@@ -53,8 +88,12 @@ class TableWriter(Generic[T]):
         for record in records:
             groups[tuple(map(is_not, astuple(record), repeat(None)))].append(record)
         for mask, group in groups.items():
-            sql, parameters = self._insert_statement(mask)
-            db.executemany(sql, map(parameters, group))
+            template, parameters = self._insert_statement(mask)
+            rows = list(map(parameters, group))
+            if self._multi_row:
+                execute_for_rows(db, template, rows)
+            else:
+                db.executemany(_with_placeholders(template, 1, len(rows[0])), rows)
 
     def update(self, db: sqlite3.Connection, changes: Iterable[tuple[T, T]]) -> None:
         """Write the mutable fields that differ within each pair of a stored record and its new version."""
@@ -75,10 +114,10 @@ class TableWriter(Generic[T]):
             db.executemany(sql, map(parameters, records))
 
     def _build_insert(self, mask: _Mask) -> _Statement:
-        """Return the INSERT for the masked, non-derived columns, and a function that reads their values."""
+        """Return the INSERT template for the masked, non-derived columns, and a function that reads their values."""
         names = [name for name in compress(self._paths, mask) if name not in self._derived]
         columns = [self._columns[name] for name in names]
-        sql = f"INSERT INTO {self._table} ({', '.join(columns)}) VALUES ({', '.join('?' * len(columns))})"
+        sql = f"INSERT INTO {self._table} ({', '.join(columns)}) VALUES {{rows}}"
         return sql, attrgetter(*(self._paths[name] for name in names))
 
     def _build_update(self, mask: _Mask) -> _Statement | None:

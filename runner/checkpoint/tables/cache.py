@@ -1,15 +1,13 @@
 """A write-behind cache of the checkpoint's rows."""
 
 import sqlite3
-from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from heapq import nsmallest
 from typing import Final, Unpack
 
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.records import (
     Attempt,
     Endpoint,
@@ -24,10 +22,13 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, with_attempt
-from fencepost.runner.checkpoint.tables import events, queries, routine_events, slot_queue
+from fencepost.runner.checkpoint.tables import events, jobs, queries, routine_events, slot_queue
 from fencepost.runner.checkpoint.tables import rows as writing
+from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
+from fencepost.runner.checkpoint.tables.cache_contents import CachedRows, Changes
+from fencepost.runner.checkpoint.tables.insert_buffer import InsertBuffer, JobRow, ResultRow, Unused, look_up
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
-from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount, RunCounts
+from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCounts
 from fencepost.runner.checkpoint.tables.slot_queue import QueueCounts
 
 MAX_CACHED: Final = 20_000
@@ -36,7 +37,6 @@ MAX_CACHED: Final = 20_000
 SENDING: Final = frozenset({RunState.ACTIVE, RunState.CANCELLING})
 """States of a delivery with an attempt in flight."""
 
-_PENDING: Final = RunState.PENDING
 _HAS_RUN: Final = "SELECT 1 FROM runs WHERE schedule_id = ? AND scheduled_for_ms = ?"
 
 _EXTEND_SKIP: Final = (
@@ -47,72 +47,6 @@ _DROP_SKIP: Final = "DELETE FROM skips WHERE schedule_id = ? AND first_ms = ?"
 _DELETE_EVENT: Final = "DELETE FROM events WHERE revision = ? AND ordinal = ?"
 
 
-@dataclass(slots=True)
-class _CachedRows:
-    """Cached rows, including unflushed changes."""
-
-    head: Head | None = None
-    schedules: dict[str, Schedule] = field(default_factory=dict)
-    queue_counts: dict[str, QueueCounts] = field(default_factory=dict)
-    runs: dict[str, Run] = field(default_factory=dict)
-    attempts: dict[str, tuple[Attempt, ...]] = field(default_factory=dict)
-    pools: dict[str, Pool] = field(default_factory=dict)
-    endpoints: dict[tuple[str, str], Endpoint] = field(default_factory=dict)
-    retired: dict[tuple[str, str], bool] = field(default_factory=dict)
-    rules: dict[str | None, tuple[Schedule, ...]] = field(default_factory=dict)
-    dependants: dict[str, dict[str, dict[str, str]]] = field(default_factory=dict)
-
-    @property
-    def size(self) -> int:
-        """The number of cached schedules, runs and retirement lookups."""
-        return len(self.schedules) + len(self.runs) + len(self.retired)
-
-    def trimmed(self, max_runs: int) -> "_CachedRows":
-        """Return only the rows that commands need soonest: running runs, the oldest Pending ones, and their schedules."""
-        unfinished = (run for run in self.runs.values() if run.ended_ms is None)
-        kept = _CachedRows(self.head, pools=self.pools)
-        for run in nsmallest(max_runs, unfinished, key=lambda run: (run.state is _PENDING, run.run_id)):
-            kept.runs[run.run_id], kept.attempts[run.run_id] = run, self.attempts[run.run_id]
-            if (schedule := self.schedules.get(run.schedule_id)) is not None:
-                kept.schedules[run.schedule_id] = schedule
-            if (queue := self.queue_counts.get(run.schedule_id)) is not None:
-                kept.queue_counts[run.schedule_id] = queue
-        return kept
-
-
-@dataclass(slots=True)
-class _Changes:
-    """Unflushed changes.
-
-    Attributes:
-        runs: the stored version of each changed run; likewise `schedules` and `attempts`.
-        occurrences: schedule id and scheduled time of each new run.
-        skips: new skip ranges, by schedule ID and first time.
-        counts: transitions and skipped occurrences, for metrics.
-        ended: finished runs to evict.
-    """
-
-    head: Head | None = None
-    schedules: dict[str, Schedule] = field(default_factory=dict)
-    endpoints: dict[tuple[str, str], None] = field(default_factory=dict)
-    new_runs: dict[str, None] = field(default_factory=dict)
-    runs: dict[str, Run] = field(default_factory=dict)
-    new_attempts: dict[tuple[str, int], None] = field(default_factory=dict)
-    attempts: dict[tuple[str, int], Attempt] = field(default_factory=dict)
-    occurrences: set[tuple[str, int | None]] = field(default_factory=set)
-    skips: dict[tuple[str, int], SkipRange] = field(default_factory=dict)
-    events: list[Event] = field(default_factory=list)
-    routine_rows: list[routine_events.RoutineRow] = field(default_factory=list)
-    tallies: Counter[RunState] = field(default_factory=Counter)
-    counts: Counter[RunCount] = field(default_factory=Counter)
-    ended: list[str] = field(default_factory=list)
-
-    def __bool__(self) -> bool:
-        """Return whether any change is waiting to be flushed."""
-        rows = self.new_runs or self.runs or self.new_attempts or self.attempts or self.schedules or self.endpoints
-        return bool(self.head or rows or self.skips or self.events or self.routine_rows or self.ended)
-
-
 class Cache:
     """Caches the rows that commands use, and writes them in batches.
 
@@ -120,6 +54,7 @@ class Cache:
 
     Attributes:
         credentials_changed: set by an operation that changed credentials.
+        unused: what `look_up_submissions` found free, less what has been taken since.
     """
 
     def __init__(self, db: sqlite3.Connection, open_attempts: OpenAttempts, run_counts: RunCounts) -> None:
@@ -130,9 +65,20 @@ class Cache:
             open_attempts: gets each attempt that is written.
             run_counts: receives each flushed run transition.
         """
-        self.db, self._open_attempts, self._run_counts = db, open_attempts, run_counts
-        self._cached, self._changes = _CachedRows(), _Changes()
+        self._db = db
+        self._open_attempts = open_attempts
+        self._run_counts = run_counts
+        self._cached = CachedRows()
+        self._changes = Changes()
+        self._inserts = InsertBuffer()
+        self.unused = Unused()
         self.credentials_changed = False
+
+    @property
+    def db(self) -> sqlite3.Connection:
+        """The connection, on which every row that is not cached is current. Do not keep the value."""
+        self._inserts.write(self._db)
+        return self._db
 
     def tables(self) -> sqlite3.Connection:
         """Flush and return the connection.
@@ -146,7 +92,8 @@ class Cache:
     def flush_and_clear(self) -> sqlite3.Connection:
         """Flush and clear the cache, and return the connection for arbitrary writes."""
         self.flush()
-        self._cached = _CachedRows()
+        self._cached = CachedRows()
+        self.unused = Unused()
         return self.db
 
     def flush(self) -> None:
@@ -154,7 +101,7 @@ class Cache:
         db, cached, changes = self.db, self._cached, self._changes
         if not changes:
             return
-        self._changes = _Changes()
+        self._changes = Changes()
         writing.HEAD.overwrite(db, () if changes.head is None else (changes.head,))
         writing.RUNS.insert(db, map(cached.runs.__getitem__, changes.new_runs))
         writing.RUNS.update(db, ((row, cached.runs[run_id]) for run_id, row in changes.runs.items()))
@@ -165,7 +112,7 @@ class Cache:
         writing.ENDPOINTS.overwrite(db, map(cached.endpoints.__getitem__, changes.endpoints))
         writing.SKIPS.insert(db, changes.skips.values())
         writing.EVENTS.insert(db, changes.events)
-        db.executemany(routine_events.INSERT, changes.routine_rows)
+        execute_for_rows(db, routine_events.INSERT, changes.routine_rows)
         writing.add_to_run_totals(db, changes.tallies.items())
         self._run_counts.flushed(changes.counts)
         for run_id in changes.ended:
@@ -293,6 +240,17 @@ class Cache:
             self._cached.retired[key] = queries.is_retired(self.db, worker, incarnation)
         return self._cached.retired[key]
 
+    def look_up_submissions(self, submissions: Sequence[SubmitJob]) -> None:
+        """Find out in advance which submissions are new, so that applying those needs no query."""
+        if submissions:
+            self.unused = look_up(self.db, submissions)
+
+    def job_usage(self, namespace: str) -> tuple[int, int]:
+        """Return the number and bytes of a namespace's retained jobs."""
+        if namespace not in self._cached.job_usage:
+            self._cached.job_usage[namespace] = jobs.usage(self.db, namespace)
+        return self._cached.job_usage[namespace]
+
     # Writes. Counters are loaded before the change, so that it is not counted twice.
 
     def put_head(self, head: Head) -> None:
@@ -307,16 +265,40 @@ class Cache:
             queue.newest_ms = max(queue.newest_ms, run.scheduled_for_ms)
             kept_runs = self.schedule_of(run).kept_runs + 1
             self.update_schedule(run.schedule_id, kept_runs=kept_runs, revision=run.revision)
+        self.count_for_metrics(run.schedule_id, run.state)
+        self._add_run(run)
+
+    def _add_run(self, run: Run) -> None:
+        """Cache a new run, and list it for the next flush."""
         self._changes.new_runs[run.run_id] = None
         self._changes.occurrences.add((run.schedule_id, run.scheduled_for_ms))
         self._changes.tallies[run.state] += 1
-        self.count_for_metrics(run.schedule_id, run.state)
         self._cache_run(run, ())
 
-    def insert_first_run(self, run: Run) -> None:
-        """Like `insert_run`, for a schedule that has no other run, whose counters therefore need no query."""
-        self._cached.queue_counts[run.schedule_id] = QueueCounts(queued=0, pending=0, concurrent=0, newest_ms=-1)
-        self.insert_run(run)
+    def insert_job(self, row: JobRow, target: bytes) -> None:
+        """Buffer a new job with its encoded target, and charge it to its namespace's quota."""
+        self._inserts.jobs.append(row)
+        self._inserts.targets[row.digest] = target
+        # The same command may submit this job again.
+        self.unused.names.discard((row.namespace, row.name))
+        self.unused.schedule_ids.discard(row.schedule_id)
+        if row.namespace in self._cached.job_usage:
+            count, size = self._cached.job_usage[row.namespace]
+            self._cached.job_usage[row.namespace] = (count + 1, size + row.job_bytes)
+
+    def insert_job_run(self, job: Schedule, run: Run) -> None:
+        """Cache a job's only run, and its current row, which must already count that run in `kept_runs`."""
+        assert run.scheduled_for_ms is not None, "a job's run is its one occurrence"
+        self._cached.schedules[job.schedule_id] = job
+        # The run is exempt from overlap limits, so it is in no queue.
+        queue = QueueCounts(queued=0, pending=0, concurrent=0, newest_ms=run.scheduled_for_ms)
+        self._cached.queue_counts[job.schedule_id] = queue
+        self._add_run(run)
+
+    def insert_result(self, row: ResultRow) -> None:
+        """Buffer the result of an idempotency key."""
+        self._inserts.results.append(row)
+        self.unused.keys.discard(row.key)
 
     def put_run(self, run: Run) -> None:
         """Replace an existing run in the cache and update the counters that depend on it; the next flush writes it."""
@@ -366,9 +348,10 @@ class Cache:
         self._changes.schedules.setdefault(schedule_id, before)
         self._cached.schedules[schedule_id] = replace(before, revision=revision, **updates)
 
-    def delete_schedule(self, schedule_id: str) -> None:
-        """Flush, then delete and evict a schedule that has no runs or dependants."""
-        self.tables().execute("DELETE FROM schedules WHERE schedule_id = ?", (schedule_id,))
+    def delete_job(self, schedule_id: str) -> None:
+        """Flush, then delete and evict a job that has no run, and refund its quota."""
+        jobs.delete(self.tables(), schedule_id)
+        self._cached.job_usage.clear()
         self._cached.schedules.pop(schedule_id, None)
         self._cached.queue_counts.pop(schedule_id, None)
 

@@ -1,4 +1,4 @@
-"""Reads one-off jobs: the rows of `schedules` that match `IS_JOB`.
+"""Reads and counts one-off jobs: the rows of `schedules` that match `IS_JOB`.
 
 They are stored disabled and found through indexes, so neither the owner's memory nor a takeover grows with their number.
 """
@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import asdict
 
 from fencepost.models.common import JobStateName
 from fencepost.models.jobs import SCHEDULED
@@ -36,6 +37,12 @@ _NEXT_TIMES: Final = (
     "SELECT (SELECT MIN(job_due_ms) FROM schedules WHERE job_due_ms IS NOT NULL),"
     " (SELECT MIN(job_check_ms) FROM schedules WHERE job_check_ms IS NOT NULL)"
 )
+# A trigger counts every row of `schedules` as a definition. This moves jobs to their own quota, or back.
+_CHARGE: Final = (
+    "UPDATE stored SET definitions = definitions - :jobs, bytes = bytes - :spec_bytes,"
+    " jobs = IFNULL(jobs, 0) + :jobs, job_bytes = IFNULL(job_bytes, 0) + :target_bytes WHERE namespace = :namespace"
+)
+_REFUND: Final = "SELECT namespace, -1, -LENGTH(spec), -job_bytes FROM schedules WHERE schedule_id = ?"
 _decode_spec: Final = msgspec.json.Decoder(ScheduleSpec).decode
 
 
@@ -78,6 +85,27 @@ class Job(Struct, frozen=True, gc=False):
         if run is not None:
             return run.state.value
         return SCHEDULED if self.is_scheduled else RunState.CANCELLED.value
+
+
+class JobCharge(Struct, gc=False):
+    """What jobs add to a namespace's quota usage; negative for a refund."""
+
+    namespace: str
+    jobs: int = 0
+    spec_bytes: int = 0
+    target_bytes: int = 0
+
+
+def charge_quota(db: sqlite3.Connection, charges: Iterable[JobCharge]) -> None:
+    """Charge newly inserted jobs to their namespaces' job quotas."""
+    db.executemany(_CHARGE, map(asdict, charges))
+
+
+def delete(db: sqlite3.Connection, schedule_id: str) -> None:
+    """Delete a job's row and refund its quota."""
+    refund = JobCharge(*db.execute(_REFUND, (schedule_id,)).fetchone())
+    charge_quota(db, [refund])
+    db.execute("DELETE FROM schedules WHERE schedule_id = ?", (schedule_id,))
 
 
 def by_name(db: sqlite3.Connection, namespace: str, name: str) -> Job | None:

@@ -31,6 +31,11 @@ def store(db: sqlite3.Connection, digest: str, target: bytes) -> None:
     db.execute(_STORE, (digest, target))
 
 
+def store_all(db: sqlite3.Connection, targets: Mapping[str, bytes]) -> None:
+    """Store targets by digest, each once."""
+    db.executemany(_STORE, targets.items())
+
+
 def delete_unused(db: sqlite3.Connection, digest: str) -> None:
     """Delete a target unless a run or schedule refers to it."""
     db.execute(_UNUSED, {"digest": digest})
@@ -38,5 +43,5 @@ def delete_unused(db: sqlite3.Connection, digest: str) -> None:
 
 def replace_all(db: sqlite3.Connection, targets: Mapping[str, bytes], replaced: Iterable[str]) -> None:
     """Store targets by digest, and delete those with the `replaced` digests that nothing refers to."""
-    db.executemany(_STORE, targets.items())
+    store_all(db, targets)
     db.executemany(_UNUSED, ({"digest": each} for each in replaced))

@@ -47,6 +47,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     IS_SCHEDULE,
     NOT_JOB,
     OPEN,
+    PENDING_BY_POOL,
     REPLACEMENTS,
     RUNS_AFTER,
     SENDING,
@@ -155,7 +156,8 @@ def dependants(db: sqlite3.Connection, namespace: str) -> dict[str, dict[str, st
 
 def waiting_pools(db: sqlite3.Connection) -> frozenset[str]:
     """Return the pools that have a Pending run."""
-    waiting = "SELECT name FROM pools WHERE EXISTS (SELECT 1 FROM runs WHERE state = 'Pending' AND pool = pools.name)"
+    has_runs = " OR ".join(f"EXISTS (SELECT 1 FROM {runs} AND pool = pools.name)" for runs in PENDING_BY_POOL)
+    waiting = f"SELECT name FROM pools WHERE {has_runs}"
     return frozenset(row[0] for row in db.execute(waiting))
 
 
@@ -434,6 +436,13 @@ def stored_result(db: sqlite3.Connection, key: str) -> tuple[str, OpResult] | No
     """Return the request digest and result stored under an idempotency key, or None."""
     row = db.execute("SELECT digest, result FROM operations WHERE key = ?", (key,)).fetchone()
     return None if row is None else (row[0], _result_decoder.decode(row[1]))
+
+
+def stored_results(db: sqlite3.Connection, keys: Sequence[str]) -> dict[str, tuple[str, OpResult]]:
+    """Return the `stored_result` of each of these UUIDs that has one."""
+    query = "SELECT key, digest, result FROM operations WHERE key IN (SELECT value FROM json_each(?))"
+    rows = db.execute(query, (json.dumps(keys),))
+    return {key: (digest, _result_decoder.decode(result)) for key, digest, result in rows}
 
 
 def _where(

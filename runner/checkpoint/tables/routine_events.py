@@ -38,8 +38,7 @@ RoutineRow = tuple[int, int, int, str, int, int, int, int]
 """A row of `routine_events`, in column order."""
 
 INSERT: Final = (
-    "INSERT INTO routine_events (revision, ordinal, after_ms, actor, run_high, run_low, attempt, kind)"
-    " VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+    "INSERT INTO routine_events (revision, ordinal, after_ms, actor, run_high, run_low, attempt, kind) VALUES {rows}"
 )
 OF_RUN: Final = "run_high = ? AND run_low = ?"
 """SQL: the event belongs to the run whose `run_key` is bound."""
@@ -60,8 +59,10 @@ def encode(event: Event) -> RoutineRow | None:
     Only event types in `KINDS` qualify, and only with a run ID and without a reason, evidence or fact.
     """
     kind = KINDS.get((event.op, event.from_state, event.to_state, event.run_state))
+    if kind is None:
+        return None
     has_details = event.why is not None or event.evidence is not None or event.fact is not None
-    if kind is None or has_details or event.attempt == 0 or (key := run_key(event.run_id or "")) is None:
+    if has_details or event.attempt == 0 or (key := run_key(event.run_id or "")) is None:
         return None
     high, low = key
     return event.revision, event.ordinal, event.at_ms - (high >> 16), event.actor, high, low, event.attempt or 0, kind

@@ -115,17 +115,22 @@ RUNS: Final = TableWriter(
     Run,
     key=("run_id",),
     mutable=(
-        *("state", "reason", "not_before_ms", "expires_ms", "cancelled", "given_up", "ended_ms", "revision"),
-        *(
-            "digest",
-            "start_deadline_ms",
-            "reopened_after",
-            "concurrent",
-            "overlap_exempt",
-            "backlog",
-            "overrides",
-            "timeout_ms",
-        ),
+        "state",
+        "reason",
+        "not_before_ms",
+        "expires_ms",
+        "cancelled",
+        "given_up",
+        "ended_ms",
+        "revision",
+        "digest",
+        "start_deadline_ms",
+        "reopened_after",
+        "concurrent",
+        "overlap_exempt",
+        "backlog",
+        "overrides",
+        "timeout_ms",
     ),
     derived=("holds_slot",),
 )
@@ -147,7 +152,7 @@ ENDPOINTS: Final = TableWriter(
         *("off", "next_probe_ms", "recovered_revision"),
     ),
 )
-EVENTS: Final = TableWriter("events", Event)
+EVENTS: Final = TableWriter("events", Event, multi_row=True)
 SKIPS: Final = TableWriter("skips", SkipRange)
 
 

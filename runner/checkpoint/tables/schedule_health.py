@@ -63,7 +63,7 @@ def by_name(
     """Return the health of up to `limit` live schedules after a (namespace, name), without rules or one-off jobs."""
     remaining, values = page_condition(namespaces, after)
     where = f"deleted_ms IS NULL AND {IS_SCHEDULE} AND {remaining}"
-    return _select(db, where, (*values, limit), "INDEXED BY schedules_listed")  # others include one-off jobs
+    return _select(db, where, (*values, limit), "INDEXED BY schedules_by_name")  # others include one-off jobs
 
 
 def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[ScheduleHealth]:

@@ -77,7 +77,7 @@ def page(
         where.append(_MATCH)
         values.append(match)
     # Without the hint, a namespace filter makes SQLite scan that namespace's one-off jobs.
-    table = "schedules" if rules or only == "troubled" else "schedules INDEXED BY schedules_listed"
+    table = "schedules" if rules or only == "troubled" else "schedules INDEXED BY schedules_by_name"
     found = f"SELECT {SCHEDULE_COLUMNS} FROM {table} WHERE {' AND '.join(where)} ORDER BY namespace, name LIMIT ?"
     return map(listed_schedule_of, db.execute(found, (*values, limit)).fetchall())
 
@@ -86,7 +86,7 @@ def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str
     """Count all, disabled and unhealthy matching schedules, using only an index."""
     sums = ", ".join(f"IFNULL(SUM({_FILTERS[only]}), 0)" for only in ONLY)
     namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
-    found = f"SELECT COUNT(*), {sums} FROM schedules INDEXED BY schedules_listed WHERE {_ALL} AND {_MATCH}{namespace_filter}"
+    found = f"SELECT COUNT(*), {sums} FROM schedules INDEXED BY schedules_by_name WHERE {_ALL} AND {_MATCH}{namespace_filter}"
     counts: tuple[int, int, int] = db.execute(found, (match, *sorted(namespaces or ()))).fetchone()
     return counts
 
@@ -200,7 +200,7 @@ def summaries(db: sqlite3.Connection, namespaces: Sequence[str]) -> Iterator[Sum
         " former_names IS NOT NULL, IIF(source IS NULL, json_extract(spec, '$.target.task'), NULL) FROM schedules"
     )
     among = "deleted_ms IS NULL AND namespace IN (SELECT value FROM json_each(?)) ORDER BY namespace, name"
-    for kind in (f"schedules_listed WHERE {IS_SCHEDULE}", f"schedules_listening WHERE {IS_RULE}"):
+    for kind in (f"schedules_by_name WHERE {IS_SCHEDULE}", f"schedules_listening WHERE {IS_RULE}"):
         yield from starmap(Summary, db.execute(f"{select} INDEXED BY {kind} AND {among}", (json.dumps(namespaces),)))
 
 
@@ -210,7 +210,7 @@ def namesakes(
     """Return the IDs of a set's schedules that have one of these names, in `namespaces` (None for all)."""
     namespace_filter = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
     query = (
-        f"SELECT namespace, name, schedule_id FROM schedules INDEXED BY schedules_listed WHERE {_ALL}"
+        f"SELECT namespace, name, schedule_id FROM schedules INDEXED BY schedules_by_name WHERE {_ALL}"
         f" AND name IN (SELECT value FROM json_each(?)) AND set_name IS ?{namespace_filter} ORDER BY namespace, name"
     )
     rows = db.execute(query, (json.dumps(sorted(names)), set_name, *sorted(namespaces or ())))

@@ -4,11 +4,7 @@ A new table needs a bound in docs/reference/data-files.md.
 Booleans are 0 and 1, times are Unix milliseconds, and `revision` is the one that last changed the row.
 """
 
-import sqlite3
-from collections.abc import Iterator
-from contextlib import closing
 from enum import IntEnum
-from functools import cache
 from typing import Final
 
 from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
@@ -355,8 +351,6 @@ _INDEXES: Final = (
     "CREATE INDEX runs_of_namespace ON runs (namespace, state, run_id)",
     "CREATE INDEX runs_by_state ON runs (state, run_id)",
     "CREATE INDEX runs_open ON runs (schedule_id, beside, apart, run_id) WHERE ended_ms IS NULL",
-    "CREATE INDEX runs_waiting ON runs (pool, namespace, beside, schedule_id) WHERE state = 'Pending'",
-    f"CREATE INDEX runs_beside ON runs (pool, namespace, not_before_ms, run_id) WHERE state = 'Pending' AND beside = 1 AND {NOT_DELIVERY}",
     f"CREATE INDEX runs_of_endpoint ON runs (namespace, endpoint, state, run_id) WHERE {IS_DELIVERY}",
     f"CREATE INDEX runs_by_lane ON runs ({LANE}, pool, namespace, endpoint, not_before_ms, run_id) WHERE {IN_LANE}",
     f"CREATE INDEX runs_by_needs ON runs ({TASK_QUEUE}, not_before_ms, run_id) WHERE {IN_LANE} AND {NOT_DELIVERY}",
@@ -381,7 +375,11 @@ _INDEXES: Final = (
     f"CREATE INDEX schedules_pruned ON schedules ({LAST_DIGEST}, pruned_before_ms) WHERE pruned_before_ms IS NOT NULL",
     f"CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE {IS_RULE}",
     "CREATE INDEX schedules_troubled ON schedules (namespace, name) WHERE troubled_by IS NOT NULL",
-    "CREATE INDEX schedules_listed ON schedules (listens, deleted_ms, namespace, name, enabled, troubled_by)",
+    # It omits jobs. A query needs to repeat only one of the alternatives.
+    (
+        "CREATE INDEX schedules_by_name ON schedules (listens, deleted_ms, namespace, name, enabled, troubled_by)"
+        f" WHERE {IS_SCHEDULE} OR {IS_NAMESPACE_RULE} OR {IS_GLOBAL_RULE}"
+    ),
     f"CREATE INDEX schedules_planned ON schedules ({WORK_SCOPE}) WHERE {PLANNED}",
     f"CREATE INDEX schedules_to_endpoint ON schedules (namespace, {TARGET_ENDPOINT}) WHERE {TARGET_ENDPOINT} IS NOT NULL",
     f"CREATE INDEX schedules_after ON schedules (namespace, {RUNS_AFTER}) WHERE {RUNS_AFTER} IS NOT NULL",
@@ -449,49 +447,26 @@ STATEMENTS: Final = (
 )
 
 
+PENDING_BY_POOL: Final = (
+    "runs INDEXED BY runs_in_line WHERE state = 'Pending' AND beside = 0",
+    f"runs INDEXED BY runs_by_lane WHERE {IN_LANE} AND {LANE} IN ({', '.join(map(str, Lane))})",
+)
+"""SQL after `FROM`: the two disjoint sets of Pending runs. Both can seek to a pool, and within it to a namespace."""
+
+
 def pending_in(lane: Lane) -> str:
     """Return the SQL after `FROM runs` that selects the runs of a lane that wait and need no overlap slot."""
     return f"INDEXED BY runs_by_lane WHERE {IN_LANE} AND {LANE} = {lane}"
 
 
+LISTENS_OF_JOB: Final = -1
+
+
 def listens_of(spec: ScheduleSpec) -> int:
     """Return the `listens` column, which tells schedules, one-off jobs and the three kinds of rule apart."""
     if not isinstance(spec.trigger, OnEvents):
-        return -1 if spec.is_job else 0
+        return LISTENS_OF_JOB if spec.is_job else 0
     return 3 if spec.is_global_rule else 2 if spec.trigger.is_cluster_rule else 1
-
-
-def complete(db: sqlite3.Connection) -> None:
-    """Add the tables, nullable columns and indexes that an older database lacks."""
-    known = {name for (name,) in db.execute("SELECT name FROM sqlite_schema")}
-    for name, columns, statement in expected_objects():
-        if name not in known:
-            db.execute(statement)
-        elif columns:
-            existing = {column for column, _ in _columns(db, name)}
-            for column, kind in columns:
-                if column not in existing:
-                    db.execute(f"ALTER TABLE {name} ADD COLUMN {column} {kind}")
-
-
-@cache
-def expected_objects() -> tuple[tuple[str, tuple[tuple[str, str], ...], str], ...]:
-    """Return the name, columns and statement of each schema object, in creation order.
-
-    They are read from a temporary in-memory database built from `STATEMENTS`.
-    """
-    with closing(sqlite3.connect(":memory:")) as db:
-        for statement in STATEMENTS:
-            db.execute(statement)
-        created = db.execute(
-            "SELECT name, type, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid"
-        ).fetchall()
-        return tuple((name, tuple(_columns(db, name)) if kind == "table" else (), sql) for name, kind, sql in created)
-
-
-def _columns(db: sqlite3.Connection, table: str) -> Iterator[tuple[str, str]]:
-    """Yield the name and declared type of each column, in table order."""
-    yield from db.execute("SELECT name, type FROM pragma_table_info(?) ORDER BY cid", (table,))
 
 
 TABLES: Final = tuple(sorted(each.split()[2] for each in STATEMENTS if each.lstrip().startswith("CREATE TABLE")))

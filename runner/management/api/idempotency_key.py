@@ -46,11 +46,15 @@ def operation_of(request: Request) -> Operation:
         because.strip() and len(because) <= MAX_BECAUSE_CHARS and is_one_plain_line(because)
     ):
         raise _bad_request(f"because must be one plain line of 1 to {MAX_BECAUSE_CHARS} characters.")
-    query = (f"{name}={value}" for name, value in sorted(request.query.items()) if name not in _MAY_DIFFER_IN_RETRY)
-    covered = "\n".join([request.method, request.path, *query, ""])
-    digest = hashlib.sha256(covered.encode() + request.body).hexdigest()
+    digest = hashlib.sha256(digest_prefix(request, request.path) + request.body).hexdigest()
     targets = UNSET if request.principal.targets is None else request.principal.targets
     return Operation(principal=request.principal.name, key=key, digest=digest, because=because, targets=targets)
+
+
+def digest_prefix(request: Request, path: str) -> bytes:
+    """Return what a request's digest covers before its body, if it is sent to `path`."""
+    query = (f"{name}={value}" for name, value in sorted(request.query.items()) if name not in _MAY_DIFFER_IN_RETRY)
+    return "\n".join([request.method, path, *query, ""]).encode()
 
 
 def is_future_key(operation: Operation, now_ms: int) -> bool:

@@ -19,6 +19,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
+DECODING_ERRORS: Final = (msgspec.MsgspecError, RecursionError, UnicodeDecodeError)
 BECAUSE: Final = "because"
 """The parameter with the caller's reason, which every change accepts."""
 TIMESTAMP_HINT: Final = "write 2026-12-01T10:00:00Z"
@@ -85,9 +86,14 @@ def decode_body(request: Request, model: type[B], decode: Callable[[bytes], B] |
         raise Problem(415, "Unsupported Media Type", "Send the body as application/json.", "not_done")
     try:
         return decode(request.body) if decode else msgspec.json.decode(request.body, type=model)
-    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
-        problem = str(error).replace(NAME_CONSTRAINT, f"a name ({NAME_FORM})")
-        raise bad_request(f"Invalid request body: {problem}.") from error
+    except DECODING_ERRORS as error:
+        raise invalid_body(error) from error
+
+
+def invalid_body(error: Exception) -> Problem:
+    """Return the 400 for one of `DECODING_ERRORS`."""
+    problem = str(error).replace(NAME_CONSTRAINT, f"a name ({NAME_FORM})")
+    return bad_request(f"Invalid request body: {problem}.")
 
 
 def name_parts(full_name: str | None) -> tuple[str, str] | None:

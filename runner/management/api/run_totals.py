@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import attestable, queries
-from fencepost.runner.checkpoint.tables.schema import ATTESTABLE
+from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, PENDING_BY_POOL
 from fencepost.runner.management.api.reader import Reader
 
 MAX_COUNTED: Final = 10_000
@@ -19,10 +19,11 @@ _RUNS: Final = (
     f" WHERE {_VISIBLE} AND state = :state LIMIT :limit)"
 )
 _SKIPS: Final = f"SELECT IFNULL(SUM(count), 0) FROM (SELECT count FROM skips WHERE {_VISIBLE} LIMIT :limit)"  # noqa: S608 -- the same
-_WAITING_POOLS: Final = (
-    "SELECT name FROM pools WHERE EXISTS (SELECT 1 FROM runs INDEXED BY runs_waiting"  # noqa: S608 -- the same
-    f" WHERE state = 'Pending' AND pool = pools.name AND {_VISIBLE}) ORDER BY name"
+_HAS_PENDING: Final = " OR ".join(
+    f"EXISTS (SELECT 1 FROM {runs} AND pool = pools.name AND {_VISIBLE})"  # noqa: S608 -- the same
+    for runs in PENDING_BY_POOL
 )
+_WAITING_POOLS: Final = f"SELECT name FROM pools WHERE {_HAS_PENDING} ORDER BY name"  # noqa: S608 -- the same
 _UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0 AND {_VISIBLE}"  # noqa: S608 -- the same
 # Each returns the occurrences in the rows that follow a key, and the key of the last of them.
 _NEXT_RUNS: Final = """
@@ -80,6 +81,6 @@ async def _count(tables: Reader, query: str, namespace: str, state: str) -> int:
 def pending_by_pool(db: sqlite3.Connection, namespaces: Collection[str] | None) -> dict[str, int]:
     """Count the Pending runs of every pool; for a restricted caller, only its own, in the pools that have any."""
     visible = "" if namespaces is None else f" AND {_VISIBLE}"
-    count = f"SELECT COUNT(*) FROM runs INDEXED BY runs_waiting WHERE state = 'Pending' AND pool = pools.name{visible}"  # noqa: S608 -- constants only
+    count = " + ".join(f"(SELECT COUNT(*) FROM {runs} AND pool = pools.name{visible})" for runs in PENDING_BY_POOL)  # noqa: S608 -- constants only
     query, scope = f"SELECT name, ({count}) FROM pools ORDER BY name", json.dumps(sorted(namespaces or ()))  # noqa: S608 -- the same
     return {name: runs for name, runs in db.execute(query, {"namespaces": scope}) if runs or namespaces is None}

@@ -64,8 +64,8 @@ CHANGE_BURST: Final = 500
 CHANGES_PER_S: Final = 20.0
 """Default sustained rate limit per credential, after its burst."""
 SUBMISSION_BURST: Final = 10_000
-SUBMISSIONS_PER_S: Final = 1_000.0
-"""The separate default for submitted jobs: about what a cluster can run. Quotas bound their storage."""
+SUBMISSIONS_PER_S: Final = 2_000.0
+"""The separate default for submitted jobs: about what a cluster can store. Quotas bound their storage."""
 LOW_DISK_CHANGES_PER_S: Final = 0.1
 """The rate for namespace-scoped credentials while disks are nearly full; a few MiB per day."""
 

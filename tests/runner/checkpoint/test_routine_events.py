@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import events, queries, routine_events
+from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.schema import CHANGES
 from tests.support.checkpoint import CheckpointDriver, owned_checkpoint
@@ -31,7 +32,7 @@ def test_every_kind_round_trips_with_extreme_values():
         for fields, kind in routine_events.KINDS.items()
         for ordinal, (run_id, attempt) in enumerate(zip(run_ids, (None, 1, 2**40), strict=True))
     ]
-    db.executemany(routine_events.INSERT, map(routine_events.encode, written))
+    execute_for_rows(db, routine_events.INSERT, list(map(routine_events.encode, written)))
     assert [Event(*row[:-2]) for row in db.execute(f"SELECT * FROM {routine_events.DECODED}")] == written
     assert db.execute(f"SELECT * FROM {routine_events.DECODED} WHERE {CHANGES}").fetchall() == []
 
@@ -51,7 +52,7 @@ def test_an_event_that_would_lose_information_is_not_encoded(change):
 
 def test_runs_that_share_an_index_key_stay_separate():
     db, neighbor = owned_checkpoint().db, replace(CLAIM, ordinal=4, run_id=f"{RUN[:-1]}9")
-    db.executemany(routine_events.INSERT, map(routine_events.encode, (CLAIM, neighbor)))
+    execute_for_rows(db, routine_events.INSERT, list(map(routine_events.encode, (CLAIM, neighbor))))
     assert queries.events(db, run_id=RUN, limit=9) == [CLAIM]
     events.delete_of_runs(db, [RUN])
     assert queries.events(db, run_id=RUN, limit=9) == []

@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
-from fencepost.runner.checkpoint.tables import queries, schedule_lists, schema, slot_queue
+from fencepost.runner.checkpoint.tables import queries, schedule_lists, schema, schema_upgrade, slot_queue
 from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
@@ -69,7 +69,7 @@ def plans(driver: CheckpointDriver, ask: Callable[[], object]) -> dict[str, str]
     for statement in (each for each in ran if each.split()[0] in {"SELECT", "WITH", "UPDATE", "DELETE", "INSERT"}):
         rows = driver.db.execute(f"EXPLAIN QUERY PLAN {statement}").fetchall()
         found[statement] = "; ".join(row[3] for row in rows)
-    assert found, "nothing was asked"
+    assert found, "the call must execute a statement"
     return found
 
 
@@ -99,7 +99,7 @@ def test_owner_turn_queries_use_indexes(namespaces: frozenset[str] | None) -> No
         ended_ms=2_000,
     )
     found = plans(driver, lambda: read_view(driver.db, wants, driver.machine))
-    assert any("WITH RECURSIVE" in statement for statement in found), "something waits"
+    assert any("WITH RECURSIVE" in statement for statement in found), "the turn must look for claimable runs"
     for statement, plan in found.items():
         # A partial index of what is open is as long as that.
         by_partial_index = {f"SCAN attempts USING INDEX {name}" for name in ("attempts_open", "attempts_holding")}
@@ -202,13 +202,19 @@ def shapes(db: sqlite3.Connection) -> dict[str, object]:
 
 @pytest.mark.parametrize(
     "missing",
-    ["DROP INDEX attempts_open", "DROP TABLE drained", "ALTER TABLE endpoints ADD COLUMN later TEXT", "SELECT 1"],
+    [
+        "DROP INDEX attempts_open",
+        "DROP TABLE drained",
+        "ALTER TABLE endpoints ADD COLUMN later TEXT",
+        "CREATE INDEX runs_waiting ON runs (pool)",
+        "SELECT 1",
+    ],
 )
 def test_an_older_schema_is_completed(missing: str) -> None:
     driver = owned_checkpoint()
     wanted = shapes(driver.db)
     driver.db.execute(missing)
-    schema.complete(driver.db)
+    schema_upgrade.complete(driver.db)
     assert shapes(driver.db) == wanted | ({"endpoints": shapes(driver.db)["endpoints"]} if "later" in missing else {})
 
 
@@ -217,10 +223,10 @@ def test_a_missing_column_is_added_at_the_same_position_as_in_a_new_file(monkeyp
     last = "names TEXT, PRIMARY KEY"  # of the cluster's troubles
     later = [each.replace(last, last.replace("PRIMARY", "later INTEGER, PRIMARY")) for each in schema.STATEMENTS]
     monkeypatch.setattr(schema, "STATEMENTS", later)
-    schema.expected_objects.cache_clear()
-    schema.complete(old.db)
+    schema_upgrade.expected_objects.cache_clear()
+    schema_upgrade.complete(old.db)
     assert shapes(old.db) == shapes(CheckpointDriver().db)
-    schema.expected_objects.cache_clear()
+    schema_upgrade.expected_objects.cache_clear()
 
 
 def test_every_insert_names_its_columns() -> None:

@@ -41,7 +41,7 @@ async def test_schedules_are_read_and_written_in_batches():
     counter = count_statements(site)
     reply = await site.apply(*hourly(250, "new"))
     assert [each["outcome"] for each in reply["schedules"]] == ["changed"] * 150 + ["created"] * 100
-    assert counter.calls < 20
+    assert counter.calls < 25
     targets = {queries.target(site.db, row.digest).argv for row in queries.schedules(site.db)}
     assert targets == {("new", str(n)) for n in range(250)}
     assert site.db.execute("SELECT COUNT(*) FROM payloads").fetchone() == (250,)

@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from fencepost.runner.checkpoint.tables import lost_successes, schema
+from fencepost.runner.checkpoint.tables import lost_successes, schema_upgrade
 from fencepost.runner.settings import Timing
 from tests.explore.simulate.operations.cluster import Cluster
 from tests.explore.simulate.operations.timetable import timestamp
@@ -128,7 +128,7 @@ def test_a_withdrawn_run_still_needs_force():
 def test_only_the_latest_successes_are_kept(monkeypatch):
     monkeypatch.setattr(lost_successes, "MAX_ROWS", 2)
     with closing(sqlite3.connect(":memory:")) as db:
-        schema.complete(db)
+        schema_upgrade.complete(db)
         for run_id in "bdcda":
             lost_successes.record(db, run_id)
         assert [each for each in "abcd" if lost_successes.contains(db, each)] == ["c", "d"]

@@ -4,10 +4,10 @@ Each job's idempotency key derives from the request's key and the job's name, so
 reordered under one key.
 """
 
+import hashlib
 import sqlite3
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from dataclasses import replace as copy_with
 from functools import partial
 from typing import Annotated, Final
 
@@ -35,8 +35,8 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.batches import submit_all
-from fencepost.runner.management.api.idempotency_key import operation_of
-from fencepost.runner.management.api.parameters import decode_body, decode_query
+from fencepost.runner.management.api.idempotency_key import digest_prefix, operation_of
+from fencepost.runner.management.api.parameters import DECODING_ERRORS, decode_body, decode_query, invalid_body
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import json_reply, not_applied, refusal_problem
@@ -79,22 +79,35 @@ class _Job:
 @router.post(SUBMIT_JOBS, query=SubmitQuery)
 def post_job_batch(request: Request) -> ParsedRequest:
     base64_args = decode_query(request, SubmitQuery).base64_args
-    items = [_parse_job(request, bytes(raw)) for raw in decode_body(request, _RawBatch).jobs]
+    items = _parse_jobs(request)
     for namespace in {each.body.namespace for each in items if isinstance(each, _Job)}:
         require_access(request.principal, namespace)
     submit = partial(_submit, request=request, items=items, base64_args=base64_args.split(",") if base64_args else ())
     return OwnerRequest(submit, is_change=True)
 
 
-def _parse_job(request: Request, raw: bytes) -> _Job | Problem:
-    alone = copy_with(request, path=SUBMIT_JOB.path, body=raw)
-    operation = operation_of(alone)
+def _parse_jobs(request: Request) -> list[_Job | Problem]:
+    """Return each job of a request, or its own error."""
+    encoded_jobs = decode_body(request, _RawBatch).jobs
+    if not encoded_jobs:
+        return []
+    operation = operation_of(request)
+    prefix = digest_prefix(request, SUBMIT_JOB.path)
+    return [_parse_job(bytes(raw), operation, prefix) for raw in encoded_jobs]
+
+
+def _parse_job(raw: bytes, batch: Operation, prefix: bytes) -> _Job | Problem:
     try:
-        body = decode_body(alone, JobBody, partial(decode_any_spelling, struct=JobBody))
-        key = key_in_batch(operation.key, body.namespace, body.id)
-        return _Job(body, *checked_submission(body), replace(operation, key=key))
+        body = decode_any_spelling(raw, JobBody)
+    except DECODING_ERRORS as error:
+        return invalid_body(error)
+    try:
+        spec, delay_ms = checked_submission(body)
     except Problem as problem:
         return problem
+    key = key_in_batch(batch.key, body.namespace, body.id)
+    digest = hashlib.sha256(prefix + raw).hexdigest()
+    return _Job(body, spec, delay_ms, replace(batch, key=key, digest=digest))
 
 
 async def _submit(
@@ -127,9 +140,10 @@ async def _submit(
 
 def _decide_known(db: sqlite3.Connection, valid: Sequence[_Job], base64_args: Collection[str], fleet: Fleet) -> None:
     """Set the outcome of each job that has a stored result, or whose bytes a worker would misread."""
+    results = queries.stored_results(db, [job.operation.key for job in valid])
     for job in valid:
         spec = job.spec
-        if (stored := queries.stored_result(db, job.operation.key)) is not None:
+        if (stored := results.get(job.operation.key)) is not None:
             job.outcome = _result_of_repeat(db, job, *stored)
         elif isinstance(spec.target, TaskTarget) and (base64_args or spec.target.base64_args):
             if jobs.by_name(db, spec.namespace, spec.name) is not None:
