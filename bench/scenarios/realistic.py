@@ -47,7 +47,7 @@ def _print_medians(results: Mapping[Cell, list[float]], columns: Sequence[str]) 
     rows = [
         [
             title,
-            *(f"{median(results[title, at]):,.0f}" if (title, at) in results else "" for at in columns),
+            *(f"{median(results[title, at]):,.0f}" for at in columns),
         ]
         for title in dict.fromkeys(title for title, _ in results)
     ]
