@@ -197,7 +197,7 @@ class Invocation:
         if self._is_cancelled:
             return  # the owner repeats a stop request until it is confirmed
         self._is_cancelled = True
-        # `_launch` holds this lock throughout, so the work is either not yet consumed or already submitted.
+        # `_launch` holds this lock throughout, so this never falls between the consumption and the submission.
         async with self._lock:
             # This fences a reserved row. For launched work it must be durable first: after a crash, the exit that the
             # stop caused would otherwise not be recognized as a cancellation.
@@ -243,7 +243,7 @@ class Invocation:
                 await self._record_refusal("its permit expired before the work could start", job_at_fault=False)
                 return None
             if target_digest(self._claim.target) != self._claim.binding.digest:
-                # This is not the work that the permit covers: it is corrupt, or has fields that this release dropped.
+                # This is not the work that the permit covers: it is corrupt, or has fields unknown to this release.
                 _log.error("not launched", run_id=self._run_id, attempt=self._attempt, why=DIGEST_MISMATCH)
                 await self._record_refusal(DIGEST_MISMATCH, job_at_fault=False)
                 return None
