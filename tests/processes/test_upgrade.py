@@ -28,13 +28,16 @@ PAGE = (ROOT / "docs" / "operate" / "upgrade.md").read_text()
 CORRUPTION = ("checkpoint.db is corrupt", "bytes of checkpoint.db have changed on this disk")  # now, and in 0.1.0
 ATTESTATION = ("--attester", "operator", "--statement", "Nothing is running", "--evidence", "checked on the host")
 
-TICK = command_schedule("tick", RECORD_LAUNCH, more='overlap = "allow"\ncatch_up = { policy = "all", limit = 100 }')
+# Runs accumulate while the only worker restarts. At the default `max_concurrent`, they are skipped after 10 s.
+NEVER_SKIPPED = 'overlap = "allow"\nmax_concurrent = 100\ncatch_up = { policy = "all", limit = 100 }'
+TICK = command_schedule("tick", RECORD_LAUNCH, more=NEVER_SKIPPED)
 TASK_AND_WEBHOOK = """
 [[schedule]]
 namespace = "test"
 name = "task"
 every = "1s"
 overlap = "allow"
+max_concurrent = 100
 catch_up = {{ policy = "all", limit = 100 }}
 call.task = "shop.tick"
 
