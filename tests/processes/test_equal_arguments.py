@@ -98,7 +98,9 @@ def assert_exactly_these_arrive_equal(cluster, job_ids):
         assert arrived == describe(application.argument(shape, int(rows))), job_id
 
 
-@pytest.mark.parametrize(("worker", "delivered"), [("0.4.0", PLAIN), ("0.5.0", PLAIN | SMALL)])
+@pytest.mark.parametrize(
+    ("worker", "delivered"), [pytest.param("0.4.0", PLAIN, marks=pytest.mark.extended), ("0.5.0", PLAIN | SMALL)]
+)
 def test_a_job_waits_for_a_worker_that_can_deliver_it(tmp_path, worker, delivered):
     with shop(tmp_path, "current", worker) as cluster:
         assert submit(cluster, "current", ALL) == {}

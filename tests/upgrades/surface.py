@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
+from contextlib import chdir
 from pathlib import Path
 
 import yaml
@@ -216,9 +217,17 @@ def observed(build, folder):
                 yield from _commands(cluster, VERSION_5_COMMANDS, expand)
 
 
+def _run_command(cluster, words):
+    if cluster.build != ROOT:
+        return cluster.call(*words, program=cluster.build)
+    # Starting an interpreter for each command would take most of the scenario's time.
+    with chdir(cluster.folder):
+        return cluster.cli(*words)
+
+
 def _commands(cluster, lines, expand):
     for line in lines:
-        done = cluster.call(*shlex.split(expand(line) + CORRECTED_DEFAULTS.get(line, "")), program=cluster.build)
+        done = _run_command(cluster, shlex.split(expand(line) + CORRECTED_DEFAULTS.get(line, "")))
         if done.returncode == 0 and "--json" in line:
             yield from fields(json.loads(done.stdout), f"cli {line} -> ")
         elif done.returncode != 2 and "--json" not in line:  # otherwise this build lacks the command

@@ -22,9 +22,10 @@ from tests.explore.simulate.simulate import saved_plan
 
 
 @pytest.mark.slow
-def test_fixed_seeds():
+@pytest.mark.parametrize("seeds", [[1], pytest.param([0, 1, 2, 3], marks=pytest.mark.extended)], ids=["few", "all"])
+def test_fixed_seeds(seeds):
     counts = Counter()
-    for seed in range(4):
+    for seed in seeds:
         with logs_silenced():
             result = run_plan(draw_backlog(seed))
         assert not result.violations, result.plan.to_json()

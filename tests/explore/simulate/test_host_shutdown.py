@@ -9,10 +9,11 @@ from tests.explore.simulate.scenario import run_plan
 
 
 @pytest.mark.slow
-def test_jobs_that_a_shutdown_stops_are_never_a_success():
+@pytest.mark.parametrize("seeds", [[6], pytest.param([3, 6, 10], marks=pytest.mark.extended)], ids=["few", "all"])
+def test_jobs_that_a_shutdown_stops_are_never_a_success(seeds):
     stops = [Action(2.0 + n / 2, "drain worker", (f"worker{n % 2 + 1}", 0.2)) for n in range(16)]
     exits = set()
-    for seed in (3, 6, 10):
+    for seed in seeds:
         plan = Plan(seed, workers=2, slots=4, wild=0.8, power=True, actions=(Action(0.8, "apply", (0,)), *stops))
         with logs_silenced():
             ended = run_plan(plan)

@@ -5,15 +5,15 @@ import pytest
 from tests.explore.simulate.plan import Action, Plan
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
-from tests.explore.simulate.worker_process import host_id_of
 
 
 @pytest.mark.slow
-def test_lost_hosts_are_attested():
+@pytest.mark.parametrize("seeds", [[0, 3], pytest.param([0, 2, 3, 4], marks=pytest.mark.extended)], ids=["few", "all"])
+def test_lost_hosts_are_attested(seeds):
     losses = [Action(3.0, "wipe", ("worker1", 1.0)), Action(3.2, "wipe", ("worker2", 4.0))]
     attestations = [Action(3.5 + n / 2, "attest host unseen", (f"worker{n % 2 + 1}", True)) for n in range(14)]
     attested = set()
-    for seed in [seed for seed in range(20) if host_id_of(seed, "worker1")][:4]:
+    for seed in seeds:
         plan = Plan(seed, workers=2, slots=4, wild=0.8, actions=(Action(0.8, "apply", (0,)), *losses, *attestations))
         with logs_silenced():
             ended = run_plan(plan)
