@@ -254,8 +254,12 @@ class Cache:
     # Writes. Counters are loaded before the change, so that it is not counted twice.
 
     def put_head(self, head: Head) -> None:
-        """Replace the cached head; the next flush writes it."""
+        """End a command: replace the cached head, which the next flush writes, and insert the buffered rows.
+
+        They cannot wait for the flush. A full disk postpones that, and a read in the meantime must not write them.
+        """
         self._cached.head = self._changes.head = head
+        self._inserts.write(self._db)
 
     def insert_run(self, run: Run) -> None:
         """Cache a new run and update the queue, retention and state counters; the next flush inserts it."""

@@ -1,6 +1,6 @@
 """Collects the rows that submissions add, and inserts them together.
 
-Nothing reads the buffer. `Cache.db` writes it out before it returns the connection, so every query sees these rows.
+Nothing reads the buffer. `Cache` writes it out before any query, and at the end of each command.
 A new job needs no query of its own, because `look_up` checks all submissions of a command in advance.
 """
 

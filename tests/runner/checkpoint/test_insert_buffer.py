@@ -49,6 +49,9 @@ def test_a_follower_finds_a_job_of_an_earlier_command_before_its_flush(driver):
         )
         (result,) = driver.machine.apply(driver.db, ops.encode(command)).results
         created.append(result.detail["created"])
+        changes = driver.db.total_changes
+        driver.machine.pools(driver.db)
+        assert driver.db.total_changes == changes, "a read between commands must write nothing"
     assert created == [True, False]
 
 
