@@ -87,7 +87,9 @@ class InvocationContext:
     def receipt_in_advance(self) -> Callable[[Claim], Receipt | None]:
         """A function that returns a claim's receipt if the engine knows it before the submission, otherwise None.
 
-        Such a receipt shares the commit that consumes the permit. Cached, because checking a protocol is slow.
+        A receipt holds the work's execution ID and start time. An in-process task's is known early, and shares the
+        commit that consumes the permit. It allows no launch: a refusal withdraws it, and after a crash the attempt is
+        reported as lost. Cached, because `isinstance` on a protocol is slow.
         """
         if isinstance(self.engine, ReceiptIssuer):
             return self.engine.receipt_in_advance
@@ -350,6 +352,6 @@ class Invocation:
         kind = ISOLATED_TASK if self._is_isolated else self.kind
         work = WorkRef(self._run_id, self._attempt, execution_id=None, kind=kind)
         liveness = self._context.engine.check_liveness(work)
-        # This is only evidence for the operator. Work that is not found may have finished already, or may yet start.
+        # Work that is found blocks an attestation. Work that is not found may have finished already, or may yet start.
         await self._store(MarkLost(f"submission_unknown: {why}; {liveness.description}", alive=liveness.alive))
         self._context.changed()

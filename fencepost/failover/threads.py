@@ -60,7 +60,7 @@ class Watch:
                     self.check()
                     thread.join(CHECK_INTERVAL_S)
             return future.result()
-        except BaseException:
+        except BaseException:  # also Ctrl-C, which must not leak the connection
             future.add_done_callback(lambda _: clean_up())
             raise
 

@@ -62,8 +62,8 @@ class ConsoleWatch:
         if access is None:
             return
         # These load the cryptography modules, which a voter without TLS does not need.
-        from fencepost.process.console_probe import probe_console, probe_context  # noqa: PLC0415
-        from fencepost.provisioning.console_certificate import renew_if_due  # noqa: PLC0415
+        from fencepost.process.console_probe import probe_console, probe_context  # noqa: PLC0415 - see above
+        from fencepost.provisioning.console_certificate import renew_if_due  # noqa: PLC0415 - see above
 
         now_ms = self._wall_ms()
         if access.certificate is not None:

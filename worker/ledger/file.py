@@ -357,10 +357,10 @@ def _has_corrupt_page(db: sqlite3.Connection, path: Path) -> bool:
 
 def _has_corrupt_metadata(db: sqlite3.Connection, version: int) -> bool:
     """Return whether the metadata fails its checksum. It identifies the ledger, so it cannot be skipped."""
-    stored = read_metadata_entry(db, "sum")
+    stored = db.execute("SELECT value FROM ledger WHERE name = 'sum'").fetchone()
     if version != FORMAT or stored is None:
         return False  # earlier formats maintain no checksum
-    return stored != _metadata_checksum(db)
+    return bool(stored[0] != _metadata_checksum(db))
 
 
 def _initialize_and_load(

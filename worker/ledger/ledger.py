@@ -153,7 +153,11 @@ class Ledger:
             self._close_locks()
 
     async def aclose(self, *, keep_lock: bool = False) -> None:
-        """Like `close`, but without blocking the event loop unless cancelled. Call it at most once."""
+        """Like `close`, but sync and close in the `DiskRunner`, whose thread keeps the event loop free.
+
+        If cancelled, this blocks until that work has finished, so the lock is never released during a write.
+        Do not call it on a closed ledger: the thread has exited, and it would wait forever.
+        """
         try:
             await self._syncer.run_last(self._db.connection.close)
         finally:
@@ -391,7 +395,8 @@ class Ledger:
     def _load_acknowledged(self, calls: Sequence[Commands]) -> dict[Key, LedgerRow]:
         """Read the rows that these commands name and the cache lacks, from both tables.
 
-        An attempt whose row was overlooked would seem new, and could be reserved and launched again.
+        An attempt whose row was overlooked would seem new, and could be reserved again. Only the cluster's refusal of
+        a second permit would then prevent another launch.
         """
         uncached = []
         for commands in calls:

@@ -1,8 +1,8 @@
 """Compacts and deletes a ledger's old rows. `admission/pruning.py` decides when.
 
-A row keeps its attempt from being reserved, and so launched, again. It is therefore deleted only after the cluster has
-pruned its run. Until then it can be *compacted*: moved to a table that keeps only a few fields. Both need a row that is
-*acknowledged* (`answered_ms` is set), which means that the cluster has its final report.
+A row keeps its attempt from being reserved again, even if reverted voters have forgotten its permit. It is therefore
+deleted only after the cluster has pruned its run. Until then it can be *compacted*: moved to a table that keeps only a
+few fields. Both need a row that is *acknowledged* (`answered_ms` is set): the cluster has its final report.
 
 Each write first waits for any WAL checkpoint, which holds SQLite's write lock. It then runs without an `await`, so no
 row can change between being checked and being written. If a power loss undoes such a write, it is simply repeated.

@@ -89,7 +89,10 @@ class Syncer:
         self._start_next_job()
 
     def after_sync(self, callback: Callable[[], None]) -> None:
-        """Call back once all commits so far are durable, without hastening that; never after a failure or `close`."""
+        """Call back once all commits so far are durable, without hastening that.
+
+        A failure or `close` drops the callbacks that still wait.
+        """
         if self._synced == self.written:
             callback()
         else:
@@ -240,6 +243,6 @@ class Syncer:
             return
         self._wal = _CLOSED
         if self._synced < self.written and self._failure is None:
-            with suppress(OSError):  # no waiter was released for these commits, so nothing relies on them
+            with suppress(OSError):  # no caller has relied on these commits being durable
                 linux.fdatasync(wal)
         os.close(wal)

@@ -351,7 +351,10 @@ def _optional_set(names: tuple[str, ...] | None) -> frozenset[str] | None:
 
 
 def _denied_result(decision: commands.Decision) -> OpResult:
-    """Convert a Denied decision to an op result with its reason and any state."""
+    """Return a denial with its reason, and the attempt's state if the attempt exists. Workers get only the reason.
+
+    Callers have handled every other decision that their command can get.
+    """
     assert isinstance(decision, Denied), decision
     state = {} if decision.state is None else {"state": decision.state.value}
     return OpResult("denied", decision.reason.value, detail=state)

@@ -54,7 +54,7 @@ def health_of(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
 def breaker_state(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
     """Return `off` if disabled, `failing` if the circuit breaker is open, and otherwise `well`.
 
-    Cluster version 1 records this as the endpoint's health.
+    Commands of cluster version 1 audit this instead of `health_of`, because replaying one must write the same rows.
     """
     if endpoint.off:
         return "off"
@@ -111,7 +111,7 @@ def after_attempt(
 def _after_receiver_failure(endpoint: Endpoint, attempt: Attempt, now_ms: int, *, is_discord: bool) -> Endpoint:
     """Count a failure, and open the breaker or disable the endpoint if the failures call for it.
 
-    Both take failures of two different runs, so that one payload which the receiver cannot handle blocks no others.
+    Except for Discord's 404, both take failures of two different runs, so that one bad payload blocks no others.
     """
     is_other_run = endpoint.failed_runs == 0 or attempt.run_id != endpoint.failed_run
     failed_runs = endpoint.failed_runs

@@ -117,7 +117,7 @@ class Restore(Struct, frozen=True, gc=False):
 
 
 class Reopen(Struct, frozen=True, gc=False):
-    """An operator reruns a finished run. The caller has checked the overrides that repeating its work needs.
+    """A rerun, redelivery, backfill or clock rewind reopens a finished run. The caller has checked any overrides.
 
     Attributes:
         start_deadline_ms: the new start deadline.

@@ -2,7 +2,7 @@
 
 Only a Pending run can be claimed, so this module decides whether work is launched again. A run is Pending only before
 its first attempt, after an attempt that provably never started, after a confirmed failure that may be retried, or
-because an operator reran it. Doubt never leads to Pending.
+because an operator reran it. Doubt leads to Pending only for a webhook, which may be sent again.
 
 Terms:
     rerun: an operator reopens a finished run. Its earlier attempts stay in the history.
@@ -216,7 +216,7 @@ def _quiesced_if_attested(history: RunHistory, status: RunStatus) -> RunStatus:
 def _status_after_giving_up(history: RunHistory, why: str) -> RunStatus:
     """Derive the status of a run that expired, was superseded or had its rerun withdrawn.
 
-    Skipped means that nothing was launched, and allows a backfill. A run that did launch therefore keeps that result.
+    Skipped means that no recorded attempt launched. A run that did launch therefore keeps that result.
     """
     return _last_launch_status(history) or RunStatus(RunState.SKIPPED, why)
 

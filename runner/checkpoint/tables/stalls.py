@@ -24,7 +24,7 @@ _OVERLAP: Final = "json_extract(spec, '$.overlap')"
 _SKIPPED: Final = "FROM skips INDEXED BY skips_of_schedule WHERE reason IN ('overlap', 'queue_full')"
 _OPEN: Final = "FROM runs INDEXED BY runs_open WHERE ended_ms IS NULL AND apart = 0"
 # `heads` has one old queued run of each schedule. It seeks past the others, of which a backfill adds up to a thousand.
-# Without the `+` before `overlap_exempt`, SQLite would sort them.
+# Without the `+` before `apart`, SQLite would sort them.
 _SUSPECTS: Final = f"""
     WITH RECURSIVE heads (in_pool, in_namespace, id) AS (
         VALUES ('', '', '') UNION ALL SELECT pool, namespace, schedule_id FROM heads CROSS JOIN runs ON run_id = (
