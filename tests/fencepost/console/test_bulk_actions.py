@@ -121,7 +121,7 @@ async def confirm(window, url, button):
 @pytest.mark.host
 @pytest.mark.timeout(240)
 async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
-    commit, gate = shop.live.submit, asyncio.Semaphore(1)
+    commit, gate = shop.live.submit, asyncio.Semaphore(routes.MAX_BATCH)
 
     async def wait_for_gate(op):
         await gate.acquire()
@@ -132,16 +132,16 @@ async def test_the_dialog_continues_by_itself_and_stops_when_it_is_closed(shop):
         await browser_sign_in(window, site.url)
         failed = f"{site.url}jobs?state=Failed&namespace=shop&task=charge"
         await confirm(window, failed, "Rerun all")
-        await window.wait_for_selector("#question >> text=Queued 1 of 5 for rerun …")
+        await window.wait_for_selector("#question >> text=Queued 2 of 5 for rerun …")
         assert await accessibility_violations(window) == []
         await window.click("#question >> text=Stop")
         async with window.expect_event("requestfinished", lambda request: "act/rerun-all" in request.url):
             for _ in range(9):
                 gate.release()
         await window.click("nav >> text=Pending")
-        assert states(shop, shop.failed) == ["Failed"] * 2 + ["Pending"] * 3
+        assert states(shop, shop.failed) == ["Pending"] * 4 + ["Failed"]
         await confirm(window, failed, "Rerun all")
-        await window.wait_for_selector("#question >> text=Queued 2 of 2 for rerun.")
+        await window.wait_for_selector("#question >> text=Queued 1 of 1 for rerun.")
         await confirm(window, f"{site.url}jobs?state=Scheduled", "Cancel all")
         await window.wait_for_selector("#question >> text=Cancelled 3 of 3.")
     assert states(shop, shop.failed + shop.others) == ["Pending"] * 5 + ["Failed"] * 2
