@@ -11,7 +11,7 @@ differs between releases depends on the command's version (`commit.has`), never 
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from types import NoneType
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import asdict, astuple, replace
@@ -388,24 +388,26 @@ _HEADROOM_MS: Final = 7 * 24 * 3_600_000
 """Keeps the current time plus a window or backoff within the range of timestamps."""
 
 
+_STRUCT_METACLASS: Final = type(Struct)  # `isinstance` on a struct is slow
 _WITHOUT_INTEGERS: Final = frozenset({str, bool, NoneType, UnsetType, dict})
 """Types that `_is_storable` skips. A dictionary is stored encoded, so its integers reach no column."""
 
 
-def _is_storable(values: tuple[object, ...]) -> bool:
+def _is_storable(values: tuple[Any, ...]) -> bool:
     """Return whether every integer, also in nested tuples and structs, fits both a column and a timestamp.
 
     Any other would raise when it is written, which fails the whole command, or later when it is formatted.
     """
     for value in values:
-        if type(value) in _WITHOUT_INTEGERS:
+        kind = type(value)
+        if kind in _WITHOUT_INTEGERS:
             continue
-        if type(value) is int:
+        if kind is int:
             if not MIN_TIMESTAMP_MS <= value <= MAX_TIMESTAMP_MS:
                 return False
-        elif type(value) is tuple:
+        elif kind is tuple:
             if value and not _is_storable(value):
                 return False
-        elif isinstance(value, Struct) and not _is_storable(astuple(value)):
+        elif type(kind) is _STRUCT_METACLASS and not _is_storable(astuple(value)):
             return False
     return True

@@ -33,8 +33,8 @@ _Statement = tuple[str, Callable[[Any], tuple[object, ...]]]
 def execute_for_rows(db: sqlite3.Connection, template: str, rows: Sequence[Sequence[object]]) -> list[Any]:
     """Execute a statement with `VALUES {rows}` on several rows at a time, in order, and return what it selects.
 
-    For each statement, SQLite opens every index of the table. If the table has a trigger, it also copies each page that
-    the statement changes to a statement journal. Rows that share a statement share both costs.
+    For each statement, SQLite opens every index of the table. With a trigger or several rows, it also copies each page
+    that the statement changes to a statement journal. Rows that share a statement share both costs.
     """
     selected = []
     start = 0
@@ -57,14 +57,7 @@ class TableWriter(Generic[T]):
     """Writes records to a table whose columns have their fields' encoded names. Nullable columns must have no default."""
 
     def __init__(
-        self,
-        table: str,
-        record: type[T],
-        *,
-        key: _Names = (),
-        mutable: _Names = (),
-        derived: _Names = (),
-        multi_row: bool = False,
+        self, table: str, record: type[T], *, key: _Names = (), mutable: _Names = (), derived: _Names = ()
     ) -> None:
         """Describe the table.
 
@@ -72,10 +65,7 @@ class TableWriter(Generic[T]):
             key: the fields that identify the row to update.
             mutable: the only fields that an update writes.
             derived: fields that have no column.
-            multi_row: insert with `execute_for_rows`. That always needs a statement journal, so it pays only where
-                the table has a trigger or the rows land on few pages.
         """
-        self._multi_row = multi_row
         self._table, self._key, self._mutable, self._derived = table, key, mutable, derived
         self._paths = {field.name: _bindable_path(field.name, field.type) for field in fields(record)}
         self._columns = {field.name: field.encode_name for field in fields(record)}
@@ -89,11 +79,8 @@ class TableWriter(Generic[T]):
             groups[tuple(map(is_not, astuple(record), repeat(None)))].append(record)
         for mask, group in groups.items():
             template, parameters = self._insert_statement(mask)
-            rows = list(map(parameters, group))
-            if self._multi_row:
-                execute_for_rows(db, template, rows)
-            else:
-                db.executemany(_with_placeholders(template, 1, len(rows[0])), rows)
+            # Records begin with their key, so sorting puts neighbours into one statement, where they share pages.
+            execute_for_rows(db, template, sorted(map(parameters, group)))
 
     def update(self, db: sqlite3.Connection, changes: Iterable[tuple[T, T]]) -> None:
         """Write the mutable fields that differ within each pair of a stored record and its new version."""

@@ -50,7 +50,7 @@ class ResultRow(Struct, frozen=True, gc=False):
     kept_from_ms: int
 
 
-_JOBS: Final = TableWriter("schedules", JobRow, multi_row=True)
+_JOBS: Final = TableWriter("schedules", JobRow)
 _RESULTS: Final = TableWriter("operations", ResultRow)
 _IN_USE: Final = """
     WITH submitted (key, namespace, name, schedule_id) AS (VALUES {rows})

@@ -152,7 +152,7 @@ ENDPOINTS: Final = TableWriter(
         *("off", "next_probe_ms", "recovered_revision"),
     ),
 )
-EVENTS: Final = TableWriter("events", Event, multi_row=True)
+EVENTS: Final = TableWriter("events", Event)
 SKIPS: Final = TableWriter("skips", SkipRange)
 
 
