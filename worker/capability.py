@@ -1,8 +1,12 @@
 """The right to submit one attempt to an engine, once.
 
-The cluster grants an attempt one *permit* to launch, and the worker's ledger *consumes* it once, on disk. A capability
-carries that guarantee from the ledger to the engine. A bug that submits twice, or without consuming, then raises an
-error instead of running the work again. It exists only in memory, so a restart cannot bring it back.
+The cluster grants an attempt one *permit* to launch, and the worker's *ledger*, its durable record of attempts,
+*consumes* it once. A capability carries that guarantee from the ledger to the engine. A bug that submits twice, or
+without consuming, then raises an error instead of running the work again. It exists only in memory, so a restart cannot
+bring it back.
+
+An *engine* starts one kind of work, such as commands or pods. A *fencing token* is a number that grows with each
+permit, by which a job's own systems can reject an older attempt.
 """
 
 from typing import Final, NoReturn, final
@@ -24,6 +28,7 @@ class LaunchCapability:
 
     Attributes:
         expires_at_s: the latest time at which the work may start, on the worker's monotonic clock.
+            `spend` does not check it; the caller and the engine do.
     """
 
     __slots__ = ("_attempt", "_run_id", "_spent", "_token", "expires_at_s")

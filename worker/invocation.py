@@ -5,13 +5,16 @@ The *owner* (the leading voter) assigns the attempt to this process with a *clai
 1. *reserves* it in the ledger, its durable record of attempts;
 2. requests the *permit* to launch, which the cluster grants only once;
 3. *consumes* the permit in the ledger, which yields a single-use capability;
-4. submits the work to an engine with that capability, and stores the engine's *receipt*;
+4. submits the work to an engine with that capability, and stores its *receipt*: the work's ID and start time;
 5. waits for the work, and stores its result.
 
 Before step 3, the worker can *fence* the row instead, which proves that the attempt never launches. The ledger allows
-only one of the two. After step 3, any doubt makes the attempt Unknown; nothing is submitted again.
+only one of the two. After step 3, the attempt is never submitted again, and doubt makes it Unknown. Only for a webhook
+does the cluster start another attempt instead.
 
 This module sends no reports. The reporter derives them from the ledger, so they survive a crash.
+
+An *incarnation* is one lifetime of a worker process. To *attest* is to state, as an operator, that work has stopped.
 """
 
 import asyncio
@@ -124,6 +127,7 @@ class Invocation:
 
     @property
     def claim(self) -> Claim:
+        """The attempt's assignment and target. It allows no launch by itself."""
         return self._claim
 
     @property
@@ -211,7 +215,10 @@ class Invocation:
                 self._work.stop()
 
     async def fence_if_unlaunched(self, why: str) -> None:
-        """Withdraw any permit request and durably bar the attempt from launching, unless its permit was consumed."""
+        """Withdraw any permit request and durably bar the attempt from launching, unless its permit was consumed.
+
+        A shutdown calls it, so that another worker can take the run. Unlike `stop`, it leaves launched work running.
+        """
         async with self._lock:
             await self._fence(why)
             # This only ends the wait. If a permit is granted anyway, the fenced row cannot consume it.
@@ -348,7 +355,7 @@ class Invocation:
         self._context.changed()
 
     async def _record_unknown_submission(self, why: str) -> None:
-        """Record that the work may or may not have started, which makes the attempt Unknown."""
+        """Record that the work may or may not have started. Unless it is a webhook, the attempt becomes Unknown."""
         kind = ISOLATED_TASK if self._is_isolated else self.kind
         work = WorkRef(self._run_id, self._attempt, execution_id=None, kind=kind)
         liveness = self._context.engine.check_liveness(work)

@@ -2,7 +2,8 @@
 
 The cluster may retry a failure, so an outcome must keep three cases apart: work with a definite result, work that
 definitely did not start (`refused_outcome`), and work that stopped but may have had its effect (`is_interrupted`,
-`RESULT_LOST`). The last is never stored as a failure. Work that may still be running has no outcome.
+`RESULT_LOST`). The worker never reports the last as a failure, so the cluster retries it only if it is a webhook. Work
+that may still be running has no outcome.
 
 The ledger stores both classes, so their field names are part of its format. Timestamps are Unix milliseconds.
 """

@@ -59,6 +59,7 @@ def flush_log() -> None:
 
 
 def dropped_log_lines() -> int:
+    """Return how many log lines could not be written, for the metric `fencepost_log_lines_dropped`."""
     return _writer.dropped
 
 
@@ -66,6 +67,7 @@ class _Stderr:
     """The part of a text file that loggers use."""
 
     def write(self, text: str) -> None:
+        """Queue the text for the writer's thread, so that a full pipe cannot stall the caller."""
         _writer.write(text)
 
     def flush(self) -> None:
@@ -73,6 +75,7 @@ class _Stderr:
 
 
 def _describe_loss(lines: int) -> str:
+    """Return the log line by which `LogWriter` reports dropped lines, in the format of any other event."""
     event: Any = {"event": "log_lines_dropped", "level": "warning", "lines": lines}
     for processor in _FORMAT:
         event = processor(None, "warning", event)

@@ -3,6 +3,9 @@
 A commit survives a power loss only after the next sync. Until then, a change that `must_sync` is *withheld*: its caller
 waits, and polls and reports still see the previous version of the row. Otherwise the worker could launch work, lose
 power, and restart with a ledger which says that the work was never launched.
+
+The *ledger* has a row per attempt. A row is either *consumed*, which allows its one launch, or *fenced*, which rules
+that out.
 """
 
 from collections.abc import Callable, Mapping, Sequence

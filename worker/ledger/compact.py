@@ -79,7 +79,7 @@ def run_key(run_id: str) -> RunKey:
 
 
 def consumed_binding(row: LedgerRow, claimed: Binding) -> Binding:
-    """Return the binding of a row, for comparison with that of a new claim. A difference can prove a rollback."""
+    """Return the binding of a row, for comparison with a new assignment's. A difference can prove a rollback."""
     # A compact row's binding is mostly blank, so even a redelivery of its own claim would differ and raise a false
     # alarm. The fingerprint recognizes that claim.
     if row.is_compact and row.fingerprint == _fingerprint(claimed):
@@ -132,7 +132,11 @@ def decode_valid_rows(found: Iterable[Stored]) -> list[LedgerRow]:
 
 
 def _expand(run_id: str, attempt: int, body: _Body) -> LedgerRow:
-    """Rebuild a row. It is final and acknowledged, so its blank fields are never launched or reported."""
+    """Rebuild a row. It is final and acknowledged, so its blank fields are never launched or reported.
+
+    Pruning sends the blank binding in a permit request, to learn whether the run still exists. It matches no
+    assignment, so it is never granted.
+    """
     outcome = None
     if body.succeeded is not None:
         outcome = Outcome(

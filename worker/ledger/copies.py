@@ -1,8 +1,9 @@
 """Chooses ledgers for worker *instances*: processes that share a credential and a data directory (`copies = true`).
 
-Each ledger has a subdirectory, whose random name is the instance ID. A starting instance reuses the ledger of an exited
-one, so that its attempts are reported. A running instance can also *borrow* an unused ledger, to report for it or prune
-it, until a starting one *recalls* it (`loans.py`). There are three locks:
+A *ledger* is a worker's durable record of attempts. Each has a subdirectory, whose random name is the instance ID. A
+starting instance reuses the ledger of an exited one, so that its attempts are reported. A running instance can also
+*borrow* an unused ledger, to report for it or prune it, until a starting one *recalls* it (`loans.py`). There are three
+locks:
 
 - The ledger's own (`Ledger.open`) admits one process. Only this one is needed to keep work from running twice.
 - The shared directory's. Starting instances share it, and whoever reads, borrows or discards other ledgers takes it
@@ -89,7 +90,8 @@ def try_instances(
             except DataDirLocked:
                 continue  # a running instance has it
             except Unfit as error:
-                # Its attempts become Unknown, and are not repeated. Failing here would stop every instance's start.
+                # Its launched attempts become Unknown, and only webhooks are sent again. Failing here would stop every
+                # instance's start.
                 _log.warning("skipped an unusable instance ledger; its attempts are not reported", why=str(error))
 
         while True:
@@ -195,7 +197,10 @@ def discard_instance(folder: Path) -> bool:
 
 
 def exclude_starts(data_dir: Path) -> AbstractContextManager[bool]:
-    """Make starting instances wait for the block. Yields False, without waiting, if the lock is taken."""
+    """Make starting instances wait for the block. Yields False, without waiting, if the lock is taken.
+
+    The caller must then leave the other ledgers alone: an instance may be choosing among them.
+    """
     return _lock_shared_directory(data_dir, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
@@ -315,6 +320,9 @@ def _lock(held: ExitStack, folder: Path, mode: int) -> int:
 
 
 def _open_ledger(folder: Path, credential: str, clock: Clock, randomness: Randomness) -> Ledger:
-    """Open and lock the ledger of the worker instance named `credential/<folder name>`."""
+    """Open and lock the ledger of the worker instance named `credential/<folder name>`.
+
+    It raises DataDirLocked if the ledger is in use, so two processes that chose the same one cannot both get it.
+    """
     name = f"{credential}/{folder.name}"
     return Ledger.open(folder, worker=name, clock=clock, randomness=randomness, is_copy=True, runner=DiskThread)

@@ -2,6 +2,9 @@
 
 Every SQLite error becomes `LedgerBroken`, which makes the worker exit. After a failed write it cannot know what the
 file holds, and a failed read must not pass for a missing row, which would allow the attempt to be reserved again.
+
+The *ledger* has a row for each attempt that the worker has *reserved*, the first step toward a launch. A row that fails
+its checksum does read as missing. That repeats no work, because the cluster grants no second permit to launch.
 """
 
 # ruff: noqa: S608 -- the names of the columns are constants; values are always bound
@@ -50,13 +53,19 @@ class LedgerDatabase:
         return found[0] if found else None
 
     def full_rows(self, keys: Sequence[Key]) -> list[LedgerRow]:
-        """Return the full rows of these attempts, in one query."""
+        """Return the full rows of these attempts, in one query.
+
+        A missing one may be compact, so the caller must check that table before it treats the attempt as new.
+        """
         if not keys:
             return []
         return self.select_rows(_SELECT_BY_KEYS, (msgspec.json.encode(keys).decode(),))
 
     def full_rows_of_runs(self, run_ids: Sequence[str]) -> list[LedgerRow]:
-        """Return the full rows of all attempts of these runs, in one query."""
+        """Return the full rows of all attempts of these runs, in one query.
+
+        The worker compares them with new assignments, to detect voters that have forgotten a launch.
+        """
         if not run_ids:
             return []
         return self.select_rows(_SELECT_BY_RUNS, (msgspec.json.encode(run_ids).decode(),))

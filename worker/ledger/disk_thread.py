@@ -52,6 +52,7 @@ class DiskThread:
         self._thread.start()
 
     def start(self, job: Job, on_done: OnDone) -> None:
+        """Queue a job behind the earlier ones. Call it on the event loop. After `close`, nothing would run the job."""
         self._jobs.put(partial(_run_and_notify, job, asyncio.get_running_loop(), on_done))
 
     def close(self) -> None:

@@ -5,8 +5,11 @@ time, it belongs to this worker, and its content is what was written. This modul
 has a row per attempt, and the table `ledger` has the *metadata*, as names and values.
 
 Checksums on each row and on the metadata detect corruption. A corrupt row is ignored, so its attempt is not reported
-and becomes Unknown. That repeats no work: the cluster never reads a missing row as "not launched", and grants no second
-permit. SQLite's own check reads the whole file, so a large one gets it only after a corrupt page was met.
+and becomes Unknown; only a webhook is sent again. No other work is repeated: the cluster never reads a missing row as
+"not launched", and grants no second permit to launch. SQLite's own check reads the whole file, so a large one gets it
+only after a corrupt page was met.
+
+`Unfit` means that the ledger cannot be opened. `LedgerBroken` stops a worker whose open ledger has failed.
 """
 
 # ruff: noqa: S608 -- only constant column names are interpolated; values are always bound
@@ -134,7 +137,8 @@ def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: b
 def legacy_lineage(data_dir: Path) -> Lineage | None:
     """Return the cluster ID and generation of an old-format ledger, or None. Raises Unfit if the folder is in use.
 
-    This changes nothing. `open_file` would migrate the ledger, after which the old release could no longer open it.
+    This changes nothing. `open_file` would migrate the ledger, after which the old release could no longer open it. A
+    starting worker therefore calls this first, and waits until that cluster's voters have been migrated.
     """
     path = data_dir / "ledger.db"
     # This hides no fault, because `open_file` reports a ledger that cannot be read.
@@ -221,6 +225,7 @@ def read_format(db: sqlite3.Connection) -> int:
 
 
 def read_metadata_entry(db: sqlite3.Connection, name: str) -> str | None:
+    """Return one metadata value, or None. This does not verify the checksum; `_check_existing` does."""
     found = db.execute("SELECT value FROM ledger WHERE name = ?", (name,)).fetchone()
     return None if found is None else found[0]
 
@@ -231,7 +236,10 @@ def update_metadata_checksum(db: sqlite3.Connection) -> None:
 
 
 def write_lineage(db: sqlite3.Connection, lineage: Lineage) -> None:
-    """Store the cluster ID and restore generation. Both entries exist in every opened ledger (`_migrate`)."""
+    """Store the cluster ID and restore generation. Both entries exist in every opened ledger (`_migrate`).
+
+    The caller holds a transaction, and must call `update_metadata_checksum` in it.
+    """
     entries = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]
     db.executemany("UPDATE ledger SET value = ? WHERE name = ?", entries)
 
@@ -343,6 +351,7 @@ def _check_existing(path: Path, worker: str) -> None:
 
 
 def _has_tables(db: sqlite3.Connection) -> bool:
+    """Return whether the file has any schema. Only a file without one is made into a new ledger."""
     return db.execute("SELECT 1 FROM sqlite_schema").fetchone() is not None
 
 

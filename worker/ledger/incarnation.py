@@ -2,6 +2,9 @@
 
 The *owner* (the leading voter) assigns each attempt to one incarnation, and no other may launch it. The owner's *epoch*
 rises with each takeover. A *lineage* is a cluster ID and a generation, which rises with each restore from a backup.
+
+The *ledger* is the worker's durable record of attempts, and outlives an incarnation. The worker stores a *reservation*
+there before it requests an attempt's one *permit* to launch.
 """
 
 from itertools import count

@@ -1,8 +1,8 @@
 """Reads the ledger of another worker instance on a shared volume, without changing it.
 
-A ledger is *unused* while no process holds its lock. Each function here holds that lock while it reads, so it never
-sees a write in progress. Once the lock is released, the result only helps to choose a ledger: whoever opens that ledger
-reads its rows again before acting on them.
+A ledger, a worker's durable record of attempts, is *unused* while no process holds its lock. Each function here holds
+that lock while it reads, so it never sees a write in progress. Once the lock is released, the result only helps to
+choose a ledger: whoever opens that ledger reads its rows again before acting on them.
 
 A row is *unanswered* until the cluster acknowledges its final report. It is *lost* if its result is unknown, and then
 also *quiet* if its work has provably stopped.
@@ -57,7 +57,10 @@ class UnusedLedger:
 
 
 def read_backlog(data_dir: Path) -> Backlog:
-    """Return the backlog of an instance's ledger; NONE if it is in use or unreadable."""
+    """Return the backlog of an instance's ledger; NONE if it is in use or unreadable.
+
+    A starting instance ranks ledgers by it. NONE is no proof that a ledger may be deleted.
+    """
     # This hides no fault, because opening the ledger reports it.
     with suppress(Unfit, sqlite3.Error, OSError, ValueError), _inspect_instance(data_dir) as db:
         if db.execute("SELECT 1 FROM attempt WHERE answered_ms IS NULL").fetchone():
@@ -129,7 +132,10 @@ def _has_ledger(data_dir: Path) -> bool:
 
 
 def _select_intact_rows(db: sqlite3.Connection, condition: str) -> list[LedgerRow]:
-    """Return the rows that match a constant SQL condition. Corrupt ones are not logged, because scans repeat often."""
+    """Return the rows that match a constant SQL condition. Corrupt ones are not logged, because scans repeat often.
+
+    Skipping one is safe: the cluster never takes a missing row as proof that nothing launched.
+    """
     found = db.execute(f"SELECT {file.COLUMNS} FROM attempt WHERE {condition}")
     return file.decode_valid_rows(row for row in found if file.is_intact(row))
 

@@ -67,6 +67,7 @@ _NO_COMMIT: Final = 0  # commits are numbered from 1, so waiting for this one re
 
 
 def _by_key(rows: Iterable[LedgerRow]) -> dict[Key, LedgerRow]:
+    """Index rows by run ID and attempt number. Of two rows for one attempt, the later wins."""
     return {(row.binding.run_id, row.binding.attempt): row for row in rows}
 
 
@@ -168,7 +169,10 @@ class Ledger:
         self._locks.insert(0, descriptor)
 
     def _close_locks(self) -> None:
-        """Close this process's descriptors of the data directory's lock files. Idempotent."""
+        """Close this process's descriptors of the data directory's lock files. Idempotent.
+
+        It must not unlock them explicitly: a forked child calls it too, and would release its parent's lock.
+        """
         while self._locks:
             os.close(self._locks.pop())
 
@@ -196,7 +200,10 @@ class Ledger:
             return db.execute("SELECT 1 FROM attempt UNION ALL SELECT 1 FROM compact LIMIT 1").fetchone() is None
 
     def is_settled(self, key: Key) -> bool:
-        """Return whether an attempt has nothing left to report, and is known to have stopped. True without a row."""
+        """Return whether an attempt has nothing left to report, and is known to have stopped. True without a row.
+
+        Until then its output files are not evicted, because they may still be written, or hold its result.
+        """
         if key in self._unanswered:
             return False
         # Lost work may still be running, unless its host has proved that it stopped (`quiet`).
@@ -204,26 +211,35 @@ class Ledger:
         return lost is None or lost.quiet
 
     def unanswered(self) -> Sequence[LedgerRow]:
-        """Return the rows without a final acknowledgement, oldest first."""
+        """Return the rows without a final acknowledgement, oldest first.
+
+        Recovery, polls and reports start from these. Withheld changes are not among them.
+        """
         return tuple(self._unanswered.values())
 
     @property
     def unanswered_count(self) -> int:
-        """The number of rows without a final acknowledgement."""
+        """The number of rows without a final acknowledgement. It limits how much more work the worker asks for."""
         return len(self._unanswered)
 
     def unanswered_row(self, key: Key) -> LedgerRow | None:
-        """Return an attempt's row if it has no final acknowledgement yet, otherwise None."""
+        """Return an attempt's row if it has no final acknowledgement yet, otherwise None.
+
+        Unlike `row`, it never reads the file, so a poll or report that uses it cannot reveal a withheld change.
+        """
         return self._unanswered.get(key)
 
     def subscribe(self) -> set[Key]:
-        """Return a set that receives the key of every row that is published from now on. The subscriber clears it."""
+        """Return a set that receives the key of every row that is published from now on. The subscriber clears it.
+
+        Polls, reports and output retention each use one, so that they need not scan every row for changes.
+        """
         changed = set[Key]()
         self._subscribers.append(changed)
         return changed
 
     def lost(self) -> Sequence[LedgerRow]:
-        """Return the rows whose outcome cannot be observed, acknowledged or not, oldest first."""
+        """Return the rows without a known result, acknowledged or not, which the worker rechecks for late evidence."""
         return tuple(self._lost.values())
 
     async def step(self, run_id: str, attempt: int, command: Command) -> Decision:
@@ -255,7 +271,10 @@ class Ledger:
         await self._syncer.wait_synced(self._syncer.written)
 
     def after_sync(self, callback: Callable[[], None]) -> None:
-        """Call back once every commit so far is durable. At the latest, the next `consume` syncs them."""
+        """Call back once every commit so far is durable. At the latest, the next `consume` syncs them.
+
+        The caller can then discard its other copy of a stored result. If the sync fails, there is no call.
+        """
         self._syncer.after_sync(callback)
 
     async def watch(self) -> None:
@@ -271,7 +290,8 @@ class Ledger:
 
         Args:
             asked_mono_s: when the permit was first requested, on the monotonic clock.
-            receipt: stored in the same commit, to save one. A row that remains unconsumed denies it.
+            receipt: the work's execution ID and start time, if the engine knows them before the launch. It is stored in
+                the same commit, to save one. A row that remains unconsumed denies it.
         """
         key = (run_id, attempt)
         commands: list[tuple[Key, Command]] = [(key, command)]
@@ -319,7 +339,10 @@ class Ledger:
         self.witnessed = advance(self.witnessed, self.lineage.generation, epoch=epoch, token=token, mark=mark)
 
     def store_witnessed(self) -> None:
-        """Store `witnessed` if it has changed, without waiting for the sync."""
+        """Store `witnessed` if it has changed, without waiting for the sync.
+
+        It is for polls that bring no work, and so no other write. No launch depends on it.
+        """
         if self.witnessed != self._stored_witnessed:
             self._store_metadata()
 

@@ -17,7 +17,10 @@ def reports_live_processes(evidence: str) -> bool:
 
 
 def flag_live_attempts(db: sqlite3.Connection) -> None:
-    """Set `alive` on lost attempts whose processes were running, so that the worker reports when they exit."""
+    """Set `alive` on lost attempts whose processes were running, so that the worker reports when they exit.
+
+    It runs in the transaction that migrates the ledger, and changes no row's state.
+    """
     # Only old rows lack a checksum (`sum`). Editing any other row here would make it read as corrupt.
     lost_rows = db.execute(
         "SELECT run_id, attempt, json_extract(body, '$.evidence') FROM attempt WHERE state = 'lost' AND sum IS NULL"

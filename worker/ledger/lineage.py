@@ -7,6 +7,8 @@ a generation: the *epoch*, with each new owner (leading voter), and the fencing 
 
 A *claim* assigns an attempt to a worker, and its *binding* holds the values that identify that assignment. A worker
 that finds a rollback launches no job until a restore, so these checks must never accuse a healthy cluster.
+
+The *ledger* is the worker's durable record of attempts. It records a permit as *consumed* just before the launch.
 """
 
 from dataclasses import dataclass

@@ -35,6 +35,7 @@ def mark_borrowed(folder: Path) -> int:
 
 
 def is_borrowed(folder: Path) -> bool:
+    """Return whether a borrower has the ledger, so that a start should wait for it instead of taking another."""
     return _is_locked(folder / _BORROWED)
 
 
@@ -89,7 +90,10 @@ def record_use(folder: Path, now_ms: int) -> None:
 
 
 def read_last_use_ms(folder: Path) -> int | None:
-    """Return the time of the last `record_use`. Releases before 0.5 record none."""
+    """Return the time of the last `record_use`. Releases before 0.5 record none.
+
+    None also covers a read error, which like a failed `record_use` can only cost a restart its name.
+    """
     try:
         return (folder / _LAST_USED).stat().st_mtime_ns // _NS_PER_MS
     except OSError:

@@ -1,7 +1,8 @@
 """Crash recovery: decides what to record about work that an earlier *incarnation* (worker process) left unfinished.
 
 Nothing is launched again. The engine *reattaches* to work that it can still observe. Any other row is marked *lost*,
-which makes a permitted attempt Unknown, and is then rechecked for a late result.
+which makes a permitted attempt Unknown, and is then rechecked for a late result. Only for a lost webhook does the
+cluster start another attempt.
 
 A lost row is *alive* if its work was seen running, and *quiet* if there is a *proof of stop*: the work is not running
 and cannot start. The cluster may then confirm a cancellation or let the next run start, so a false proof could make two
@@ -9,6 +10,10 @@ runs overlap. Finding no process is never a proof, because the work may run wher
 
 These functions only return ledger commands, which the caller commits. `host` is where this incarnation runs, and
 `row.host` is where the work was launched. Without both, the host proves nothing.
+
+The *ledger* has a row per attempt. A row is *reserved* first, *consumed* once it uses its permit to launch, and
+*accepted* once it has the engine's *receipt*: the work's execution ID and start time. An *instance* is one of several
+workers that share a volume.
 """
 
 from collections.abc import Iterable
@@ -129,7 +134,10 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
 
 
 def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
-    """Return whether a command ran in another container of this boot, so that its PIDs mean nothing here."""
+    """Return whether a command ran in another container of this boot, so that its PIDs mean nothing here.
+
+    Unlike `_is_hidden`, it compares only the recorded hosts, and does not look for the work or its result.
+    """
     if row.kind != "command" or row.host is None or host is None:  # an isolated task is stored as a command too
         return False
     if row.host.boot != host.boot:
@@ -142,7 +150,10 @@ def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
 
 
 def _is_hidden(row: LedgerRow, engine: HostEngine, host: Host | None) -> bool:
-    """Return whether a command has no result, and may still be running where this worker cannot see its processes."""
+    """Return whether a command has no result, and may still be running where this worker cannot see its processes.
+
+    Such work is not reattached, because it would seem to have died.
+    """
     if row.kind != "command" or row.host is None or host is None:  # an isolated task is stored as a command too
         return False
     if row.host.boot != host.boot:
@@ -318,7 +329,10 @@ def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None, *, may
 
 
 def _is_earlier_cgroup_empty(row: LedgerRow, engine: HostEngine, host: Host | None) -> bool:
-    """Return whether the kernel confirms that the cgroup of the incarnation which launched the work has no process."""
+    """Return whether the kernel confirms that the cgroup of the incarnation which launched the work has no process.
+
+    That alone is no proof of stop, because a process may have left the cgroup. `_proof_of_stop` decides.
+    """
     if host is None or row.host is None or row.kind not in _RUNS_ON_HOST:
         return False
     if row.host.boot != host.boot:

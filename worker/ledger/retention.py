@@ -1,8 +1,9 @@
 """Compacts and deletes a ledger's old rows. `admission/pruning.py` decides when.
 
 A row keeps its attempt from being reserved again, even if reverted voters have forgotten its permit. It is therefore
-deleted only after the cluster has pruned its run. Until then it can be *compacted*: moved to a table that keeps only a
-few fields. Both need a row that is *acknowledged* (`answered_ms` is set): the cluster has its final report.
+deleted only once the cluster no longer has its run, after pruning or a restore. Until then it can be *compacted*: moved
+to a table that keeps only a few fields. Both need a row that is *acknowledged* (`answered_ms` is set): the cluster has
+its final report.
 
 Each write first waits for any WAL checkpoint, which holds SQLite's write lock. It then runs without an `await`, so no
 row can change between being checked and being written. If a power loss undoes such a write, it is simply repeated.
@@ -50,7 +51,10 @@ class LedgerRetention:
         self.has_compact_rows = db.connection.execute("SELECT 1 FROM compact").fetchone() is not None
 
     def answered_rows(self, *, before_ms: int, limit: int) -> list[LedgerRow]:
-        """Return up to `limit` rows that were last acknowledged before `before_ms`, oldest first."""
+        """Return up to `limit` rows that were last acknowledged before `before_ms`, oldest first.
+
+        They are only candidates: one is deleted only if the cluster has answered that its run is gone.
+        """
         query = f"SELECT {COLUMNS} FROM attempt WHERE answered_ms < ? ORDER BY answered_ms, run_id, attempt LIMIT ?"
         return self._db.select_rows(query, (before_ms, limit))
 
@@ -71,13 +75,19 @@ class LedgerRetention:
         return len(rows)
 
     def compact_rows(self, *, after: Key | None, limit: int) -> list[LedgerRow]:
-        """Return up to `limit` compact rows that follow a key, or the first ones."""
+        """Return up to `limit` compact rows that follow a key, or the first ones.
+
+        The pass that `sweep` tracks pages through the table with this.
+        """
         run_id, attempt = after or ("", 0)  # SQLite sorts the empty text before all other text, and before any blob
         query = "SELECT * FROM compact WHERE (run, attempt) > (?, ?) ORDER BY run, attempt LIMIT ?"
         return self._db.select_rows(query, (compact.run_key(run_id), attempt, limit), compact.decode_valid_rows)
 
     def compact_rows_of(self, run_ids: Iterable[str]) -> list[LedgerRow]:
-        """Return the compact rows of all attempts of these runs."""
+        """Return the compact rows of all attempts of these runs.
+
+        The ledger checks them before it reserves an attempt, so that a compacted one does not look new.
+        """
         if not self.has_compact_rows:
             return []  # saves a query for each reservation
         query = "SELECT * FROM compact WHERE run = ?"

@@ -10,6 +10,9 @@ so that step happens at most once. A row that will never launch is `fenced`, and
 
 The worker derives its reports from the row, and repeats them until the row is *acknowledged*: it holds the owner's
 final answer. The functions here are pure; `ledger.py` loads and stores the rows.
+
+An *engine* starts the work, and returns a *receipt*: its execution ID and start time. A worker can also *adopt* a pod
+or remote job that another launched. To *attest* is to state, as an operator, that work has stopped.
 """
 
 from enum import Enum
@@ -319,6 +322,7 @@ def outcome_command(outcome: Outcome) -> StoreOutcome | MarkLost:
 
     Work without a definite result may have had its effect. Stored as a failure, it could be retried and so run twice.
     It is stored as lost but provably stopped instead, which every release reads as neither a success nor a failure.
+    Only a webhook is then sent again.
     """
     if outcome.reason == RESULT_LOST:
         return MarkLost(outcome.evidence, quiet=True)

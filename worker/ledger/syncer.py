@@ -77,7 +77,7 @@ class Syncer:
         self._failed = asyncio.Event()
 
     def record_commit(self) -> None:
-        """Count a commit, and sync it after `LAZY_SYNC_S` at the latest."""
+        """Count a commit, and request its sync after `LAZY_SYNC_S` at the latest."""
         self.written += 1
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(LAZY_SYNC_S, self.start_sync)
@@ -110,7 +110,10 @@ class Syncer:
             await self._wait_for_job()
 
     async def truncate_wal(self) -> None:
-        """Checkpoint and empty the WAL, unless another process is reading it. Raises LedgerBroken."""
+        """Checkpoint and empty the WAL, unless another process is reading it. Raises LedgerBroken.
+
+        That removes the old copies of deleted rows. No commit is lost: SQLite first copies them all to the database.
+        """
         self._must_truncate = True
         self.start_sync()
         # The first flag is set until the checkpoint starts, and the second until it has finished.
@@ -131,11 +134,15 @@ class Syncer:
         self._job_finished.set()
 
     def raise_if_failed(self) -> None:
+        """Raise any earlier failure. Writers check this, so that nothing builds on a commit that may be lost."""
         if self._failure is not None:
             raise self._failure
 
     async def run_last(self, job: Callable[[], None]) -> None:
-        """Stop syncing on demand, then sync the remaining commits and run `job` off the event loop."""
+        """Stop syncing on demand, then sync the remaining commits and run `job` off the event loop.
+
+        `job` closes the database. Errors are ignored, because no waiter is told that these commits are durable.
+        """
         self._stop()
         finished = asyncio.Event()
         # The runner keeps the order, so both follow any job that is still running.
@@ -155,6 +162,7 @@ class Syncer:
         self._cancel_timer()
 
     def _cancel_timer(self) -> None:
+        """Cancel the delayed sync. The caller syncs those commits itself, at once or while closing."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -11,6 +11,10 @@ An earlier op may have changed the rows that it read, so every condition is chec
 
 `states.attempt` makes the decisions; this module gathers their inputs and stores their results. `commit.has(feature)`
 keeps an old command on the rules of its cluster version, because replaying it must write the same rows.
+
+A *target* is the work to launch, and a *delivery* is a run that sends a webhook. A worker's *ledger* is its durable
+record of attempts. To *attest* is to state, as an operator, that work has stopped. A permit's *fencing token* is a
+number that grows with each permit.
 """
 
 from msgspec import UNSET
@@ -134,7 +138,10 @@ def _digest_for(commit: Commit, run: Run, op: ClaimOp) -> str:
 
 
 def _claim_command(commit: Commit, run: Run, op: ClaimOp, endpoint: Endpoint | None, digest: str) -> commands.Claim:
-    """Return the values of the new attempt, with the pools and namespaces that its worker's credential allows."""
+    """Return the values of the new attempt, with the pools and namespaces that its worker's credential allows.
+
+    It checks nothing: `states.attempt` denies the claim if they do not cover the run.
+    """
     assert commit.head.owner is not None, "the machine applies nothing before an Acquire"
     return commands.Claim(
         run_id=op.run_id,
@@ -226,7 +233,7 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
 
 
 def decide_permit(commit: Commit, op: AdmitOp) -> Attempt | OpResult:  # noqa: PLR0911 - one return per check
-    """Decide a permit request without writing anything.
+    """Decide a permit request without writing anything, so that `admit` and `short_path` can share one rule.
 
     Returns:
         For a new permit, the Admitted attempt; the caller must store it and advance the token counter.
@@ -341,7 +348,10 @@ def fence(commit: Commit, op: FenceOp) -> OpResult:
 
 
 def _is_held(commit: Commit, run: Run) -> bool:
-    """Return whether `disable --hold` keeps the runs of this run's schedule from starting."""
+    """Return whether `disable --hold` keeps the runs of this run's schedule from starting.
+
+    Claims and permits both check it, because the hold may begin between the two.
+    """
     return commit.cache.schedule_of(run).is_held
 
 

@@ -99,7 +99,7 @@ class Checkpoint:
     `fencepost.cluster.ports.StateMachine`.
 
     Attributes:
-        on_credentials: called whenever the credentials in the tables may differ from before.
+        on_credentials: called whenever the credentials in the tables may differ from before, to have them reloaded.
     """
 
     version = ops.VERSION
@@ -148,7 +148,10 @@ class Checkpoint:
         return result
 
     def flush(self, db: sqlite3.Connection) -> None:
-        """Write cached changes to the tables, inside the caller's transaction."""
+        """Write cached changes to the tables, inside the caller's transaction.
+
+        The voter calls it before each SQLite commit, so that the file never has only a part of a command.
+        """
         self._cache_on(db).flush()
 
     def committed(self) -> None:
@@ -170,11 +173,18 @@ class Checkpoint:
         self.on_credentials()
 
     def open_attempts(self, db: sqlite3.Connection) -> AttemptsByWorker:
-        """Return a read-only view of attempts with a deadline, by worker; `db` reads committed state."""
+        """Return a read-only view of attempts with a deadline, by worker; `db` reads committed state.
+
+        Polls are answered from it, and the owner checks it for missed deadlines.
+        """
         return self._open_attempts.read(db)
 
     def schedules(self, db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[Schedule]:
-        """Return those of these schedules that exist; `db` is the connection that commands are applied on."""
+        """Return those of these schedules that exist; `db` is the connection that commands are applied on.
+
+        The owner plans from these. Like `run`, `attempts` and `pools`, it reads the cache to save queries. A stale
+        decision is harmless, because each operation is checked again when it is applied.
+        """
         return self._cache_for_read(db).load_schedules(schedule_ids)
 
     def run(self, db: sqlite3.Connection, run_id: str) -> Run | None:
@@ -192,17 +202,26 @@ class Checkpoint:
         return {pool.name: pool for pool in pools if pool is not None}
 
     def run_counts(self) -> Mapping[RunCount, int]:
-        """Return a read-only view of run counts per schedule and state since this process started."""
+        """Return a read-only view of run counts per schedule and state since this process started.
+
+        The counts differ between voters, so they serve only metrics, and no command may read them.
+        """
         return self._run_counts.read()
 
     def _cache_for_read(self, db: sqlite3.Connection) -> Cache:
-        """Return the cache, trimmed if it is full. A new owner reads every schedule, and no flush may follow."""
+        """Return the cache, trimmed if it is full. A new owner reads every schedule, and no flush may follow.
+
+        Trimming loses nothing: it is skipped while the cache has unflushed changes.
+        """
         cache = self._cache_on(db)
         cache.evict_if_full()
         return cache
 
     def _cache_on(self, db: sqlite3.Connection) -> Cache:
-        """Return the cache, creating it on first use. `db` must be the same connection until `clear_caches`."""
+        """Return the cache, creating it on first use. `db` must be the same connection until `clear_caches`.
+
+        The cached rows describe one database, and would be wrong for a snapshot that replaced it.
+        """
         if self._cache is None:
             self._cache = Cache(db, self._open_attempts, self._run_counts)
         assert self._cache.db is db, "the database was replaced without clearing the cache"
@@ -322,7 +341,10 @@ def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
 
 
 def _accept_clock(commit: Commit, op: AcceptClock) -> OpResult:
-    """Record in the audit log that an operator accepted the clock. This handler changes no other state."""
+    """Record in the audit log that an operator accepted the clock. This handler changes no other state.
+
+    The owner keeps its clock check in memory, and updates it when it sees this result.
+    """
     commit.audit(Cause(op.operation.principal, "accept_clock", fact=Fact("clock_accepted")))
     return OpResult("done")
 

@@ -3,13 +3,16 @@
 A report comes from a worker, or from the *owner*, the leading voter, when it loses or regains contact with the work.
 It may be late, repeated, or from a worker that never had the attempt. `states.attempt` decides whether it changes the
 attempt's state, and accepts a result only from a worker's ledger that observed the work. A late or unproven report is
-kept as *evidence*: it changes no state, but can block an attestation or a rerun. Every report gets a final result, so
+kept as *evidence*: it changes no state, but can block an attestation or a rerun. Keeping a report also answers it, so
 that its worker can stop resending it.
 
 Restoring a backup starts a new *generation* and loses the attempts made after that backup. Their workers may still
 report on them. Such reports are kept too, because they can be the only sign that a rerun would repeat work.
 
 `commit.has(feature)` keeps an old command on the rules of its cluster version: replaying it must write the same rows.
+
+A *ledger* is a worker's durable record of its attempts. An *attestation* is an operator's statement that work has
+stopped. A *delivery* is a run that sends a webhook.
 """
 
 from collections.abc import Sequence
@@ -243,7 +246,7 @@ def _store_reported(
 
 
 def _requested_delay(commit: Commit, run: Run, report: AttemptReport) -> RequestedDelay:
-    """Return the retry delay that the work asked for. It affects when a retry starts, never whether there is one."""
+    """Return the retry delay that the work asked for. It never adds a retry that the policy does not allow."""
     if not isinstance(report, Finish):
         return NO_REQUEST
     # A `Retry-After` header sets a minimum. Cluster version 1 honours it only for webhooks, not for remote jobs.
@@ -318,7 +321,10 @@ def _audit_cause(commit: Commit, worker: str | None, report: AttemptReport) -> C
 
 
 def _is_lost_success(commit: Commit, report: AttemptReport) -> bool:
-    """Return whether a report on a missing attempt is the success of one that a restore may have lost."""
+    """Return whether a report on a missing attempt is the success of one that a restore may have lost.
+
+    Its sender cannot be verified. That is safe, because callers use it only to keep work from being repeated.
+    """
     if commit.head.restored_ms is None or not isinstance(report, Report):
         return False
     # Each generation adds a block of attempt numbers. One in the current block was not issued before the restore.

@@ -5,7 +5,8 @@ A run's state is derived from its *history*: its attempts, its retry policy, and
 
 Each schedule has one *overlap slot*, and its queued runs start only while they hold it. A run keeps the slot between
 attempts, and while it is Cancelling or Unknown, because its work may still be running. It passes the slot on when it
-finishes, or when it is *released*: Unknown under `on_unknown = "release"`, which accepts the risk of an overlap.
+finishes, or when it is *released*: Unknown under `on_unknown = "release"`, which accepts the risk of an overlap. A run
+whose policy allows overlaps (`Run.concurrent`) neither takes nor waits for the slot.
 
 Checks of a `Feature` keep an old command on the rules of its cluster version: replaying it must write the same rows.
 """
@@ -130,7 +131,8 @@ def put_attempt(
         before: the stored attempt; None for a new one.
         run_state: the run's new state for that event; None if unchanged.
     """
-    # An attestation names the revision that its author saw. A new revision voids any that missed this change.
+    # An operator's attestation that work has stopped names the revision that they saw. A new revision voids any that
+    # missed this change.
     commit.put_attempt(replace(after, revision=commit.revision))
     from_state = None if before is None else _state_label(before)
     to_state = _state_label(after)
@@ -202,7 +204,10 @@ def _next_attempt_due_ms(commit: Commit, run: Run, history: RunHistory, requeste
 
 
 def _end_time_ms(commit: Commit, run: Run, status: RunStatus) -> int:
-    """Return `ended_ms` for a run that is finished or released in its new status."""
+    """Return `ended_ms` for a run that is finished or released in its new status.
+
+    Writing the run again does not move that time, unless it turns a release into a result.
+    """
     if run.ended_ms is None:
         return commit.now_ms
     was_finished = run.state in run_states.TERMINAL

@@ -1,7 +1,8 @@
 """The state machine of an attempt, which is one try at launching a run's work.
 
 It enforces two guarantees. An attempt gets at most one *permit*, the right to launch: only a Claimed attempt gets one,
-and nothing returns to Claimed. And an attempt with a permit finishes only on evidence: silence makes it Unknown.
+and nothing returns to Claimed. And except for a webhook, an attempt with a permit finishes only on evidence: silence
+makes it Unknown.
 
     Claimed -> Admitted (has the permit) -> Accepted (launched) -> Succeeded or Failed
 
@@ -15,6 +16,8 @@ Terms:
     Quiesced: the work has stopped, but its result is unknown.
     unresolved: Cancelling, but the worker is lost or cannot confirm the stop.
     delivery: a webhook. It may be repeated under its idempotency key, so a lost one fails and is never Unknown.
+    claim: the assignment of a new attempt to a worker, which *reserves* it in its ledger and then requests the permit.
+    fencing token: a number that identifies a permit, and grows with each one.
 """
 
 from dataclasses import dataclass
@@ -381,12 +384,18 @@ def holds_capacity(attempt: Attempt) -> bool:
 
 
 def was_launched(attempt: Attempt) -> bool:
-    """Return whether the job may have started. A permit counts as a launch until the worker proves otherwise."""
+    """Return whether the job may have started. A permit counts as a launch until the worker proves otherwise.
+
+    Retries and backfills take False to mean that another launch repeats nothing, so doubt must give True.
+    """
     return attempt.state not in _WITHOUT_PERMIT and not proved_not_started(attempt)
 
 
 def is_attestable(attempt: Attempt) -> bool:
-    """Return whether no worker is expected to finish the attempt, so that an operator may attest it."""
+    """Return whether no worker is expected to finish the attempt, so that an operator may attest it.
+
+    This only selects the advice that operators get. `_ATTEST_GUARDS` decide whether an attestation is accepted.
+    """
     if attempt.state is _CANCELLING:
         return attempt.unresolved
     return attempt.state is _UNKNOWN
@@ -395,6 +404,7 @@ def is_attestable(attempt: Attempt) -> bool:
 def was_attested(attempt: Attempt) -> bool:
     """Return whether only an attestation or a host proof shows that the attempt has stopped.
 
-    Work that a timeout or shutdown interrupted is Quiesced too, but its worker saw it stop.
+    Work that a timeout or shutdown interrupted is Quiesced too, but its worker saw it stop. The difference matters
+    because an attestation can be wrong, so `run_status` does not count it as a confirmed cancellation.
     """
     return attempt.state is _QUIESCED and attempt.reason != INTERRUPTED

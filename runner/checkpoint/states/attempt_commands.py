@@ -188,7 +188,7 @@ class Facts(Struct, frozen=True, gc=False):
         due_ms: earliest time of a claim or permit.
         expires_ms: the run's start deadline, or None.
         retired: the whole incarnation was attested as stopped.
-        frozen: no claims and no permits are given at all.
+        frozen: a freeze denies claims and permits. False for a notification, which is exempt.
         schedule_held: none are given for the runs of this schedule.
         generation: the current one; reports about earlier generations are only evidence.
         worker: name of the worker that reports, as it authenticated; None for the owner.

@@ -10,6 +10,8 @@ Terms:
         attest (state on record) that the work has stopped.
     Quiesced: the work has stopped, but its result is unknown.
     delivery: a webhook. Unlike other work it may be repeated, under the same idempotency key.
+    consumed: the ledger records that the permit was used, which must precede the launch.
+    adopted: another worker has taken over a pod or remote job, without a permit of its own.
 """
 
 from typing import Final
@@ -133,7 +135,10 @@ def _after_finish(attempt: Attempt, state: AttemptState, finish: Finish) -> Atte
 
 
 def _failure_reason(finish: Finish) -> str | None:
-    """Return the reason to store for a result; None for a success."""
+    """Return the reason to store for a result; None for a success.
+
+    `_is_repeated_report` uses it too, so that a resent result matches the stored one.
+    """
     if finish.succeeded:
         return None
     if finish.permanent is True:

@@ -13,6 +13,9 @@ Terms:
         and allows a rerun, so a false one can make work run twice.
     delivery: a webhook. Unlike other work it may be repeated, under the same idempotency key.
     generation: a number that grows with each restore from a backup.
+    fence: to commit that an attempt has no permit and never gets one.
+    execution: the launched work, such as a process or pod, under the ID that its engine gave it.
+    unresolved: Cancelling, but the worker is lost or cannot confirm the stop.
 """
 
 from collections.abc import Callable
@@ -82,7 +85,7 @@ def _run_is_not_pending(request: Request[Claim]) -> bool:
 
 
 def _another_attempt_is_open(request: Request[Claim]) -> bool:
-    """Two unfinished attempts of one run could both get a permit."""
+    """Two unfinished attempts of one run could both get a permit. This backs up `_run_is_not_pending`."""
     return request.facts.attempt_open
 
 
@@ -139,12 +142,12 @@ def _is_not_due(request: Request[Claim | Admit]) -> bool:
 
 
 def _schedule_is_held(request: Request[Claim | Admit]) -> bool:
-    """After `disable --hold`, no run of the schedule may start, even one that is already claimed."""
+    """After `disable --hold`, no run of the schedule gets a permit, even one that is already claimed."""
     return request.facts.schedule_held
 
 
 def _cluster_is_frozen(request: Request[Claim | Admit]) -> bool:
-    """During a freeze no work may start, even if it is already claimed."""
+    """During a freeze no work gets a permit, even if it is already claimed. The caller exempts notifications."""
     return request.facts.frozen
 
 
@@ -260,7 +263,8 @@ def _slots_were_released(request: Request[Resume]) -> bool:
 def in_flight_until_ms(attempt: Attempt) -> int | None:
     """Return the latest time at which a delivery can be in flight; None for other work, or without a permit.
 
-    The worker sends the request before the permit expires or never, and enforces the request timeout itself.
+    The worker sends the request before the permit expires or never, and enforces the request timeout itself. The
+    receiver may still be processing it after that, and must recognize the retry by its idempotency key.
     """
     if attempt.timeout_ms is None or attempt.admitted_ms is None:
         return None
@@ -305,7 +309,10 @@ def _row_has_changed(request: Request[Attest | Adopt]) -> bool:
 
 
 def permit_expiry_ms(attempt: Attempt) -> int:
-    """Return until when a worker could still use the attempt's permit to launch; 0 if no such permit is recorded."""
+    """Return until when a worker could still use the attempt's permit to launch; 0 if no such permit is recorded.
+
+    An attestation is refused until then, and the refusal shows this time to the operator.
+    """
     if attempt.admitted_ms is None:
         return 0
     # An execution ID shows that the permit was used. A pod is the exception: it has its ID while a scheduling gate

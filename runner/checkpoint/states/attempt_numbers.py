@@ -1,8 +1,8 @@
-"""Attempt numbers, which increase and are not reused.
+"""Attempt numbers, which increase and are not reused, within the limit in `forced_backfill_base_number`.
 
 Workers and remote engines identify a launch by its run ID and attempt number, so a reused number would give one
-attempt two permits. The stored attempts do not always show which numbers were used: a backup lacks later attempts, and
-retention deletes (prunes) old runs. Such runs continue in a separate block of numbers.
+attempt two permits to launch. The stored attempts do not always show which numbers were used: a backup lacks later
+attempts, and retention deletes (prunes) old runs. Such runs continue in a separate block of numbers.
 
 The cluster's generation starts at 1, and grows with each restore from a backup.
 """
@@ -20,7 +20,10 @@ MAX_GENERATION: Final = (2**31 - 1) // PER_GENERATION
 
 
 def next_attempt_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> int:
-    """Return a run's next attempt number. A test keeps this equal to `tables.schema.NEXT_ATTEMPT`."""
+    """Return a run's next attempt number. A test keeps this equal to `tables.schema.NEXT_ATTEMPT`.
+
+    That SQL proposes the number and this function checks it, so a difference would keep the run from starting.
+    """
     due_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert due_ms is not None, "a run is either scheduled or triggered"
     # A rerun or forced backfill skips numbers by setting `reopened_after`.
@@ -52,7 +55,10 @@ def _last_number_before(generation: int) -> int:
 
 
 def last_attempt_number(attempts: Sequence[Attempt]) -> int:
-    """Return the number of the last of `attempts`, which must be oldest first, or 0."""
+    """Return the number of the last of `attempts`, which must be oldest first, or 0.
+
+    Lost or pruned attempts may have had higher ones, so a new attempt needs `next_attempt_number`.
+    """
     return attempts[-1].n if attempts else 0
 
 

@@ -6,6 +6,9 @@ or attested as stopped by an operator. `Attempt.result` keeps that report in eve
 
 Rerunning work that may be complete needs an override. These rules err toward "complete", because that mistake costs the
 operator a flag, while the opposite one runs the work twice.
+
+A *permit* is an attempt's right to launch once. A worker records it as *consumed* in its *ledger*, a durable file,
+before it launches.
 """
 
 from collections.abc import Iterable, Sequence

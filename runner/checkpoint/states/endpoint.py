@@ -37,7 +37,10 @@ _DELIVERY_FAULTS: Final = frozenset({400, 405, 407, 409, 413, 422})
 
 
 def is_delivery_fault(reason: str | None, http_status: int | None) -> bool:
-    """Return whether an attempt failed although the receiver may be healthy: it was never sent, or was rejected."""
+    """Return whether an attempt failed although the receiver may be healthy: it was never sent, or was rejected.
+
+    Such an attempt goes to `after_delivery_fault` instead of `after_attempt`.
+    """
     return reason in _UNSENT or http_status in _DELIVERY_FAULTS
 
 
@@ -62,7 +65,10 @@ def breaker_state(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
 
 
 def denial_reason(endpoint: Endpoint, now_ms: int) -> Reason | None:
-    """Return why no delivery to the endpoint may be claimed now, or None. A denied one waits, and uses no retry."""
+    """Return why no delivery to the endpoint may be claimed now, or None. A denied one waits, and uses no retry.
+
+    Its deadline still applies, so it can expire while it waits.
+    """
     if endpoint.off:
         return Reason.ENDPOINT_OFF
     if endpoint.next_probe_ms is not None and now_ms < endpoint.next_probe_ms:

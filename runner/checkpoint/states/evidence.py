@@ -157,7 +157,10 @@ def _append_line(evidence: str, line: str, *, time_separator: str) -> str:
 
 
 def report_fact(report: Command) -> Fact:
-    """Return the code and fields of a worker's report or of a missed deadline (`Lose`), as they are stored."""
+    """Return the code and fields of a worker's report or of a missed deadline (`Lose`), as they are stored.
+
+    The attempt's evidence and the audit log both use it. It does not judge whether the sender is trusted.
+    """
     assert isinstance(report, REPORTS), report
     message = report.evidence or None
     match report:
@@ -198,7 +201,10 @@ def attestation_fact(attest: Attest, incarnation: str | None = None) -> Fact:
 
 
 def reports_of(attempt: Attempt) -> list[Fact]:
-    """Return the recorded reports, oldest first."""
+    """Return the recorded reports, oldest first.
+
+    They include untrusted ones, and the oldest may have been dropped, so the absence of a report proves nothing.
+    """
     return [decode_report(line) for line in attempt.evidence.split("\n") if line]
 
 
@@ -218,7 +224,10 @@ def reason_if_cancelled(attempt: Attempt) -> str | None:
 
 
 def is_structured(line: str) -> bool:
-    """Return whether a line of evidence is JSON, rather than a sentence of cluster version 1."""
+    """Return whether a line of evidence is JSON, rather than a sentence of cluster version 1.
+
+    A sentence begins with its timestamp, never with a bracket.
+    """
     return line.startswith("[")
 
 

@@ -1,7 +1,8 @@
 """The workers that held an attempt before another adopted it.
 
-An attempt's holder is the worker, with its ledger, that follows the work and reports on it. Pods and remote jobs outlive
-a lost worker, so another can adopt them. The adopter gets no permit, and so cannot launch them again.
+An attempt's holder is the worker, with its ledger (its durable record of attempts), that follows the work and reports
+on it. Pods and remote jobs outlive a lost worker, so another can adopt them. The adopter gets no permit, and so cannot
+launch them again.
 
 Adoption does not assume that the earlier holder is dead. One that was only partitioned still follows the same work, so
 it is remembered, and its result is accepted too.
@@ -46,7 +47,11 @@ def former_holders(attempt: Attempt) -> tuple[Holder, ...]:
 
 
 def former_workers(attempt: Attempt) -> list[str]:
-    """Return the names of the other workers that held an attempt. The current one may have, with an earlier ledger."""
+    """Return the names of the other workers that held an attempt. The current one may have, with an earlier ledger.
+
+    Callers use them to choose whose polls and reports to consider. A result must also match `former_holders`, because a
+    name does not show which ledger observed the work.
+    """
     return [worker for worker, _ledger in former_holders(attempt) if worker != attempt.worker]
 
 

@@ -15,8 +15,8 @@ RESTORED: Final = "restored"
 def claimed_attempt(claim: Claim, now_ms: int) -> Attempt:
     """Return a new attempt in state Claimed.
 
-    It records the worker process, its ledger and the target's digest. A permit request must match them all, so no other
-    process can launch the attempt.
+    It records the worker process, its ledger (the worker's durable record of attempts) and a digest of the work to
+    launch. A permit request must match them all, so no other process can launch the attempt.
     """
     return Attempt(
         run_id=claim.run_id,

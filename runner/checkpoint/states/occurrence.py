@@ -15,6 +15,7 @@ Terms:
     upstream: the run that must succeed before a dependent schedule runs for the same time.
     shadow: a schedule that only records its occurrences, while another scheduler runs them.
     rewind: cluster time was moved back, after a wrong clock had advanced it.
+    backfill: an operator's request to run past occurrences. A rerun instead reopens a finished run.
 """
 
 from collections.abc import Sequence
@@ -146,7 +147,10 @@ def _classify_with_run(head: Head, run: Run, evidence: Evidence) -> Verdict:
 
 
 def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
-    """Return whether a run never launched, may have or was declined. An unfinished run counts as launched."""
+    """Return whether a run never launched, may have or was declined. An unfinished run counts as launched.
+
+    Unlike `classify`, it needs no schedule, so it also serves to check other schedules' runs of the same work.
+    """
     # A backfill is forced because the occurrence may have run before. That stays true if the new run never launches.
     was_forced = run.backlog == "forced"
     if run.state is RunState.SKIPPED:
@@ -217,7 +221,10 @@ def predates_restore(head: Head, run: Run) -> bool:
 
 
 def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | None:
-    """Return `pruned` or `restored` if a run at this time may have left no record, else None."""
+    """Return `pruned` or `restored` if a run at this time may have left no record, else None.
+
+    A dependent schedule skips such a time instead of running it. A backfill also needs `_may_have_run_reason`.
+    """
     if is_pruned(schedule, at_ms):
         return PRUNED
     if schedule.spec.is_delivery:

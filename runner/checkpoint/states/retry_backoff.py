@@ -2,6 +2,8 @@
 
 Every voter computes the delay and must store the same time. The arithmetic therefore uses only integers, and jitter
 comes from a hash instead of a random generator.
+
+An attempt counts as *launched* once it has its permit, unless its worker proves that the work never started.
 """
 
 import hashlib

@@ -5,9 +5,12 @@ state, so a run cannot claim more than its attempts show. `MOVES` lists the comm
 
 Terms:
     permit: an attempt's right to launch once. To fence an attempt is to commit that it never gets one.
-    released: an Unknown attempt has given up its slots, so that later runs can start. It is still never retried.
+    released: an Unknown attempt has given up its slots, so that later runs can start. That causes no retry.
     delivery: a webhook. Unlike other work it may be repeated, under the same idempotency key.
     generation: a number that grows with each restore from a backup.
+    claim: the assignment of a new attempt to a worker. It precedes the permit, and allows no launch.
+    given up: no further attempt follows, because the run expired, was superseded or had its rerun withdrawn.
+    attested: an operator has stated that the work has stopped.
 """
 
 from types import MappingProxyType

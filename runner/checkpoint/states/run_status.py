@@ -9,6 +9,7 @@ Terms:
     Quiesced: the work has stopped, but its result is unknown.
     attested: Quiesced on an operator's statement or a host's proof, such as a reboot. No worker saw the work stop.
     delivery: a webhook. Unlike other work it may be repeated, under the same idempotency key.
+    launched: the attempt may have had a permit to start its work, and no worker has proved that it never did.
 """
 
 from typing import Final
