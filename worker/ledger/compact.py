@@ -179,6 +179,7 @@ def _expand(run_id: str, attempt: int, body: _Body) -> LedgerRow:
 
 def _fingerprint(binding: Binding) -> int:
     """Return a checksum of a binding. A collision can miss a rollback, but the row still denies a second launch."""
+    # This is stored. If the encoding of `Binding` changed, a redelivered claim would look like a rollback.
     return crc32(msgspec.msgpack.encode(binding))
 
 

@@ -232,7 +232,8 @@ class Ledger:
     def subscribe(self) -> set[Key]:
         """Return a set that receives the key of every row that is published from now on. The subscriber clears it.
 
-        Polls, reports and output retention each use one, so that they need not scan every row for changes.
+        Polls, reports and output retention each use one, so that they scan only at the start. Compacting or deleting
+        a row does not publish it.
         """
         changed = set[Key]()
         self._subscribers.append(changed)

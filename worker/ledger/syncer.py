@@ -105,12 +105,15 @@ class Syncer:
             await self._wait_for_job()
 
     async def wait_writable(self) -> None:
-        """Wait until no checkpoint is running. Another can start at the caller's next `await`. Raises LedgerBroken."""
+        """Wait until no checkpoint is running. Another can start at the caller's next `await`.
+
+        This also returns if the checkpoint fails. The caller's transaction then raises LedgerBroken.
+        """
         while self.is_checkpointing:
             await self._wait_for_job()
 
     async def truncate_wal(self) -> None:
-        """Checkpoint and empty the WAL, unless another process is reading it. Raises LedgerBroken.
+        """Checkpoint and empty the WAL, unless another process is reading it. `watch` reports a failure.
 
         That removes the old copies of deleted rows. No commit is lost: SQLite first copies them all to the database.
         """
@@ -168,7 +171,7 @@ class Syncer:
             self._timer = None
 
     async def _wait_for_job(self) -> None:
-        """Wait until a job finishes or fails. After a failure none will run, so this raises LedgerBroken instead."""
+        """Wait until a job finishes or fails. Only an earlier failure raises LedgerBroken, so callers check again."""
         self.raise_if_failed()
         await self._job_finished.wait()
 

@@ -13,7 +13,7 @@ RESTORED: Final = "restored"
 
 
 def claimed_attempt(claim: Claim, now_ms: int) -> Attempt:
-    """Return a new attempt in state Claimed.
+    """Return a new attempt in state Claimed. The caller discards it if a guard denies the claim.
 
     It records the worker process, its ledger (the worker's durable record of attempts) and a digest of the work to
     launch. A permit request must match them all, so no other process can launch the attempt.
@@ -34,6 +34,7 @@ def claimed_attempt(claim: Claim, now_ms: int) -> Attempt:
         epoch=claim.epoch,
         timeout_ms=claim.timeout_ms,
         kind=claim.kind,
+        # Exempt from the pool's limit. Never False: queries test for NULL, and voters compare digests of their rows.
         exempt=True if claim.exempt else None,
         host=claim.host,
     )

@@ -206,11 +206,11 @@ def expiry_ms(history: RunHistory) -> int | None:
 
 
 def is_finished_or_released(history: RunHistory, status: RunStatus) -> bool:
-    """Return whether a run no longer blocks the later runs of its schedule."""
+    """Return whether a run no longer blocks its schedule's later runs. The caller then sets its `ended_ms`."""
     if status.state in TERMINAL:
         return True
     if status.state is _ACTIVE:
-        return False
+        return False  # only a shortcut: a released attempt never becomes active again
     unfinished = history.unfinished_attempts()
     if not unfinished:
         return False  # it is Pending, and keeps its turn

@@ -39,7 +39,8 @@ class RunHistory(Struct, frozen=True, gc=False):
         given_up: why no further attempt may follow (`missed_window`, `superseded`, `withdrawn`, `overlap`), or None.
         reopened_after: the attempts up to this number came before the last rerun.
         retried_codes: the exit codes after which it is retried; None for any failure.
-        strict_cancel: an attestation from before a rerun also rules out Cancelled. False under cluster version 1.
+        strict_cancel: an attestation from before a rerun also rules out Cancelled. False under cluster version 1,
+            and for a run that is already Cancelled, so that an upgrade changes no result.
         expires_after_refusal: a refused attempt, which uses a retry but starts no work, leaves the deadline in force.
     """
 
