@@ -161,7 +161,7 @@ def _claim_command(commit: Commit, run: Run, op: ClaimOp, endpoint: Endpoint | N
         timeout_ms=None if endpoint is None else endpoint.spec.timeout_ms,
         kind=run.kind,
         exempt=_is_exempt(commit, run),
-        host=op.host or None,
+        host=op.host or None,  # UNSET unless the work runs on the worker's host
     )
 
 
@@ -173,7 +173,8 @@ def _claim_facts(
         run_state=run.state,
         # Only this number can be claimed, so a stale claim cannot reuse one that had a permit.
         next_n=next_attempt_number(commit.head, run, history.attempts),
-        # An unfinished attempt may be running, and another would repeat its work.
+        # An unfinished attempt may be running, and another would repeat its work. A released one is not counted, but
+        # its run is not Pending, which also denies the claim.
         attempt_open=any(attempt_states.holds_capacity(attempt) for attempt in history.attempts),
         slot_free_or_own=run.concurrent or _may_take_slot(commit, run),
         capacity_free=_is_exempt(commit, run) or commit.has_free_slot(run.pool),
@@ -311,8 +312,8 @@ def _recheck_rerun(commit: Commit, op: AdmitOp) -> OpResult | None:
         # and the run is claimed again.
         return OpResult("denied", AWAITS_REPORT)
 
-    # The earlier attempt is running. Unless the operator overrode that, this withdraws the rerun and fences its
-    # attempt, so the permit must be decided again.
+    # A poll lists the earlier attempt as running. Unless the operator overrode that, this withdraws the rerun and
+    # fences its attempt, so the permit must be decided again.
     run_id = op.binding.run_id
     withdraw_if_refused(commit, run_id, commit.cache.attempts(run_id), is_listed=True)
     decided = decide_permit(commit, op)

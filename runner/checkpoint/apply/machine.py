@@ -173,7 +173,7 @@ class Checkpoint:
         self.on_credentials()
 
     def open_attempts(self, db: sqlite3.Connection) -> AttemptsByWorker:
-        """Return a read-only view of attempts with a deadline, by worker; `db` reads committed state.
+        """Return a read-only view of unfinished attempts, except Unknown ones, by worker; `db` reads committed state.
 
         Polls are answered from it, and the owner checks it for missed deadlines.
         """
@@ -293,6 +293,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
 def _apply_change(commit: Commit, op: ops.Change) -> OpResult:
     """Apply a caller's request once per idempotency key, so that a retry after a lost response repeats nothing."""
     handler = _CHANGES[type(op)]
+    # While this is set, the caller's audit events include the request's comment.
     commit.operation = op.operation
     result = idempotency.apply_once(commit, op.operation, lambda: _check_scope(commit, op) or handler(commit, op))
     commit.operation = None
@@ -352,7 +353,7 @@ def _accept_clock(commit: Commit, op: AcceptClock) -> OpResult:
 def _write_audit_lines(commit: Commit, op: Note) -> OpResult:
     """Write audit events. Only `MAX_REFUSALS` refusals are kept, because unauthenticated callers can cause them."""
     for line in op.lines:
-        if line.fields is UNSET:
+        if line.fields is UNSET:  # only a sentence, as under cluster version 1
             cause = Cause(line.actor, line.what, why=line.why)
         else:
             cause = Cause(line.actor, line.what, fact=Fact(line.what, **asdict(line.fields)))
@@ -386,7 +387,7 @@ _UNKEYED_OPS: Final[Handlers] = {
     AdoptOp: adoption.adopt,
     Note: _write_audit_lines,
 }
-"""Operations of the owner and workers. Stored state detects their repetition, so they need no key."""
+"""Operations of the owner and workers. They have no key: stored state detects a repeat that would do harm."""
 _CHANGES: Final[Handlers] = {
     **attestation.CHANGES,
     **backfill.CHANGES,

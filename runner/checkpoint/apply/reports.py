@@ -174,6 +174,7 @@ def _apply_reports(
         _store_reported(commit, run, history, attempt, report=changed_by, cause=cause)
         if run.reopened_after:
             # A rerun may be waiting. It must not launch if the earlier work turns out to be running or complete.
+            # The callee reloads the run. It takes the attempts from before the report to tell which evidence is new.
             withdraw_if_refused(commit, run_id, history.attempts)
     return _result_of(decision, before, attempt)
 
@@ -280,7 +281,7 @@ def _drop_repeated_failures(commit: Commit, run_id: str) -> None:
 def _result_of(decision: Decision, before: Attempt, attempt: Attempt) -> OpResult:
     """Return the answer to a report, given the decision on it and the attempt before and after it."""
     match decision:
-        case Moved() | Granted() | PermitExists():
+        case Moved() | Granted() | PermitExists():  # a report never gets the last two
             return OpResult("recorded", again=attempt == before)
         case Denied(reason, _):
             return OpResult("denied", reason.value, detail={"state": before.state.value})
@@ -378,6 +379,7 @@ def _keep_lost_success(commit: Commit, run: Run, history: RunHistory, report: An
     if run.lost_result is not None or not _is_lost_success(commit, report):
         return
     # The row keeps its revision, which shows that the run's state comes from the backup and may be out of date.
+    # `commit.db` flushes and clears the row cache, so no cached copy hides or overwrites this update.
     commit.db.execute("UPDATE runs SET lost_result = ? WHERE run_id = ?", (SUCCEEDED, run.run_id))
     commit.mark_changed(f"run:{run.run_id}")
     if run.reopened_after or run.backlog == "forced":

@@ -98,7 +98,8 @@ def write_transition(
     """Store and audit a step that the run state machine has allowed, and return the run's new status.
 
     Args:
-        run: the row, still in its state from before the step.
+        run: the row, still in its state from before the step. The caller's edits to it are stored too. A new
+            `reopened_after` must be set here, because it is not copied from `after`.
         requested: what the failed work asked of the delay before a retry.
     """
     status = run_states.derive_status(after)

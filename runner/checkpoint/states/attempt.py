@@ -405,6 +405,7 @@ def was_attested(attempt: Attempt) -> bool:
     """Return whether only an attestation or a host proof shows that the attempt has stopped.
 
     Work that a timeout or shutdown interrupted is Quiesced too, but its worker saw it stop. The difference matters
-    because an attestation can be wrong, so `run_status` does not count it as a confirmed cancellation.
+    because an attestation can be wrong, so `run_status` does not count it as a confirmed cancellation, and a rerun
+    first checks the workers' polls for it.
     """
     return attempt.state is _QUIESCED and attempt.reason != INTERRUPTED

@@ -45,6 +45,7 @@ class Claim(Struct, frozen=True, gc=False):
 
     Attributes:
         authorities: the pools that the worker's credential is bound to.
+        namespaces: that credential's namespaces; None for all.
         timeout_ms: a delivery's request timeout at the time of the claim; None for other work.
         kind: of the run's target.
         exempt: the pool's limit does not apply.
@@ -119,7 +120,12 @@ class Resume(Struct, frozen=True, gc=False):
 
 
 class Adopt(Struct, frozen=True, gc=False):
-    """Another worker takes over the attempt. The fields are as in `AdoptOp`."""
+    """Another worker takes over the attempt.
+
+    Attributes:
+        row_revision: of the attempt when the owner judged it an orphan.
+        execution_id: of the work that the worker found; None if it held the attempt before and still follows the work.
+    """
 
     worker: str
     incarnation: str
@@ -189,7 +195,7 @@ class Facts(Struct, frozen=True, gc=False):
         expires_ms: the run's start deadline, or None.
         retired: the whole incarnation was attested as stopped.
         frozen: a freeze denies claims and permits. False for a notification, which is exempt.
-        schedule_held: none are given for the runs of this schedule.
+        schedule_held: `disable --hold` denies claims and permits for this schedule's runs.
         generation: the current one; reports about earlier generations are only evidence.
         worker: name of the worker that reports, as it authenticated; None for the owner.
         accepts_host_proof: the host's proof that the job stopped replaces an attestation (`on_unknown = "prove"`).

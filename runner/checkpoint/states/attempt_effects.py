@@ -118,7 +118,8 @@ def _after_finish(attempt: Attempt, state: AttemptState, finish: Finish) -> Atte
     reason = cancelled_reason(result_in(finish)) if state is _CANCELLED else _failure_reason(finish)
     # The run then shows this result, because Cancelled would hide that the work ran to its end.
     finished_before_stop = attempt.state is _CANCELLING and state is not _CANCELLED
-    # A worker may leave either field UNSET.
+    # Permanent only because `retry_on` does not list it. A worker may leave either field UNSET.
+    # False is stored as None, to match the row of a voter whose release lacks the column.
     retry_excluded = finish.permanent is True and finish.retry_excluded is True
     return replace(
         attempt,

@@ -215,7 +215,7 @@ def predates_restore(head: Head, run: Run) -> bool:
     """Return whether a run finished before the latest restore, so that a later rerun of it may have been lost.
 
     This is the rule of cluster versions 2 to 4. It compares times, which a rewind invalidates, so later versions use
-    `tables.coverage.is_from_backup`.
+    `tables.coverage.is_from_backup`, which falls back on this only if the restore's revision is not recorded.
     """
     return run.ended_ms is not None and _is_before_restore(head, run.ended_ms)
 
@@ -273,6 +273,7 @@ def coverage_of(schedule: Schedule) -> Coverage:
     # Cluster version 1 kept only the time of the last edit, or else how far planning had got (the watermark). Treating
     # that as a retiming errs toward "may have run".
     edited_ms = schedule.watermark_ms if schedule.defined_ms is None else schedule.defined_ms
+    # An ID without a timestamp gives 0, so that all earlier times count as served.
     id_created_ms = uuid7_ms(schedule.schedule_id) or 0
     return Coverage(created_ms=min(id_created_ms, edited_ms), retimed_ms=edited_ms, served_until_ms=edited_ms)
 

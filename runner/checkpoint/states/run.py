@@ -93,7 +93,7 @@ class Cancel(Struct, frozen=True, gc=False):
 
 
 class Close(Struct, frozen=True, gc=False):
-    """The run's start deadline has passed."""
+    """The run's start deadline has passed, or a clock rewind skips it. `step` leaves that check to the caller."""
 
 
 class Displace(Struct, frozen=True, gc=False):
@@ -190,7 +190,7 @@ def step(history: RunHistory, command: Command, *, now_ms: int) -> tuple[RunHist
 def expiry_ms(history: RunHistory) -> int | None:
     """Return when the run expires if it is still Pending; None if its deadline no longer applies.
 
-    The deadline limits how late work may first start, so the retries of work that started in time do not expire.
+    The deadline limits how late work may first start, so retries and reruns of work that has started do not expire.
     """
     if history.delivers:
         return history.start_deadline_ms  # a delivery may have no retry limit, so its deadline also ends its retries

@@ -37,7 +37,7 @@ class RunHistory(Struct, frozen=True, gc=False):
         start_deadline_ms: the start deadline; except for deliveries, it applies only until the first launch.
         cancelled: a cancellation was committed.
         given_up: why no further attempt may follow (`missed_window`, `superseded`, `withdrawn`, `overlap`), or None.
-        reopened_after: the attempts up to this number came before the last rerun.
+        reopened_after: the attempts up to this number came before the last rerun or forced backfill.
         retried_codes: the exit codes after which it is retried; None for any failure.
         strict_cancel: an attestation from before a rerun also rules out Cancelled. False under cluster version 1,
             and for a run that is already Cancelled, so that an upgrade changes no result.
