@@ -304,7 +304,7 @@ class Invocation:
 
         # The permit's position in the cluster's history is stored with the consumption. If the voters are later
         # reverted and forget this launch, the ledger can prove it.
-        mark = mark_of_permit(ledger.witnessed, answer.mark or None)
+        mark = mark_of_permit(ledger.witnessed, answer.mark or None)  # an absent mark is UNSET, which is falsy
         ledger.record_position(token=answer.token, mark=mark)
         command = Consume(
             incarnation=self._context.incarnation.id,

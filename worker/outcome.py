@@ -2,8 +2,8 @@
 
 The cluster may retry a failure, so an outcome must keep three cases apart: work with a definite result, work that
 definitely did not start (`refused_outcome`), and work that stopped but may have had its effect (`is_interrupted`,
-`RESULT_LOST`). The worker never reports the last as a failure, so the cluster retries it only if it is a webhook. Work
-that may still be running has no outcome.
+`RESULT_LOST`). The last counts as a failure only for a webhook, which may be delivered twice. Work that
+may still be running has no outcome.
 
 The ledger stores both classes, so their field names are part of its format. Timestamps are Unix milliseconds.
 """
@@ -15,7 +15,7 @@ from msgspec import Struct
 from fencepost.worker.protocol import INTERRUPTED, MAX_TAIL_BYTES
 
 RESULT_LOST: Final = "result_lost"
-"""The `reason` of work that stopped by itself and left no result. Only the fact that it stopped is stored."""
+"""The `reason` of a pod that stopped by itself and left no result. Only the fact that it stopped is stored."""
 
 
 class Receipt(Struct, frozen=True):

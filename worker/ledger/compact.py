@@ -61,7 +61,7 @@ class Sweep(msgspec.Struct, frozen=True):
     """The progress of the check whether the owner has pruned the runs of compact rows.
 
     Attributes:
-        number: counts the passes.
+        number: counts the passes, and selects which of the rows without output this one checks.
         after: the run ID and attempt that this pass has reached; None between passes.
     """
 
@@ -134,8 +134,8 @@ def decode_valid_rows(found: Iterable[Stored]) -> list[LedgerRow]:
 def _expand(run_id: str, attempt: int, body: _Body) -> LedgerRow:
     """Rebuild a row. It is final and acknowledged, so its blank fields are never launched or reported.
 
-    Pruning sends the blank binding in a permit request, to learn whether the run still exists. It matches no
-    assignment, so it is never granted.
+    Pruning and the rollback check send the blank binding in a permit request, to learn what the cluster still knows.
+    It matches no assignment, so it is never granted.
     """
     outcome = None
     if body.succeeded is not None:
@@ -171,7 +171,7 @@ def _expand(run_id: str, attempt: int, body: _Body) -> LedgerRow:
         state=RowState.FENCED if outcome is None else RowState.ENDED,
         token=body.token,
         outcome=outcome,
-        answer="recorded",
+        answer="recorded",  # only marks it as acknowledged; the real answer is not kept
         answered_ms=0,
         fingerprint=body.fingerprint,
     )

@@ -105,7 +105,11 @@ class OpenLedgerFile:
 
 
 def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> OpenLedgerFile:
-    """Lock a data directory, open, migrate or create its ledger, and increment its start counter. Raises Unfit."""
+    """Lock a data directory, open, migrate or create its ledger, and increment its start counter. Raises Unfit.
+
+    Args:
+        is_copy: the worker is an instance (see `COPY_LOCKS`).
+    """
     path = data_dir / "ledger.db"
     required_locks = COPY_LOCKS if is_copy else _LOCKS
     with ExitStack() as on_failure:

@@ -72,7 +72,7 @@ def _by_key(rows: Iterable[LedgerRow]) -> dict[Key, LedgerRow]:
 
 
 class Ledger:
-    """The attempts in `data_dir/ledger.db`, guarded by a lock on `data_dir/lock`.
+    """The attempts in `data_dir/ledger.db`, guarded by a lock on `data_dir/lock` (`copy.lock` with `is_copy`).
 
     The lock makes this process the only writer, so its caches cannot go stale. After a failed write or sync the file's
     content is unknown, so every waiting and later caller gets LedgerBroken, and the worker exits.
@@ -272,7 +272,7 @@ class Ledger:
         await self._syncer.wait_synced(self._syncer.written)
 
     def after_sync(self, callback: Callable[[], None]) -> None:
-        """Call back once every commit so far is durable. At the latest, the next `consume` syncs them.
+        """Call back once every commit so far is durable. A short timer or the next `consume` starts that sync.
 
         The caller can then discard its other copy of a stored result. If the sync fails, there is no call.
         """

@@ -59,6 +59,9 @@ def recover_rows(
 ) -> tuple[list[tuple[LedgerRow, Work]], list[tuple[Key, MarkLost | StoreReceipt]]]:
     """Reattach to the unfinished rows of earlier incarnations where possible, and plan to mark the others lost.
 
+    Args:
+        incarnation: this process's ID. Its own rows are left alone.
+
     Returns:
         The reattached rows with their work, and the ledger commands to commit first. Reattaching never starts work,
         so recovery can start over after a crash before that commit.
@@ -109,6 +112,7 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
     """Return a `MarkLost` that gives the operator the row's last recorded step, and what the engine sees now."""
     if row.state is RowState.RESERVED:
         # A launch waits until the row is durably consumed, so no crash leaves launched work in this state.
+        # The cluster does not rely on that: it records NotLaunched only if it granted no permit, and otherwise Unknown.
         return MarkLost(
             "reserved_only: this ledger never consumed the permit, so the worker never launched the job;"
             " the process that reserved it has exited"
@@ -311,9 +315,9 @@ def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None, *, may
         return _REBOOTED
 
     # No process can leave its container. The engine must confirm the end, because a free ledger lock shows only that
-    # the worker has exited.
+    # the worker has exited. In this same container, it confirms that no process of the earlier worker can be left.
     is_same_boot = row.host.boot == host.boot  # containers are comparable only within one boot
-    is_other_process = row.host != host
+    is_other_process = row.host != host  # in a container, a `Host` includes the worker's start time
     if is_same_boot and is_other_process and row.host.container and host.container:
         container_end = engine.proof_of_container_end(row.host.container, host.container)
         if container_end:

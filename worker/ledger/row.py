@@ -32,7 +32,7 @@ from fencepost.worker.protocol.slots import KindName
 Key = tuple[str, int]
 """A run ID and an attempt number."""
 
-MAX_EVIDENCE: Final = 1024
+MAX_EVIDENCE: Final = 1024  # the protocol's limit on a report's evidence, in characters
 _ENDS_WITH_HOST: Final = frozenset(name for name, kind in TARGET_KINDS.items() if not kind.runs_elsewhere)
 EVICTED: Final = (
     f"the output was evicted to make room on the worker's disk; see {cite('docs/jobs/job-logs.md')} to keep more"
@@ -62,14 +62,15 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
         permit_known: the owner confirmed that a permit exists.
         token: the fencing token of the consumed permit.
         accept_answered: the owner has answered the `Accept` report.
-        stop_noted_ms: when a cancellation was recorded; later completion is reported as a confirmed stop.
+        stop_noted_ms: when a cancellation was recorded. A fenced row is then reported as a confirmed stop, and so is an
+            ended one, unless its outcome is `before_stop`.
         evidence: why the row was fenced or lost.
-        alive: the work had running processes when it was lost.
+        alive: lost work was running at the last check, or its processes could not be listed. False proves nothing.
         quiet: the host proved that the work is not running and cannot start.
         answer: the final answer to the last report; None while the report is pending.
         answered_ms: when that answer arrived, or when the owner last confirmed that it still has the run.
-        isolated_task: the work is a task under a keeper. Its `kind` is `command`, so that version 0.1, which ignores
-            this field, resumes it instead of reporting it dead.
+        isolated_task: the work is a task in its own process. Its `kind` is `command`, so that version 0.1, which
+            ignores this field, resumes it instead of reporting it dead.
         history: observations that a pod's final status may no longer show, by subject. Reported if it has no result.
         fingerprint: only in a compact row, a checksum of the original binding.
     """
@@ -146,7 +147,7 @@ class Fence(Struct, frozen=True):
 
 
 class RecordPermit(Struct, frozen=True):
-    """The owner has answered whether a permit exists for a fenced row."""
+    """Record whether a fenced row has a permit to return. With False, the worker asks the owner again."""
 
     exists: bool
 
@@ -326,7 +327,7 @@ def outcome_command(outcome: Outcome) -> StoreOutcome | MarkLost:
     """
     if outcome.reason == RESULT_LOST:
         return MarkLost(outcome.evidence, quiet=True)
-    if outcome.is_interrupted:
+    if outcome.is_interrupted:  # the outcome is kept, because the report gives its `result` and time
         return MarkLost(outcome.evidence, quiet=True, outcome=outcome)
     return StoreOutcome(outcome)
 
@@ -428,7 +429,7 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
             return replace(row, answered_ms=now_ms)
         case RecordEviction():
             if row.outcome is None:
-                return row
+                return row  # a lost row, whose output is already reported as possibly missing
             return replace(row, outcome=replace(row.outcome, output_loss=EVICTED))
         case _:
             assert_never(command)
