@@ -96,7 +96,7 @@ MAX_POLL_S: Final = 2.0
 PAGE_ROWS: Final = 200
 _CONFLICT: Final = (
     "job {name!r} exists and has a different task, arguments or timeout; it may be the same work, so compare it with"
-    " `job_status` before you submit anything again"
+    " `client.job(...).status()` before you submit anything again"
 )
 _KEY_REUSED: Final = (
     "this key was used for a different request, which may have submitted job {name!r} with other settings; check the"
