@@ -348,7 +348,11 @@ class Invocation:
         self._context.changed()
 
     async def _record_refusal(self, why: str, *, job_at_fault: bool, retry_after_ms: int | None = None) -> None:
-        """Finish a consumed attempt as refused. It may be retried, so the work must definitely not have started."""
+        """Finish a consumed attempt as refused. It may be retried, so the work must definitely not have started.
+
+        Args:
+            job_at_fault: the refusal is an ordinary failure. Otherwise the next attempt uses none of the run's retries.
+        """
         now_ms = self._context.clock.wall_ms()
         outcome = refused_outcome(why, now_ms, job_at_fault=job_at_fault, retry_after_ms=retry_after_ms)
         await self._store(StoreOutcome(outcome, was_submitted=False))

@@ -35,7 +35,8 @@ class Timing:
             outcome is unknown. The submission may still be in flight, or a proxy may be answering while the engine starts.
         engine_silent_s: how long requests to a remote engine or the Kubernetes API may fail before the outcome is unknown.
         retention_s: the interval, from an attempt's final acknowledgement, between checks whether the owner has pruned
-            its run, so that its ledger row and output can be deleted. A very large ledger is checked sooner.
+            its run, so that its ledger row and output can be deleted. A compacted row without output is checked only
+            every eighth time.
         prune_every_s: the interval between scans for old ledger rows and attested pods.
     """
 

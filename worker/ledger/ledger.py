@@ -190,7 +190,11 @@ class Ledger:
         return _by_key(compacted).get(key)
 
     def rows_of_runs(self, run_ids: Iterable[str]) -> list[LedgerRow]:
-        """Return the rows of all attempts of these runs. Compact rows count, because they too can prove a rollback."""
+        """Return the rows of all attempts of these runs, including compact rows.
+
+        The caller compares new assignments with the permits that these rows consumed. A cluster that has forgotten
+        such a permit was rolled back, and could run the work again.
+        """
         run_ids = list(run_ids)
         return self._db.full_rows_of_runs(run_ids) + self.retention.compact_rows_of(run_ids)
 

@@ -390,7 +390,9 @@ def _requires_acknowledged_row(row: LedgerRow, command: Command) -> bool:
     if isinstance(command, ExtendRetention | RecordEviction):
         return True  # retention starts at the acknowledgement
     # A lost row does not change while its report is pending. The answer to that report would be taken for an answer to
-    # the new evidence, which would then never be sent.
+    # the new evidence, which would then never be sent. The worker rechecks the row once it is acknowledged.
+    # `RecordStop` changes no pending report. It is listed because lost work can be cancelled after the
+    # acknowledgement. Denying it until then loses nothing, because the owner repeats its stop request.
     return row.state is RowState.LOST and isinstance(command, StoreOutcome | MarkLost | RecordStop)
 
 

@@ -45,6 +45,9 @@ def restore_placeholder(restore: Restore, now_ms: int) -> Attempt:
 
     An Unknown attempt is never retried, so the run waits for an operator. The placeholder names no worker, because any
     worker may have launched the run.
+
+    Each Pending run gets one, unless it sends a webhook. It has the generation from before the restore, so no report
+    can finish it and no worker can adopt it. Its `kind` is always `command`, and its `namespace` is empty.
     """
     return Attempt(
         run_id=restore.run_id,
