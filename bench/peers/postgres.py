@@ -3,7 +3,7 @@
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -69,6 +69,18 @@ class Postgres:
         ready = [str(self._bin_directory / "pg_isready"), "--quiet", "--host", str(self.folder), f"--port={port}"]
         self.processes.wait_for("PostgreSQL", lambda: subprocess.run(ready, check=False).returncode == 0)
 
+    def stop(self) -> None:
+        """Stop every process. Killing only the server would leave its busy backends running."""
+        immediate = [
+            str(self._bin_directory / "pg_ctl"),
+            "stop",
+            "--mode=immediate",
+            f"--pgdata={self.folder / 'data'}",
+        ]
+        with suppress(Failed):  # it may not have started
+            _run_command([*immediate, "--no-wait"], self._user)
+        self.processes.stop()
+
     def client_argv(self) -> list[str]:
         """Return the command line of a client that reads SQL from its standard input and prints bare rows."""
         options = [
@@ -129,7 +141,7 @@ def running(folder: Path, kind: type[Server]) -> Iterator[Server]:
         database.start()
         yield database
     finally:
-        database.processes.stop()
+        database.stop()
 
 
 def _run_command(argv: list[str], user: str | None) -> str:
