@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from fencepost.models.common import Source
 from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.run_end import RunEnd
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of, schedule_of
 from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE, WATCHES_CLUSTER
@@ -97,14 +98,6 @@ def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit:
     where = f"troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{namespace_filter}"
     query = f"SELECT namespace, name, schedule_id FROM schedules WHERE {where} ORDER BY namespace, name LIMIT ?"
     return {(namespace, name): each for namespace, name, each in db.execute(query, (*sorted(namespaces or ()), limit))}
-
-
-class RunEnd(Struct, frozen=True, gc=False):
-    """A run's final or Unknown state. `at_ms` is its end time, or else its creation time."""
-
-    run_id: str
-    state: RunState
-    at_ms: int
 
 
 def newest_results(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dict[str, list[RunEnd]]:

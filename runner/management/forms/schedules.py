@@ -13,7 +13,7 @@ from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody, S
 from fencepost.models.schedules import BlockedForm, CalendarSize, PlannedForm, RunEndForm, ScheduleForm, ScheduleProblem
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import RunState, Schedule
-from fencepost.runner.checkpoint.tables.schedule_lists import RunEnd
+from fencepost.runner.checkpoint.run_end import RunEnd
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.occurrence_lists import next_form
 from fencepost.runner.schedule_spec import (
