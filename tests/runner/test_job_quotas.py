@@ -55,4 +55,5 @@ async def test_a_week_of_a_million_jobs_a_day_fits_the_default_once_all_voters_a
     owner, submit = voter_with(JobQuotas(disk_bytes=lambda: 80 * GIB), version)
     await submit(1, "a")
     owner.db.execute("UPDATE stored SET jobs = 7000000, job_bytes = 7000000 * 1000")
+    owner.machine.clear_caches()  # the usage is cached
     assert (await submit(2, "b")).get("code") == code
