@@ -17,6 +17,7 @@ from bench.support.table import print_line
 
 NAMES: Final = ("procrastinate", "dbos")
 LOW_CONCURRENCY: Final = 5
+PRIMING_JOBS: Final = 1_000
 DBOS_PROCESSES: Final = (1, 2)
 DBOS_POLLS_MS: Final = (50, 10)
 """The default is a second."""
@@ -69,6 +70,7 @@ class ReplicatedPeers:
 
     @contextmanager
     def _running_procrastinate(self, config: WorkerConfig) -> Iterator[JobQueue]:
+        self._prime_procrastinate_statistics()
         try:
             self._procrastinate.start_workers(config)
             yield JobQueue(
@@ -81,6 +83,14 @@ class ReplicatedPeers:
         finally:
             self._procrastinate.stop()
         self._database.query("TRUNCATE procrastinate_jobs CASCADE")
+
+    def _prime_procrastinate_statistics(self) -> None:
+        """Leave an empty table with the column statistics of a full queue, which TRUNCATE keeps.
+
+        Idle workers cache their query plans. One that expects no waiting job takes minutes once a large batch arrives.
+        """
+        clients.submit(self._client("procrastinate"), clients.Submission(PRIMING_JOBS))
+        self._database.query("ANALYZE procrastinate_jobs; TRUNCATE procrastinate_jobs CASCADE")
 
     @contextmanager
     def _running_dbos(self, config: WorkerConfig, poll_ms: int) -> Iterator[JobQueue]:
