@@ -17,9 +17,11 @@ from bench.support.rig import MANY_SLOTS
 from bench.support.rounds import NOISE, Figures, alternate, at_most, print_figures
 from bench.support.submit import RATE_LIMIT
 from bench.support.table import print_line
+from fencepost.cluster.raft.integrity import COMPARE_SOON_S
+from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S
 
 US: Final = 1_000_000
-SETTLE_S: Final = 1.0
+SETTLE_S: Final = MAX_UNSAVED_S + 0.5
 """Followers apply a change, and voters save it, after the client has its response. That work counts too."""
 SINGLE_SHARE: Final = 0.05
 BATCH: Final = "Submit in a batch"
@@ -53,7 +55,7 @@ def run_scaling(folder: Path, rounds: int, build: Build, jobs: int) -> None:
 
 def _measure_all_steps(folders: Iterator[Path], build: Build, jobs: int) -> Figures:
     singles = clients.Submission(max(1, round(SINGLE_SHARE * jobs)), batched=False, first=jobs)
-    with runners.running(next(folders), runners.Setup(build)) as voters:
+    with _settled_cluster(next(folders), runners.Setup(build)) as voters:
         figures = _submit(voters, BATCH, clients.Submission(jobs))
         figures |= _run_jobs(voters, jobs)
         figures |= _submit(voters, SINGLE, singles)
@@ -63,10 +65,18 @@ def _measure_all_steps(folders: Iterator[Path], build: Build, jobs: int) -> Figu
 
 def _measure_batch(folders: Iterator[Path], build: Build, jobs: int) -> Figures:
     # The default rate limit would pace only the larger batch.
-    with runners.running(next(folders), runners.Setup(build, rate_limit=RATE_LIMIT)) as voters:
+    with _settled_cluster(next(folders), runners.Setup(build, rate_limit=RATE_LIMIT)) as voters:
         figures = _submit(voters, BATCH, clients.Submission(jobs))
         voters.processes.kill(*voters.ports)
     return figures
+
+
+@contextmanager
+def _settled_cluster(folder: Path, setup: runners.Setup) -> Iterator[runners.Runners]:
+    """Start voters, and wait out their first comparison of the tables, which would add a full scan to some step."""
+    with runners.running(folder, setup) as voters:
+        time.sleep(COMPARE_SOON_S + 1)
+        yield voters
 
 
 def _submit(voters: runners.Runners, step: str, submission: clients.Submission) -> Figures:
