@@ -49,6 +49,18 @@ async def test_a_repeat_creates_no_job_again_even_after_it_was_pruned():
     assert [each["id"] for each in decoded(await owner.ask("GET", "/v1/jobs"))] == ["j1"]
 
 
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [({}, (True, True)), ({"delay_ms": 9}, (True, True)), ({"call": {"task": "other"}}, "job_conflict")],
+)
+async def test_an_id_that_a_batch_lists_twice_has_the_same_result_as_in_a_repeat(fields, expected):
+    owner, _, _ = live_cluster()
+    twice = {"jobs": batch([0])["jobs"] + batch([0], **fields)["jobs"]}
+    assert outcomes(await change(owner, PATH, twice, 1)) == [(True, False), expected]
+    assert outcomes(await change(owner, PATH, twice, 1)) == [(True, True), expected]
+    assert [each["id"] for each in decoded(await owner.ask("GET", "/v1/jobs"))] == ["j0"]
+
+
 async def test_another_namespace_refuses_the_whole_batch(credential):
     tenant = credential("shop", namespaces=frozenset({"demo"}))
     owner, _, _ = live_cluster()

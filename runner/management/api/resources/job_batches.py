@@ -183,8 +183,14 @@ def _result_of_repeat(db: sqlite3.Connection, job: _Job, digest: str, first: OpR
 
 def _review_conflicts(db: sqlite3.Connection, *, valid: Sequence[_Job], fleet: Fleet) -> None:
     for job in valid:
-        if isinstance(job.outcome, OpResult):
-            job.outcome = review_conflict(job.spec, db, job.outcome, fleet)
+        if not isinstance(job.outcome, OpResult):
+            continue
+        if job.outcome.reason == "key_reused":
+            # The batch may list this ID twice. The first had no stored result yet when `_decide_known` looked.
+            key = job.operation.key
+            if (stored := queries.stored_results(db, [key]).get(key)) is not None:
+                job.outcome = _result_of_repeat(db, job, *stored)
+        job.outcome = review_conflict(job.spec, db, job.outcome, fleet)
 
 
 def _result_of(item: _Job | Problem, fleet: Fleet) -> SubmissionResult:
