@@ -253,6 +253,7 @@ class Invocation:
                 return None
             if target_digest(self._claim.target) != self._claim.binding.digest:
                 # This is not the work that the permit covers: it is corrupt, or has fields unknown to this release.
+                # An earlier check could only fence the row. A refusal also shows the reason on the run.
                 _log.error("not launched", run_id=self._run_id, attempt=self._attempt, why=DIGEST_MISMATCH)
                 await self._record_refusal(DIGEST_MISMATCH, job_at_fault=False)
                 return None

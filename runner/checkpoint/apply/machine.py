@@ -250,7 +250,7 @@ def _apply_command(cache: Cache, command: ops.Command, short_handlers: short_pat
         if result is None:
             result = _apply_op(commit, op)
         results.append(result)
-    cache.put_head(commit.head)
+    cache.finish_command(commit.head)
     return CommandResult("applied", commit.head.epoch, commit.head.revision, commit.head.now_ms, tuple(results))
 
 

@@ -99,6 +99,6 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         after, status = run_states.step(history, command, now_ms=now_ms)
         assert status is not None, "every run that has not ended can be restored"
         states[write_transition(commit, run, history, after, cause).state.value] += 1
-    cache.put_head(commit.head)
+    cache.finish_command(commit.head)
     cache.flush()
     return dict(sorted(states.items()))

@@ -253,8 +253,8 @@ class Cache:
 
     # Writes. Counters are loaded before the change, so that it is not counted twice.
 
-    def put_head(self, head: Head) -> None:
-        """End a command: replace the cached head, which the next flush writes, and insert the buffered rows.
+    def finish_command(self, head: Head) -> None:
+        """Replace the cached head, which the next flush writes, and insert the buffered rows.
 
         They cannot wait for the flush. A full disk postpones that, and a read in the meantime must not write them.
         """
