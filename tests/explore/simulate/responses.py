@@ -86,7 +86,9 @@ class ResponseChecker:
         self._world.note("told", voter=voter, status=reply.status, key=mutation.key, form=document)
         # Version 1 is frozen for rolling upgrades, and cannot store the refusal of a disabled endpoint.
         unstored = (mutation.version, mutation.path, document.get("code")) == (1, "/v1/redeliver", "conflict")
-        if reply.status in {503, 429} or unstored:
+        # After a restore, the API asks for the same request and key later. `check` requires that the key stays unused.
+        is_deferred = document.get("code") == "still_alive" and "retry_after_s" in document
+        if reply.status in {503, 429} or unstored or is_deferred:
             mutation.uncertain = mutation.uncertain or document["certainty"] == "unknown"
             return
         document.pop("again", None)
