@@ -9,6 +9,9 @@ makes it Unknown.
 `MOVES` lists what each command does in each state, and `step` denies any other pair. The checks are in
 `attempt_guards`, and the fields that a transition sets in `attempt_effects`.
 
+Every voter applies committed commands one at a time and in the same order, so two commands never race on an attempt.
+A worker learns of a permit only after its commit, so a failover cannot lose a permit that was used.
+
 Terms:
     fence: to commit that an attempt has no permit and never gets one. It is then NotLaunched.
     ledger: a worker's durable record of its attempts. An incarnation is one lifetime of the worker's process.
@@ -334,6 +337,7 @@ def _state_after_result(attempt: Attempt, finish: Finish, version: int) -> Attem
     if finish.succeeded:
         return _SUCCEEDED
     # Two workers may follow adopted work. If one of them stops it for a cancellation, the other sees a failure.
+    # This holds only for a Cancelling attempt, whose row lists Cancelled. Either way the work has stopped.
     if may_be_stopped_by_another(attempt, version):
         return _CANCELLED
     return _FAILED
@@ -356,6 +360,7 @@ def _regrant(rule: Regrant, request: Request[Command]) -> Granted | Denied:
     """Answer a repeated permit request with the stored fencing token.
 
     This is not a second permit: the guards require the same reservation in the same ledger, which consumes it once.
+    Nor does it extend the permit, whose age the worker measures from its first request.
     """
     attempt = request.attempt
     denial = first_denial(rule.unless, request)
@@ -369,6 +374,7 @@ def keep_report(attempt: Attempt, report: Command, facts: Facts, now_ms: int) ->
     """Return the attempt in the same state, with the report added to its evidence.
 
     A result from a worker that may have observed the work is stored too, so that a late success still blocks a rerun.
+    `apply.reports` also passes reports on attempts that a restore lost, with the run's last attempt from before it.
     """
     if is_trusted(attempt, report, facts):
         attempt = with_result(attempt, report, facts.version)
@@ -394,7 +400,8 @@ def was_launched(attempt: Attempt) -> bool:
 def is_attestable(attempt: Attempt) -> bool:
     """Return whether no worker is expected to finish the attempt, so that an operator may attest it.
 
-    This only selects the advice that operators get. `_ATTEST_GUARDS` decide whether an attestation is accepted.
+    This selects the advice that operators get, and the attempts that a host's attestation may list. True does not mean
+    that the work has stopped: every attestation must still pass `_ATTEST_GUARDS`.
     """
     if attempt.state is _CANCELLING:
         return attempt.unresolved

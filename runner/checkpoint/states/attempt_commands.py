@@ -186,6 +186,9 @@ REPORTS: Final = (Accept, Finish, ConfirmStopped, Forfeit, HandOver, CannotTell,
 class Facts(Struct, frozen=True, gc=False):
     """The state outside an attempt that its guards need.
 
+    Most defaults let a guard pass, so a caller must set every field that its command's guards read. Callers read the
+    rows while they apply the command, so the values cannot be stale.
+
     Attributes:
         next_n: the attempt number that must come next.
         attempt_open: the run has an attempt that is neither terminal nor released.

@@ -1,7 +1,8 @@
 """The fields that each command sets on an attempt, and how a repeated command is recognized by them.
 
 Nothing here decides whether a transition is allowed. `attempt.step` checks the table and its guards, chooses the next
-state, and only then calls `with_effects`.
+state, and only then calls `with_effects`. A worker's report therefore gets there only from a ledger that holds or held
+the attempt, and cannot finish an attempt from before a restore.
 
 Terms:
     permit: the right to launch the attempt once. A fenced attempt has none, and never gets one.
@@ -164,14 +165,22 @@ def _after_confirmed_stop(attempt: Attempt, state: AttemptState, stop: ConfirmSt
 
 
 def _after_loss(attempt: Attempt, state: AttemptState, command: CannotTell | Lose) -> Attempt:
-    """Record that the outcome cannot be confirmed. The work may be running, so the attempt gets no end time."""
+    """Record that the outcome cannot be confirmed. The work may be running, so the attempt gets no end time.
+
+    `state` is Unknown, or Cancelling if the attempt already was. Neither is retried. A delivery never gets here.
+    """
     reason = command.why if isinstance(command, Lose) else CANNOT_TELL
     lost = replace(attempt, state=state, reason=reason, unresolved=attempt.state is _CANCELLING)
     return with_reported_liveness(lost, command)
 
 
 def _after_proof_of_stop(attempt: Attempt, state: AttemptState, proof: Quiet, now_ms: int) -> Attempt:
-    """Record a worker's proof that the work has stopped without a definite result."""
+    """Record a worker's proof that the work has stopped without a definite result.
+
+    `state` is Cancelled if the attempt was Cancelling. Otherwise it is Quiesced for an interruption or for a proof that
+    the schedule accepts, and Unknown for any other proof. None of the three is retried automatically, which could
+    repeat completed work. A delivery never gets here.
+    """
     stopped = replace(attempt, state=state, unresolved=False, reported_status=GONE)
     interruption = proof.interrupted
     if interruption is not UNSET:

@@ -3,6 +3,9 @@
 Each guard returns True to deny. Guards run when a committed command is applied, so they also catch a command that the
 owner (the leading voter) proposed from an outdated view of the rows.
 
+Times are in cluster time, which follows the owner's wall clock. Workers time permits and requests on their own clocks,
+so the clocks need not agree. But a forward step of cluster time shortens the wait for a permit or request to expire.
+
 Terms:
     claim: the assignment of an attempt to an incarnation, which is one lifetime of a worker process.
     ledger: a worker's durable record of its attempts. It outlives an incarnation.
@@ -16,6 +19,7 @@ Terms:
     fence: to commit that an attempt has no permit and never gets one.
     execution: the launched work, such as a process or pod, under the ID that its engine gave it.
     unresolved: Cancelling, but the worker is lost or cannot confirm the stop.
+    revision: a counter of the cluster's changes. An attempt stores the revision that last changed it or its evidence.
 """
 
 from collections.abc import Callable
@@ -57,7 +61,7 @@ class Request(Struct, Generic[_CommandT], frozen=True, gc=False):
 
     Attributes:
         attempt: as it is before the command. For a `Claim`, the attempt that would be created.
-        facts: the state of related rows, and the reporting worker.
+        facts: the state of related rows, and the reporting worker's authenticated name.
     """
 
     attempt: Attempt
@@ -214,7 +218,10 @@ def _is_other_ledger(request: Request[Report | Resume]) -> bool:
 
 
 def _is_other_incarnation(request: Request[Forfeit | ConfirmStopped]) -> bool:
-    """Only the incarnation that got a permit can consume it, so only its record proves that nothing was launched."""
+    """Only the incarnation that got a permit can consume it, so only its record proves that nothing was launched.
+
+    A report names the incarnation that reserved the attempt, so a restarted worker can still send that record.
+    """
     report = request.command
     if isinstance(report, ConfirmStopped) and report.consumed:
         return False  # any incarnation can observe that launched work has stopped
@@ -311,7 +318,12 @@ def _row_has_changed(request: Request[Attest | Adopt]) -> bool:
 def permit_expiry_ms(attempt: Attempt) -> int:
     """Return until when a worker could still use the attempt's permit to launch; 0 if no such permit is recorded.
 
-    An attestation is refused until then, and the refusal shows this time to the operator.
+    An attestation is refused until then, and the refusal shows this time to the operator. The worker's timer starts at
+    its first request, before the grant at `admitted_ms`, so it expires first. The timer includes time spent suspended,
+    and the worker checks it just before the launch.
+
+    A permit that a restore lost is not recorded, and so is not waited for. The owner looks for its attempt in every
+    worker's polls instead (`Attest.sign_of_life`). If that worker is out of contact, only the attester can rule it out.
     """
     if attempt.admitted_ms is None:
         return 0
@@ -332,7 +344,11 @@ def _permit_may_still_be_used(request: Request[Attest]) -> bool:
 
 
 def _job_is_reported_alive(request: Request[Attest]) -> bool:
-    """A worker's last report, or a recent poll, contradicts the statement that the job has stopped."""
+    """A worker's last report, or a recent poll, contradicts the statement that the job has stopped.
+
+    Polls are not replicated, so the owner attaches `sign_of_life`, also while it is too new to have been polled. False
+    proves no stop: if the worker is out of contact, the attester's statement is the only evidence.
+    """
     attest = request.command
     if attest.despite is not None:
         return False  # the operator overrides that evidence, with a reason that is recorded

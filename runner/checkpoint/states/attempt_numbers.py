@@ -23,6 +23,9 @@ def next_attempt_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> in
     """Return a run's next attempt number. A test keeps this equal to `tables.schema.NEXT_ATTEMPT`.
 
     That SQL proposes the number and this function checks it, so a difference would keep the run from starting.
+
+    A run that is due after the last restore has lost no attempts, because none is claimed before its run is due. If a
+    wrong clock did start one early, its rerun skips the earlier generations' numbers through `reopened_after`.
     """
     due_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert due_ms is not None, "a run is either scheduled or triggered"
@@ -73,7 +76,8 @@ def find_attempt(attempts: Sequence[Attempt], n: int) -> Attempt | None:
 def with_attempt(attempts: tuple[Attempt, ...], attempt: Attempt) -> tuple[Attempt, ...]:
     """Return `attempts` with a newer attempt appended, or with the one of the same number replaced.
 
-    They stay oldest first, because the last one determines the run's state and its next number.
+    They stay oldest first, because the last one determines the run's state and its next number. A new attempt is always
+    the newest, because its number comes from `next_attempt_number`.
     """
     newest = last_attempt_number(attempts)
     if attempt.n > newest:

@@ -46,6 +46,9 @@ _FAILED_OR_CANCELLED: Final = (AttemptState.FAILED, AttemptState.CANCELLED)
 def may_be_complete(attempts: Iterable[Attempt], lost_result: str | None = None) -> bool:
     """Return whether the work of any attempt reported success, so that repeating it needs an override.
 
+    False does not prove that the work is incomplete: attested work may have finished without a report. Such a run is
+    never retried automatically, so the operator's request to rerun it is itself the override.
+
     Args:
         lost_result: the result reported for an attempt that a restore from backup lost.
     """
@@ -65,6 +68,8 @@ def proved_not_started(attempt: Attempt) -> bool:
 
     Another attempt then repeats nothing, and uses no retry. A refused target does not count: it would probably be
     refused again, so the retry limit must apply.
+
+    Both reasons come only from a report that passed the ledger guards, never from silence or a missing ledger row.
     """
     if attempt.state not in _FAILED_OR_CANCELLED:
         return False
@@ -82,7 +87,8 @@ def left_work_in_flight(attempt: Attempt) -> bool:
 def objections(attempts: Sequence[Attempt], lost_result: str | None = None) -> list[str]:
     """Return the reasons to refuse a rerun: it would repeat completed work, or overlap work that is still running.
 
-    Each has its own override, so all that apply are listed.
+    Each has its own override, so all that apply are listed. Only stored reports count here. Workers' polls are not
+    replicated, so the commands that rerun or permit work carry that evidence separately.
     """
     reasons = []
     if may_be_complete(attempts, lost_result):

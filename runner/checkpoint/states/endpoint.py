@@ -39,7 +39,7 @@ _DELIVERY_FAULTS: Final = frozenset({400, 405, 407, 409, 413, 422})
 def is_delivery_fault(reason: str | None, http_status: int | None) -> bool:
     """Return whether an attempt failed although the receiver may be healthy: it was never sent, or was rejected.
 
-    Such an attempt goes to `after_delivery_fault` instead of `after_attempt`.
+    From cluster version 3, such an attempt goes to `after_delivery_fault` instead of `after_attempt`.
     """
     return reason in _UNSENT or http_status in _DELIVERY_FAULTS
 
@@ -57,7 +57,9 @@ def health_of(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
 def breaker_state(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
     """Return `off` if disabled, `failing` if the circuit breaker is open, and otherwise `well`.
 
-    Commands of cluster version 1 audit this instead of `health_of`, because replaying one must write the same rows.
+    When a delivery's result changes `health_of`, an audit event records the old and new value. Commands of cluster
+    version 1 compare and record this value instead, because replaying one must write the same rows. Neither value
+    decides whether a delivery is sent: `denial_reason` does.
     """
     if endpoint.off:
         return "off"
@@ -81,6 +83,7 @@ def denial_reason(endpoint: Endpoint, now_ms: int) -> Reason | None:
 def due_ms(run: Run, endpoint: Endpoint, *, was_tried: bool) -> int:
     """Return when a delivery is next due; 0 means at once."""
     # A retry need not wait out a backoff from an outage that is over. A first attempt must keep its scheduled time.
+    # A retry that fails again gives its run a later revision, so one recovery skips only one backoff.
     has_recovered_since = run.revision < endpoint.recovered_revision
     if was_tried and has_recovered_since:
         return 0

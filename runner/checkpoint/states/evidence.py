@@ -106,6 +106,13 @@ def is_trusted(attempt: Attempt, report: Command, facts: Facts) -> bool:
     """Return whether a report counts as the status of the attempt's work, even where it changes no state.
 
     A ledger that never observed the work must not be able to replace `alive` by `gone`.
+
+    A trusted report can set `reported_status`, and `attempt.keep_report` stores its result. A new `alive` or success
+    makes a rerun need an override, and withdraws a queued rerun that lacks it. Trust finishes no attempt.
+
+    A restore loses the record of who ran an attempt, so any authenticated worker is trusted about a lost one. Ignoring
+    its report could hide running or completed work. Only its success is stored as a result, and its `gone` must pass
+    `_is_alive_elsewhere`.
     """
     if not isinstance(report, Report):
         return False
@@ -125,6 +132,9 @@ def _is_alive_elsewhere(attempt: Attempt, report: Fact) -> bool:
     """Return whether a job other than the one in `report` was last reported as alive.
 
     Several jobs can report on one restored attempt. The end of one must not clear `alive` while another is running.
+
+    This sees only the lines that `_with_source` marked `alive`, which it does only after a restore. An `alive` from
+    before the backup has no mark, so another job's report can clear it, as it can one whose line was dropped.
     """
     if attempt.reported_status != ALIVE:
         return False
@@ -267,7 +277,8 @@ def liveness_detail(
 def with_reported_liveness(attempt: Attempt, report: Command) -> Attempt:
     """Return the attempt with the `reported_status` that a trusted report implies, if any.
 
-    `gone` is not a proof of a stop, and finishes nothing. It only means that no report contradicts an attestation.
+    `gone` is not a proof of a stop, and finishes nothing. It only means that this report does not block an attestation.
+    Overwriting `succeeded` does not allow a rerun: `completion` also reads `Attempt.result` and the evidence.
     """
     match report:
         case CannotTell(alive=alive):
@@ -285,8 +296,8 @@ def with_reported_liveness(attempt: Attempt, report: Command) -> Attempt:
 def exception_class(attempt: Attempt) -> str | None:
     """Return the name of the class that a failed task raised, if it is a plain identifier.
 
-    Unlike the exception's message, every role and every chat may see it. The module is left out, because chat services
-    turn dotted names into links.
+    Every role and every chat may see the name, unlike the exception's message. The module is left out, because chat
+    services turn dotted names into links.
     """
     if attempt.kind != "task" or attempt.state is not AttemptState.FAILED:
         return None

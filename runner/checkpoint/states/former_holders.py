@@ -68,7 +68,11 @@ def may_be_stopped_by_another(attempt: Attempt, version: int) -> bool:
 
 
 def with_adopter(attempt: Attempt, adopt: Adopt) -> Attempt:
-    """Return the attempt with its new holder. Its permit, and any recorded execution ID, stay as they are."""
+    """Return the attempt with its new holder. Its permit, and any recorded execution ID, stay as they are.
+
+    The guards have checked that this is an unfinished pod or remote job with a permit, and that its row is unchanged
+    since the owner judged it an orphan. `apply.admission` denies every later permit request for an adopted attempt.
+    """
     if attempt.execution_id is None and adopt.execution_id is not None:
         # The adopter found work whose launch was never reported. The permit's time stands in for the unknown start.
         attempt = replace(attempt, execution_id=adopt.execution_id, started_ms=attempt.admitted_ms)

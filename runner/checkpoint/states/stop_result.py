@@ -33,6 +33,7 @@ def cancelled_reason(result: str | UnsetType | None) -> str | None:
     """Return the reason of an attempt that was cancelled with this `WorkResult`.
 
     A missing or unrecognized result gives None, which claims nothing about how far the work got.
+    Of these reasons, only `POSSIBLY_COMPLETE` makes a rerun need an override.
     """
     return _REASONS.get(result)
 
