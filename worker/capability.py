@@ -28,7 +28,8 @@ class LaunchCapability:
 
     Attributes:
         expires_at_s: the latest time at which the work may start, on the worker's monotonic clock.
-            `spend` does not check it; the caller and the engine do.
+            `spend` does not check it. `Invocation` and then the engine enforce it, because an operator may afterwards
+            attest that the attempt is stopped. For a pod, it limits only the release to the Kubernetes scheduler.
     """
 
     __slots__ = ("_attempt", "_run_id", "_spent", "_token", "expires_at_s")

@@ -104,6 +104,9 @@ class Invocation:
 
     Each step up to the launch is durable before the next begins, and none is repeated. A crash between two steps leaves
     a row from which no later incarnation can launch (`ledger.row.TRANSITIONS`).
+
+    The poller passes on only claims that name this incarnation, ledger and generation. The worker calls `run` once, and
+    only if the ledger accepted `reservation`, so a claim that arrives twice is driven by one invocation.
     """
 
     def __init__(self, claim: Claim, context: InvocationContext) -> None:
@@ -179,7 +182,11 @@ class Invocation:
         return await self._context.ledger.step(self._run_id, self._attempt, command)
 
     async def _store_and_report(self, command: StoreReceipt | StoreOutcome | MarkLost) -> None:
-        """Store what the engine observed, before or after any `stop` but never during it, and wake the reporter."""
+        """Store what the engine observed, before or after any `stop` but never during it, and wake the reporter.
+
+        The decision needs no check. A lost row denies a result while its report is pending, but `await_result` waits
+        for that report's answer before it returns the result.
+        """
         async with self._lock:
             await self._store(command)
             self._context.changed()
@@ -246,6 +253,7 @@ class Invocation:
                 return None
 
             # A consumed row cannot be fenced, so from here on a launch that is abandoned is stored as a refusal.
+            # The process can also stall after this check, so the engine checks `capability.expires_at_s` again.
             permit_age_s = self._context.clock.mono_s() - asked_mono_s
             if permit_age_s > self._context.timing.grant_expiry_s:
                 # The sync or the process stalled. An operator may since have attested that the attempt is stopped.
@@ -324,6 +332,7 @@ class Invocation:
         """Return whether a rollback forbids the launch. If the permit's token proves one, record that first.
 
         In a rollback, voters were reverted to old data. They may then permit work that has already run.
+        This is the last check, so a proof that arrives during `Ledger.consume` does not stop this launch.
         """
         ledger = self._context.ledger
         binding = self._claim.binding

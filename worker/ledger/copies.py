@@ -189,6 +189,7 @@ def discard_instance(folder: Path) -> bool:
     """Mark a directory for deletion; return False if an instance may be starting. The caller holds its ledger's lock.
 
     The rename is atomic, and the new name is no instance ID, so no instance ever opens a half-deleted directory.
+    The caller has checked that the ledger has no row and no proof of a rollback, so neither is lost.
     """
     with exclude_starts(folder.parent) as is_locked:
         if is_locked:

@@ -165,7 +165,7 @@ class Ledger:
             self.close(keep_lock=keep_lock)
 
     def hold_lock(self, descriptor: int) -> None:
-        """Take over another lock's descriptor. It is closed last, so whoever waits for it finds the ledger unlocked."""
+        """Take over a borrower's marker lock. It is closed last, so whoever waits for it finds the ledger unlocked."""
         self._locks.insert(0, descriptor)
 
     def _close_locks(self) -> None:
@@ -296,7 +296,8 @@ class Ledger:
         Args:
             asked_mono_s: when the permit was first requested, on the monotonic clock.
             receipt: the work's execution ID and start time, if the engine knows them before the launch. It is stored in
-                the same commit, to save one. A row that remains unconsumed denies it.
+                the same commit, so it is durable before the launch: recovery takes an in-process task without a receipt
+                as never called. A row that remains unconsumed denies the receipt.
         """
         key = (run_id, attempt)
         commands: list[tuple[Key, Command]] = [(key, command)]
@@ -316,6 +317,9 @@ class Ledger:
 
         A restored cluster may not know their permits, so it could not account for their launch. The fences share the
         generation's commit, so a crash cannot separate the two. Follow this with `sync`.
+
+        Callers pass only a first or later generation of this ledger's cluster (`compare_lineages`). No `Reserve` can be
+        queued and so miss its fence, because the poller finishes handling one reply before it starts on the next.
         """
         latest_rows = self._unanswered | self._unsynced
         fenced = [
@@ -340,6 +344,7 @@ class Ledger:
         """Raise `witnessed` to a position that the cluster has committed. Any other could later look like a rollback.
 
         It is stored with the next write, so at the latest with the `consume` that precedes a launch.
+        A late token of an earlier generation is harmless, because it is below every token of this one.
         """
         self.witnessed = advance(self.witnessed, self.lineage.generation, epoch=epoch, token=token, mark=mark)
 
@@ -354,7 +359,9 @@ class Ledger:
     def record_rollback(self, proof: RollbackProof) -> None:
         """Record the first proof of a rollback, which bars all launches but notifications until the next generation.
 
-        It takes effect at once, and is stored so that a restart does not lift the bar.
+        The ledger does not enforce the bar. `Witness` checks `witnessed.proof` before a reservation, and `Invocation`
+        before `consume`, so an attempt that has passed both checks can still launch. This does not wait for the sync:
+        a crash before then can lose the proof, and with it the bar, until the rollback is detected again.
         """
         if self.witnessed.proof is None:
             self.witnessed = replace(self.witnessed, proof=proof)
@@ -391,7 +398,9 @@ class Ledger:
     def _commit(self, calls: Sequence[Commands]) -> list[_Committed]:
         """Apply several callers' commands, write the changed rows in one transaction, and publish or withhold each.
 
-        Nothing here awaits, so no row can change between the decision and the write.
+        Each command sees its row's newest version: from this transaction, else `_unsynced`, else the cache or file.
+        A `Fence` is therefore denied after a `Consume` that is still withheld, and the reverse. Nothing here awaits,
+        so no row can change between the decision and the write.
         """
         self._syncer.raise_if_failed()
         now_ms = self._clock.wall_ms()
@@ -463,7 +472,11 @@ class Ledger:
         return True
 
     def _publish(self, rows: Mapping[Key, LedgerRow]) -> None:
-        """Show committed rows to polls, reports and subscribers. The rows must be durable, or not need to be."""
+        """Show committed rows to polls, reports and subscribers. The rows must be durable, or not need to be.
+
+        An older version never replaces a newer one: `plan_commit` withholds every change to a row in `_unsynced`, and
+        the syncer calls back in commit order.
+        """
         for changed in self._subscribers:
             changed.update(rows)
         for key, row in rows.items():

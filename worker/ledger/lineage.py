@@ -118,6 +118,9 @@ def mark_of_permit(seen: Witnessed, granted: HistoryMark | None) -> HistoryMark 
 def contradicts(claimed: Binding, consumed: Binding, reply_epoch: int) -> bool:
     """Return whether a claim proves that the cluster has lost a permit which this ledger consumed for the same run.
 
+    The caller passes only rows that hold a consumed permit's token. That excludes adopted rows, whose binding differs
+    from the original claim's even in a healthy cluster.
+
     Args:
         reply_epoch: the epoch of the owner that sent the claim.
     """

@@ -9,11 +9,12 @@ and cannot start. The cluster may then confirm a cancellation or let the next ru
 runs overlap. Finding no process is never a proof, because the work may run where this worker cannot see it.
 
 These functions only return ledger commands, which the caller commits. `host` is where this incarnation runs, and
-`row.host` is where the work was launched. Without both, the host proves nothing.
+`row.host` is where the work was launched. Without both, the host proves nothing. A caller that commits holds the
+ledger's lock, so no earlier incarnation can still consume a permit or change a row.
 
 The *ledger* has a row per attempt. A row is *reserved* first, *consumed* once it uses its permit to launch, and
 *accepted* once it has the engine's *receipt*: the work's execution ID and start time. An *instance* is one of several
-workers that share a volume.
+workers that share a volume. Work is *hidden* if it may be running in a PID namespace other than this worker's.
 """
 
 from collections.abc import Iterable
@@ -60,7 +61,7 @@ def recover_rows(
     """Reattach to the unfinished rows of earlier incarnations where possible, and plan to mark the others lost.
 
     Args:
-        incarnation: this process's ID. Its own rows are left alone.
+        incarnation: this process's ID. Rows that were assigned to this process are left alone.
 
     Returns:
         The reattached rows with their work, and the ledger commands to commit first. Reattaching never starts work,
@@ -74,7 +75,7 @@ def recover_rows(
         binding = row.binding
         is_hidden = _is_hidden(row, engine, host)
         work = None
-        # A reserved row launched nothing. The PIDs of hidden work mean nothing here, so it would seem to have died.
+        # A reserved row launched nothing. Hidden work would seem to have died, because its PIDs mean nothing here.
         if row.state is not RowState.RESERVED and not is_hidden:
             work = engine.reattach(work_ref(row))
         if work is None:
@@ -112,7 +113,7 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
     """Return a `MarkLost` that gives the operator the row's last recorded step, and what the engine sees now."""
     if row.state is RowState.RESERVED:
         # A launch waits until the row is durably consumed, so no crash leaves launched work in this state.
-        # The cluster does not rely on that: it records NotLaunched only if it granted no permit, and otherwise Unknown.
+        # Even so, the cluster records NotLaunched only if it granted no permit, and otherwise Unknown.
         return MarkLost(
             "reserved_only: this ledger never consumed the permit, so the worker never launched the job;"
             " the process that reserved it has exited"
@@ -129,7 +130,7 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
     if row.receipt is not None:
         phase = "observer_lost: the job was launched, and the worker monitoring it exited"
     elif liveness.quiet:
-        phase = "consumed_without_receipt"  # the engine has a proof, which its description gives
+        phase = "consumed_without_receipt"  # the engine has a proof, which `liveness.description` gives
     else:
         phase = "consumed_without_receipt: it may or may not have been launched"
     if row.stop_noted_ms is not None:
@@ -140,7 +141,7 @@ def _describe_loss(row: LedgerRow, engine: Engine, *, is_hidden: bool) -> MarkLo
 def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
     """Return whether a command ran in another container of this boot, so that its PIDs mean nothing here.
 
-    Unlike `_is_hidden`, it compares only the recorded hosts, and does not look for the work or its result.
+    Unlike `_is_hidden`, this function compares only the recorded hosts, and does not look for the work or its result.
     """
     if row.kind != "command" or row.host is None or host is None:  # an isolated task is stored as a command too
         return False
@@ -163,7 +164,8 @@ def _is_hidden(row: LedgerRow, engine: HostEngine, host: Host | None) -> bool:
     if row.host.boot != host.boot:
         return False  # containers are comparable only within one boot
     if row.host.container is None and host.container is not None:
-        # It ran on the host, or under a release that recorded no container. It is here only if it can be seen.
+        # The command ran on the host, or under a release that recorded no container. It counts as being in this
+        # container only if the engine reports it as alive.
         is_elsewhere = not engine.check_liveness(work_ref(row)).alive
     else:
         is_elsewhere = _is_in_another_container(row, host)
@@ -187,7 +189,8 @@ def may_run_unseen(row: LedgerRow, engine: HostEngine, host: Host, *, sees_pods:
 def has_only_stop_proof(row: LedgerRow) -> bool:
     """Return whether a lost attempt has provably stopped without a result.
 
-    Its policy may keep it Unknown. If it is cancelled later, this ledger must repeat the proof to confirm the stop.
+    The schedule's `on_unknown` may keep the attempt Unknown despite the proof. If the run is cancelled later, this
+    ledger must repeat the proof to confirm the stop, so other instances keep polling for an unused ledger that has one.
     """
     if row.kind in _ENDS_WITH_WORKER:
         return False  # a webhook is never Unknown: it is sent again
@@ -195,7 +198,7 @@ def has_only_stop_proof(row: LedgerRow) -> bool:
 
 
 def stuck_tasks(rows: Iterable[LedgerRow], incarnation: str) -> list[Key]:
-    """Return an incarnation's in-process tasks that may still be running. Its shutdown kills and reports them."""
+    """Return an incarnation's in-process tasks that may still be running, for its shutdown to kill and report."""
     keys: list[Key] = []
     for row in rows:
         # Killing this process's threads proves nothing about other work, or about what an earlier process left behind.
@@ -212,7 +215,8 @@ def stuck_tasks(rows: Iterable[LedgerRow], incarnation: str) -> list[Key]:
 def interrupt_tasks(keys: Iterable[Key], now_ms: int) -> list[tuple[Key, StoreOutcome | MarkLost]]:
     """Return the commands that record `stuck_tasks` as interrupted: stopped, but neither succeeded nor failed.
 
-    That is a proof of stop, so call this only once their threads and processes are gone.
+    Each command is a proof of stop. The caller (`process/stuck_tasks.py`) has already destroyed the tasks' threads with
+    execve(2), and confirmed that their processes are gone.
     """
     outcome = Outcome(
         succeeded=False,
@@ -220,7 +224,7 @@ def interrupt_tasks(keys: Iterable[Key], now_ms: int) -> list[tuple[Key, StoreOu
         exit_code=None,
         ended_ms=now_ms,
         evidence=_TASK_ENDED,
-        before_stop=True,  # the shutdown ended them, not a cancellation
+        before_stop=True,  # the shutdown ended the tasks, not a cancellation
         result=RESULTS[Ending.NO_RESULT],
     )
     return [(key, outcome_command(outcome)) for key in keys]
@@ -235,6 +239,9 @@ def recheck_lost(
     shared_proof: str | None = None,
 ) -> StoreOutcome | MarkLost | None:
     """Recheck a lost attempt; return the command that records the strongest new evidence, if there is any.
+
+    Callers skip a row that has an outcome, whose interruption could otherwise be reported again at every check. The
+    ledger denies the command while the row's last report is unacknowledged.
 
     Args:
         scan_processes: also scan all processes for survivors, which is slow.
@@ -264,9 +271,13 @@ def recheck_lost(
 def _recheck_liveness(
     row: LedgerRow, engine: HostEngine, host: Host | None, *, scan_processes: bool
 ) -> MarkLost | None:
-    """Return the command that updates a lost row's `alive`, if that has changed. It is never a proof of stop."""
+    """Return the command that updates a lost row's `alive`, if the engine now reports otherwise.
+
+    The command is never a proof of stop: clearing `alive` only stops the row from blocking an operator's attestation.
+    The caller excludes quiet rows, whose proof the command would erase.
+    """
     if row.kind == "pod":
-        # This can change either way: a pod may be found running again after an outage of the Kubernetes API.
+        # `alive` can change either way: a pod may be found running again after an outage of the Kubernetes API.
         liveness = engine.check_liveness(work_ref(row))
         if liveness.alive == row.alive:
             return None
@@ -294,7 +305,7 @@ def recheck_on_host(
         if row.answer is None:
             continue  # the ledger denies new evidence until the previous report is acknowledged
         if row.outcome is not None:
-            continue  # it was interrupted, and there is nothing more to learn
+            continue  # the work was interrupted, and there is nothing more to learn
         command = recheck_lost(row, engine, host, scan_processes=True)
         if command is not None:
             commands.append((_key(row), command))
@@ -315,7 +326,8 @@ def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None, *, may
         return _REBOOTED
 
     # No process can leave its container. The engine must confirm the end, because a free ledger lock shows only that
-    # the worker has exited. In this same container, it confirms that no process of the earlier worker can be left.
+    # the worker has exited. If both workers ran in one container, the engine confirms instead that no process of the
+    # earlier worker can be left.
     is_same_boot = row.host.boot == host.boot  # containers are comparable only within one boot
     is_other_process = row.host != host  # in a container, a `Host` includes the worker's start time
     if is_same_boot and is_other_process and row.host.container and host.container:
@@ -335,7 +347,7 @@ def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None, *, may
 def _is_earlier_cgroup_empty(row: LedgerRow, engine: HostEngine, host: Host | None) -> bool:
     """Return whether the kernel confirms that the cgroup of the incarnation which launched the work has no process.
 
-    That alone is no proof of stop, because a process may have left the cgroup. `_proof_of_stop` decides.
+    An empty cgroup alone is no proof of stop, because a process may have left it. `_proof_of_stop` decides.
     """
     if host is None or row.host is None or row.kind not in _RUNS_ON_HOST:
         return False
@@ -345,12 +357,12 @@ def _is_earlier_cgroup_empty(row: LedgerRow, engine: HostEngine, host: Host | No
     if cgroup is None:
         return False
     if cgroup == host.cgroup:
-        return False  # this worker is in it
+        return False  # this worker is in that cgroup
     return engine.is_cgroup_empty(cgroup)
 
 
 def _cgroup_note(row: LedgerRow, engine: HostEngine, host: Host | None) -> str:
-    """Return a note for the operator if the attempt's cgroup is empty, although that gave no proof; otherwise ""."""
+    """Return a note for the operator if the attempt's cgroup is empty but proves no stop; otherwise ""."""
     return _CGROUP_EMPTY_WITHOUT_PROOF if _is_earlier_cgroup_empty(row, engine, host) else ""
 
 
@@ -359,7 +371,7 @@ def _key(row: LedgerRow) -> Key:
 
 
 def work_ref(row: LedgerRow) -> WorkRef:
-    """Extract the fields that an engine needs to find a row's work. They do not allow it to launch any."""
+    """Extract the fields that an engine needs to find a row's work. A launch would also need a capability."""
     return WorkRef(
         run_id=row.binding.run_id,
         attempt=row.binding.attempt,

@@ -61,7 +61,8 @@ class LedgerRetention:
     async def compact_oldest(self, *, keep: int, limit: int) -> int:
         """Compact up to `limit` acknowledged rows beyond the `keep` newest; return how many.
 
-        Lost rows stay whole: their result is unknown, and finding or reporting it later needs their fields.
+        Lost rows stay whole: their result is unknown, and finding or reporting it later needs their fields. A row that
+        is `in_use` may be compacted: if the ledger then writes it in full again, reads prefer the full row.
         """
         await self._syncer.wait_writable()
         rows = self._db.select_rows(_SELECT_EXCESS, (keep, limit))
@@ -113,7 +114,10 @@ class LedgerRetention:
             update_metadata_checksum(db)  # or the next start would reject the file as corrupt
 
     async def delete_rows(self, keys: Iterable[Key]) -> None:
-        """Delete the rows of attempts whose runs the cluster has pruned."""
+        """Delete the rows of attempts whose runs the cluster has pruned.
+
+        Reverted voters also answer that a run is gone, so the caller deletes nothing once a rollback is known.
+        """
         await self._syncer.wait_writable()
         # A row may have changed while the caller asked the cluster. Deleting it would drop a pending report.
         deletable = [key for key in keys if key not in self._in_use]

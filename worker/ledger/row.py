@@ -257,7 +257,7 @@ TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], Row
     {
         # Only an attempt without a row can be reserved, so an assignment that arrives twice starts nothing new.
         (None, Reserve): RowState.RESERVED,
-        # Adopted work is already running. Its row starts past `Consume`, so this worker cannot launch it again.
+        # Another worker submitted adopted work. Its row starts past `Consume`, so this worker cannot launch it again.
         (None, Adopt): RowState.ACCEPTED,
         # `Consume` and `Fence` both need `reserved`, so only the first succeeds. A fence thus proves "never launched".
         (RowState.RESERVED, Consume): RowState.CONSUMED,
@@ -323,7 +323,7 @@ def outcome_command(outcome: Outcome) -> StoreOutcome | MarkLost:
 
     Work without a definite result may have had its effect. Stored as a failure, it could be retried and so run twice.
     It is stored as lost but provably stopped instead, which every release reads as neither a success nor a failure.
-    Only a webhook is then sent again.
+    Only a webhook is then sent again. The proof is the engine's, which returns no `Outcome` while work may be running.
     """
     if outcome.reason == RESULT_LOST:
         return MarkLost(outcome.evidence, quiet=True)
@@ -340,7 +340,8 @@ def must_sync(row: LedgerRow | None, command: Command) -> bool:
     if isinstance(command, StoreReceipt | StoreOutcome):
         # A power loss that undoes these leaves the row consumed, so nothing is launched again. If it also ends the
         # work, the cluster keeps a reported result or records an unknown one. A pod or remote job survives it, and the
-        # next incarnation continues from what the row says.
+        # next incarnation continues from the row: a missing pod without a receipt is reported as never started.
+        # An in-process task's receipt must be durable too, and is, because it shares the commit of its `Consume`.
         return row is None or row.kind not in _ENDS_WITH_HOST
     # If a power loss undoes an acknowledgement, the worker repeats the report, which has no effect.
     return not isinstance(command, Acknowledge | AcknowledgeAccept)
@@ -414,12 +415,16 @@ def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow: 
         case Fence():
             return replace(row, evidence=command.why[:MAX_EVIDENCE], permit_known=command.permit_known)
         case RecordPermit():
+            # This only selects the next report. The row is fenced, so neither value allows a launch.
             return replace(row, permit_known=command.exists)
         case RecordStop():
             if row.stop_noted_ms is not None:
                 return row  # the owner repeats a stop request until it is confirmed; keep the time of the first
             return replace(row, stop_noted_ms=now_ms)
         case MarkLost():
+            # This overwrites `quiet`, so callers must preserve a proof of stop. `recovery.recheck_lost` sends nothing
+            # weaker for a quiet row, and callers that repeat a report keep the flag. A concurrent `MarkLost` is denied,
+            # because storing the proof leaves the row unacknowledged.
             evidence = command.evidence[:MAX_EVIDENCE]
             outcome = command.outcome or row.outcome  # a repeated proof of stop must not erase an interruption
             return replace(row, evidence=evidence, alive=command.alive, quiet=command.quiet, outcome=outcome)

@@ -99,7 +99,10 @@ class Syncer:
             self._callbacks.append(_SyncCallback(self.written, callback))
 
     async def wait_synced(self, commit: int) -> None:
-        """Wait until a commit is durable. Raises LedgerBroken."""
+        """Wait until a commit is durable. Raises LedgerBroken.
+
+        This starts no sync; the timer of `record_commit` ensures one. After `close`, no sync releases a waiter.
+        """
         # One job may not be enough: a sync that was already running does not cover this commit.
         while self._synced < commit:
             await self._wait_for_job()
