@@ -124,12 +124,14 @@ def _digest_for(commit: Commit, run: Run, op: ClaimOp) -> str:
     """Return the digest of the target that the claim's worker will get, so that the permit covers exactly that work.
 
     That is the run's stored target, unless a rerun replaced its timeout or the claim asks for an older call format.
+    The worker hashes the target that it receives, and does not launch it if the digests differ.
     """
     if not op.without_unset and not run.timeout_ms:
         return run.digest
     stored = queries.verified_target(commit.tables, run.digest)
     if stored is None:
         # The stored target is corrupt. A digest computed from it would make it pass as genuine.
+        # Under the original digest, the owner detects the corruption and does not send the claim to the worker.
         return run.digest
     target = run.with_timeout(stored)
     if op.without_unset and isinstance(target, TaskTarget):
@@ -190,7 +192,11 @@ def _claim_facts(
 
 
 def _may_take_slot(commit: Commit, run: Run) -> bool:
-    """Return whether a run may start under its schedule's overlap slot, which admits one run at a time."""
+    """Return whether a run may start under its schedule's overlap slot, which admits one run at a time.
+
+    The holder keeps the slot while it is Cancelling or Unknown, unless it is released (`write_run`). Except under
+    `overlap = "allow"`, the concurrency limit is 1, so a single concurrent run makes this one wait.
+    """
     schedule = commit.cache.schedule_of(run)
     if schedule.slot_run_id not in {None, run.run_id}:
         return False
@@ -213,7 +219,10 @@ def _due_ms(run: Run, history: run_states.RunHistory, endpoint: Endpoint | None)
 
 
 def admit(commit: Commit, op: AdmitOp) -> OpResult:
-    """Grant the one permit of an attempt, or deny it with a reason."""
+    """Grant the one permit of an attempt, or deny it with a reason.
+
+    The owner answers only after the command has committed, so no failover can forget a permit that a worker has.
+    """
     admitted = decide_permit(commit, op)
     if isinstance(admitted, OpResult):
         return admitted
@@ -306,6 +315,7 @@ def _recheck_rerun(commit: Commit, op: AdmitOp) -> OpResult | None:
 
     That attempt's worker may have reconnected since the rerun was accepted. Polls are not replicated, so the owner
     passes what they show in `op.earlier`.
+    A worker that is still out of contact shows nothing, so the rerun then rests on the operator's decision.
     """
     if op.earlier == "unreported":
         # The outstanding report may be a success. The rerun is only delayed: its worker fences the denied attempt,
@@ -342,6 +352,7 @@ def fence(commit: Commit, op: FenceOp) -> OpResult:
         return OpResult("fenced", again=True)
 
     # Nothing launched, so this uses no retry. The run normally becomes Pending again.
+    # The step cannot be refused: the attempt was Claimed, so its run is Active.
     after, _ = run_states.step(history, run_states.Settle(fenced), now_ms=commit.now_ms)
     cause = Cause(actor=op.worker or commit.voter, op="fence", why=op.why)
     write_transition(commit, run, history, after, cause)
@@ -349,9 +360,12 @@ def fence(commit: Commit, op: FenceOp) -> OpResult:
 
 
 def _is_held(commit: Commit, run: Run) -> bool:
-    """Return whether `disable --hold` keeps the runs of this run's schedule from starting.
+    """Return whether `disable --hold` denies claims and new permits to the runs of this run's schedule.
 
-    Claims and permits both check it, because the hold may begin between the two.
+    Claims and permits both check it, because the hold may begin between the two. A permit that was already granted
+    ignores the hold, even if it is requested again: its work may have launched, so stopping it takes a cancellation.
+
+    Every run has a schedule row. A one-off job is stored as a schedule, and a deleted schedule's row outlives its runs.
     """
     return commit.cache.schedule_of(run).is_held
 

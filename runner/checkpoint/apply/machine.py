@@ -6,6 +6,9 @@ command a new *revision*. The *head* row holds both. A command is a compare-and-
 Every voter must derive the same rows and results from the same log, or a failover could forget a permit and grant it
 again. So a handler reads only its operation and the tables, and refuses bad input instead of raising. Behaviour that
 differs between releases depends on the command's version (`commit.has`), never on the release that applies it.
+
+If a handler does raise, as on a failed assertion, the leader undoes the whole command: it tries each one before adding
+it to the log. A refusal undoes nothing, so a handler must check before it writes.
 """
 
 import sqlite3
@@ -182,8 +185,9 @@ class Checkpoint:
     def schedules(self, db: sqlite3.Connection, schedule_ids: Sequence[str]) -> list[Schedule]:
         """Return those of these schedules that exist; `db` is the connection that commands are applied on.
 
-        The owner plans from these. Like `run`, `attempts` and `pools`, it reads the cache to save queries. A stale
-        decision is harmless, because each operation is checked again when it is applied.
+        The owner plans from these. Like `run`, `attempts` and `pools`, it reads the cache to save queries. The
+        voter allows no read while an uncommitted command is applied. A stale decision is harmless, because each
+        operation is checked again when it is applied.
         """
         return self._cache_for_read(db).load_schedules(schedule_ids)
 
@@ -291,7 +295,10 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
 
 
 def _apply_change(commit: Commit, op: ops.Change) -> OpResult:
-    """Apply a caller's request once per idempotency key, so that a retry after a lost response repeats nothing."""
+    """Apply a caller's request once per idempotency key, so that a retry after a lost response repeats nothing.
+
+    `apply_once` stores the result in the same command as the change, so no failover can separate them.
+    """
     handler = _CHANGES[type(op)]
     # While this is set, the caller's audit events include the request's comment.
     commit.operation = op.operation
@@ -299,7 +306,7 @@ def _apply_change(commit: Commit, op: ops.Change) -> OpResult:
     commit.operation = None
     if result.reason not in _RESULT_MAY_BE_LOST:
         return result
-    # The key may have been used before, so the refusal stands, with two exceptions.
+    # The key may have been used before, so the refusal stands, with two exceptions. Both skip `_check_scope`.
     if type(op) is SubmitJob:
         # This writes nothing. A job that still exists can answer for the earlier try.
         return jobs.answer_stale_submission(commit, op)
@@ -325,6 +332,7 @@ def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
     """Make `op.owner` the owner under a new epoch and record an audit event.
 
     From here on, `_apply_command` rejects every command of the previous owner, which expects the old epoch.
+    No check is needed here: only the Raft leader can commit this, and only against the head that it has just read.
 
     The first owner lifts the default pool's limit, which Unknown runs would fill. Upgraded and restored clusters have
     had an owner, and keep theirs.
@@ -408,7 +416,7 @@ _CHANGES: Final[Handlers] = {
 """Operations that callers request; each is applied once per idempotency key."""
 
 _HEADROOM_MS: Final = 7 * 24 * 3_600_000
-"""Keeps the current time plus a window or backoff within the range of timestamps."""
+"""Keeps the current time plus the longest backoff within the range of timestamps."""
 
 
 _STRUCT_METACLASS: Final = type(Struct)  # `isinstance` on a struct is slow

@@ -119,6 +119,7 @@ def resume(commit: Commit, op: ResumeOp) -> OpResult:
     """Record that an attempt's own worker monitors it again, after a restart or lost contact.
 
     An Unknown attempt can become active again. That launches nothing: the worker follows work that it already has.
+    `states.attempt` denies that for another ledger, after a restore, or if the attempt's slots were released.
     """
     resumed = Resume(incarnation=op.incarnation, ledger=op.ledger)
     return _apply_reports(commit, op.run_id, op.attempt, [resumed], worker=op.worker)
@@ -235,6 +236,8 @@ def _store_reported(
         # The task chose to wait, which must not lengthen the backoff of its later failures.
         reported = replace(reported, postponed=True)
     after, status = run_states.step(history, run_states.Settle(reported), now_ms=commit.now_ms)
+    # Only a finished run refuses `Settle`. Its attempts are finished too, and a report changes the state of such an
+    # attempt only while its run is Pending (`awaited`).
     assert status is not None, "a run accepts every change of an attempt's state"
     write_transition(commit, run, history, after, cause, requested=requested)
 
@@ -247,7 +250,10 @@ def _store_reported(
 
 
 def _requested_delay(commit: Commit, run: Run, report: AttemptReport) -> RequestedDelay:
-    """Return the retry delay that the work asked for. It never adds a retry that the policy does not allow."""
+    """Return the retry delay that the work asked for.
+
+    It adds no retry: `write_transition` uses it only if the retry policy has returned the run to Pending.
+    """
     if not isinstance(report, Finish):
         return NO_REQUEST
     # A `Retry-After` header sets a minimum. Cluster version 1 honours it only for webhooks, not for remote jobs.
@@ -262,7 +268,7 @@ def _requested_delay(commit: Commit, run: Run, report: AttemptReport) -> Request
 def _drop_repeated_failures(commit: Commit, run_id: str) -> None:
     """Delete a run's `not_started` attempts beyond `MAX_NOT_STARTED`. They use no retry, so nothing else limits them.
 
-    None of them began its work, so no record of a launch is lost.
+    None of them began its work, so no record of a launch is lost. A permit request for a deleted attempt is denied.
     """
     numbers = []
     for attempt in commit.cache.attempts(run_id):
@@ -336,9 +342,10 @@ def _is_lost_success(commit: Commit, report: AttemptReport) -> bool:
 
 
 def _record_success_for_backfill(commit: Commit, run_id: str, report: AttemptReport) -> None:
-    """Remember a success that a restore lost, so that a forced backfill does not repeat the occurrence.
+    """Remember a success that a restore lost, so that even a forced backfill needs an override to repeat it.
 
     The run may have no row. Its ID is derived from the occurrence, so the backfill can still look it up.
+    Beyond `lost_successes.MAX_ROWS`, the earliest occurrences are forgotten, and `--force` alone repeats them.
     """
     if not commit.has(Feature.BACKFILL_EVIDENCE) or not _is_lost_success(commit, report):
         return
@@ -354,7 +361,8 @@ def _keep_report_of_lost_attempt(
 ) -> None:
     """Keep a report on an attempt that a restore lost, as evidence on the run's last attempt from before the restore.
 
-    The lost permit cannot be verified, so the report finishes no attempt. It can only warn against repeating the work.
+    The lost permit cannot be verified, so the report finishes no attempt. A reported success makes a rerun need an
+    override. So does a job that is reported as running, until it is reported as stopped or is attested.
     """
     if not commit.has(Feature.RESTORED_EVIDENCE) or not isinstance(report, Report):
         return

@@ -1,7 +1,8 @@
 """Converts stored runs to the input of the run state machine, and stores its decisions.
 
 A run's state is derived from its *history*: its attempts, its retry policy, and whether it was cancelled or given up.
-`write_transition` stores the attempts and the derived state in one command, so the two never disagree.
+`write_transition` stores the attempts and the derived state in one command, so the two never disagree. It checks
+nothing: callers read the run in the same operation, and have the step approved by `states.run`.
 
 Each schedule has one *overlap slot*, and its queued runs start only while they hold it. A run keeps the slot between
 attempts, and while it is Cancelling or Unknown, because its work may still be running. It passes the slot on when it
@@ -44,7 +45,11 @@ def run_with_history(commit: Commit, run_id: str) -> tuple[Run, RunHistory] | No
 
 
 def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) -> RunHistory:
-    """Return the history from which the run state machine derives a stored run's state, under a cluster version."""
+    """Return the history from which the run state machine derives a stored run's state, under a cluster version.
+
+    `attempts` must be all of the run's, oldest first. A handler must pass its command's version: the default is this
+    release's, which can differ between voters.
+    """
     if run.state is _SKIPPED:
         given_up = run.reason
     elif run.given_up:
@@ -77,7 +82,11 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
 
 
 def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
-    """Insert a new run with its audit event. The caller has applied the overlap policy, which decides `holds_slot`."""
+    """Insert a new run with its audit event. The caller has applied the overlap policy, which decides `holds_slot`.
+
+    The caller has also established that the occurrence has no run. As a backstop, a duplicate violates the table's
+    unique keys, and never replaces the stored run.
+    """
     commit.cache.insert_run(run)
     commit.mark_changed(f"run:{run.run_id}")
     commit.audit(cause, run_id=run.run_id, to_state=run.state.value)
@@ -207,7 +216,8 @@ def _next_attempt_due_ms(commit: Commit, run: Run, history: RunHistory, requeste
 def _end_time_ms(commit: Commit, run: Run, status: RunStatus) -> int:
     """Return `ended_ms` for a run that is finished or released in its new status.
 
-    Writing the run again does not move that time, unless it turns a release into a result.
+    Writing the run again does not move that time, unless it turns a release into a result. Retention counts from it.
+    A rerun gets a new time, because `_put_run` clears `ended_ms` when the run becomes Pending.
     """
     if run.ended_ms is None:
         return commit.now_ms
@@ -220,7 +230,10 @@ def _end_time_ms(commit: Commit, run: Run, status: RunStatus) -> int:
 
 
 def _retries_after_release(run: Run, status: RunStatus) -> bool:
-    """Return whether a released run is about to be retried, because a late report proved that its attempt failed."""
+    """Return whether a released run is about to be retried, because a late report proved that its attempt failed.
+
+    `run` is the row from before the report. An Unknown run has an `ended_ms` only if it was released.
+    """
     was_released = run.state is RunState.UNKNOWN and run.ended_ms is not None
     return was_released and status.state is _PENDING
 
@@ -228,6 +241,7 @@ def _retries_after_release(run: Run, status: RunStatus) -> bool:
 def pass_slot_to_next_run(commit: Commit, schedule_id: str) -> None:
     """Give a schedule's overlap slot to its next queued run, or free it if none is queued.
 
-    Any current holder must be finished or released. The slot is never free in between, so no new run can jump the queue.
+    Any current holder must already be stored as finished or released. The slot is never free in between, so no new run
+    can jump the queue. Unknown runs that a restore left in the queue come before Pending ones, as they may be running.
     """
     commit.set_slot_holder(schedule_id, commit.cache.next_queued_run(schedule_id))

@@ -9,6 +9,10 @@ needs proof, and a missing run is none if:
 
 Backfill, rerun, `why`, apply and dependent schedules all decide by this module. See docs/jobs/backfill.md.
 
+`tables.coverage` reads the evidence. A backfill is classified in the command that stores its runs, so a second request
+finds those runs. Only `reproduced` and `shifted` need the calendar, and the leading voter computes them beforehand.
+The backfill is refused if the definition has changed since.
+
 Terms:
     skip range: consecutive skipped occurrences, stored only as their first time, last time and count.
     retimed: an edit changed the schedule's trigger, time zone or DST policy.
@@ -170,7 +174,8 @@ def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
 def finished_with_reported_success(run: Run, attempts: Sequence[Attempt]) -> bool:
     """Return whether a run is finished and its latest launch reported success, even after a timeout or attestation.
 
-    This lets an operator force the run's dependants. Unlike `completion.may_be_complete`, it therefore errs toward False.
+    This lets an operator force the run's dependants. Unlike `completion.may_be_complete`, it therefore errs toward
+    False. `attempts` must be oldest first.
     """
     if run.state not in TERMINAL:
         return False
@@ -184,7 +189,11 @@ def finished_with_reported_success(run: Run, attempts: Sequence[Attempt]) -> boo
 
 
 def may_backfill(verdict: Verdict, schedule: Schedule, version: int, *, include_skipped: bool, force: bool) -> bool:
-    """Return whether a backfill with these options runs an occurrence, by the rules of a cluster version."""
+    """Return whether a backfill with these options runs an occurrence, by the rules of a cluster version.
+
+    From cluster version 5, `force` is not enough for work that is known to be running or to have succeeded.
+    `apply.new_runs.backfill` checks that afterwards, except for webhooks.
+    """
     if verdict.forbidden:
         # The one exception: the upstream run is not Succeeded, but its work reported success.
         can_be_forced = verdict.upstream_reported_success and Feature.DEPENDANTS_FOLLOW.is_in(version)
@@ -205,6 +214,7 @@ def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:
     """Return whether a skip range's times can be recomputed: the schedule's timing has not changed since it began.
 
     Matching ends and count are not enough, because another calendar may share those, yet differ inside.
+    Callers treat the recomputed times as never launched, so a wrong True could repeat work.
     """
     coverage = coverage_of(schedule)
     was_never_retimed = coverage.retimed_ms == coverage.created_ms
@@ -233,7 +243,10 @@ def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | Non
 
 
 def is_pruned(schedule: Schedule, at_ms: int) -> bool:
-    """Return whether retention may have deleted the record of an occurrence."""
+    """Return whether retention may have deleted the record of an occurrence.
+
+    The command that deletes records also advances `pruned_before_ms`, so a deleted run is not taken for a missed one.
+    """
     # The time was planned early, under a wrong clock. Its run may have been pruned before the rewind, which
     # `pruned_before_ms` no longer shows.
     if schedule.early_until_ms(at_ms) is not None:
@@ -244,7 +257,8 @@ def is_pruned(schedule: Schedule, at_ms: int) -> bool:
 def was_left_out(schedule: Schedule, at_ms: int) -> bool:
     """Return whether the last retiming passed over an occurrence whose period no definition had served.
 
-    For example, a daily job is moved at noon from 18:00 to 06:00. Neither time runs that day, and the edit records that.
+    For example, a daily job is moved at noon from 18:00 to 06:00. Neither time runs that day.
+    The edit sets `left_out_ms` only if that gap is certain, and the next retiming replaces or clears the value.
     """
     if schedule.left_out_ms is None:
         return False
@@ -279,7 +293,11 @@ def coverage_of(schedule: Schedule) -> Coverage:
 
 
 def coverage_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> Coverage:
-    """Return a schedule's coverage once `spec` has replaced the `stored` definition, if it had one."""
+    """Return a schedule's coverage once `spec` has replaced the `stored` definition, if it had one.
+
+    It is stored with the definition. A backfill needs `force` for unrecorded times in the served period, unless they
+    were left out, so a `served_until_ms` that is too early could repeat work.
+    """
     if stored is None:
         return Coverage(created_ms=now_ms, retimed_ms=now_ms, served_until_ms=now_ms)
     coverage = coverage_of(stored)
@@ -344,7 +362,10 @@ def _may_be_served_earlier(schedule: Schedule, at_ms: int, evidence: Evidence) -
 
 
 def _unplanned_reason(schedule: Schedule, at_ms: int) -> str:
-    """Return why an occurrence has no record. The caller has established that it never launched."""
+    """Return why an occurrence has no record. The caller has established that it never launched.
+
+    The reason is only reported: `may_backfill` treats all three alike.
+    """
     if was_left_out(schedule, at_ms):
         return RETIMED
     if at_ms <= coverage_of(schedule).created_ms:

@@ -3,6 +3,9 @@
 Every voter computes the delay and must store the same time. The arithmetic therefore uses only integers, and jitter
 comes from a hash instead of a random generator.
 
+`apply.write_run` adds the delay to cluster time when a run returns to Pending, and claims are denied until then, unless
+a webhook's endpoint recovers first. A wrong delay can therefore mistime an attempt, but cannot add one.
+
 An attempt counts as *launched* once it has its permit, unless its worker proves that the work never started.
 """
 
@@ -23,7 +26,7 @@ _MAX_STEPS: Final = 21_000  # even the smallest factor, 1.001, grows 1 ms to the
 
 
 class RequestedDelay(NamedTuple):
-    """What failed work asks of the delay before its retry.
+    """What failed work asks of the delay before its retry. The worker protocol bounds both values.
 
     Attributes:
         at_least_ms: from `Retry-After`.
@@ -74,6 +77,8 @@ def _unlaunched_backoff_ms(attempts: Sequence[Attempt]) -> int:
 
     The job did not fail, so its retry policy does not apply. Such attempts use no retry either, so without a delay a
     broken worker would claim the run in a tight loop.
+
+    The last attempt must be one of them, or the shift would be negative.
     """
     unlaunched = 0
     for attempt in reversed(attempts):

@@ -3,6 +3,10 @@
 A command never sets a run's state. It changes the run's history, from which `run_status.derive_status` derives the
 state, so a run cannot claim more than its attempts show. `MOVES` lists the commands that each state allows.
 
+Callers pass all of a run's stored attempts, and store the result in the same command (`apply.write_run`). `Start` and
+`Settle` trust their attempt: `states.attempt` has checked the claim or the evidence. A claim needs a Pending run, so
+only the last attempt can be unfinished.
+
 Terms:
     permit: an attempt's right to launch once. To fence an attempt is to commit that it never gets one.
     released: an Unknown attempt has given up its slots, so that later runs can start. That causes no retry.
@@ -191,6 +195,7 @@ def expiry_ms(history: RunHistory) -> int | None:
     """Return when the run expires if it is still Pending; None if its deadline no longer applies.
 
     The deadline limits how late work may first start, so retries and reruns of work that has started do not expire.
+    A claim is denied from this time on, even before `Close` is committed.
     """
     if history.delivers:
         return history.start_deadline_ms  # a delivery may have no retry limit, so its deadline also ends its retries
@@ -219,7 +224,10 @@ def is_finished_or_released(history: RunHistory, status: RunStatus) -> bool:
 
 
 def _may_reopen(history: RunHistory, state: RunState, reopen: Reopen) -> bool:
-    """Return whether a finished run may become Pending again."""
+    """Return whether a finished run may become Pending again.
+
+    This does not check whether the work succeeded. The sender of `Reopen` decides whether it may be repeated.
+    """
     if any(attempt.state in UNCERTAIN for attempt in history.attempts):
         return False  # the new attempt could run at the same time as that one
     if state is _SKIPPED:
@@ -228,7 +236,10 @@ def _may_reopen(history: RunHistory, state: RunState, reopen: Reopen) -> bool:
 
 
 def _may_displace(history: RunHistory) -> bool:
-    """Return whether a Pending or Active run can be given up. With a permit it may be running, and must be cancelled."""
+    """Return whether a Pending or Active run can be given up.
+
+    With a permit it may be running, and must be cancelled. `MOVES` has already refused Unknown and Cancelling runs.
+    """
     if not history.attempts:
         return True
     return history.attempts[-1].state not in {AttemptState.ADMITTED, AttemptState.ACCEPTED}
@@ -265,7 +276,7 @@ def _release_if_unknown(history: RunHistory) -> RunHistory:
     if not history.releases:
         return history
     last = history.attempts[-1]
-    # The policy covers only Unknown. A Cancelling attempt keeps its slots until its stop is confirmed or attested.
+    # The policy covers only Unknown. A Cancelling attempt that still has its slots keeps them until it finishes.
     if last.state is not AttemptState.UNKNOWN:
         return history
     return _with_attempt(history, replace(last, released=True))
@@ -300,7 +311,8 @@ def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
 def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
     """Make a run that is unfinished in a backup Unknown, because it may have launched since.
 
-    A cancelled run stays Cancelling, and a delivery continues.
+    A cancelled run stays Cancelling, and a delivery continues. `apply.restore` does this before any voter opens the
+    tables, so no claim can come first.
     """
     restore = attempt_commands.Restore(
         run_id=command.run_id, n=command.n, pool=command.pool, digest=command.digest, generation=command.generation

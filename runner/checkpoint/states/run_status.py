@@ -2,7 +2,12 @@
 
 Only a Pending run can be claimed, so this module decides whether work is launched again. A run is Pending only before
 its first attempt, after an attempt that provably never started, after a confirmed failure that may be retried, or
-because an operator reran it. Doubt leads to Pending only for a webhook, which may be sent again.
+because a rerun, redelivery, backfill or clock rewind reopened it. Doubt leads to an automatic retry only for a webhook,
+whose lost attempt is stored as Failed.
+
+The attempts' states are trusted: except for a webhook, `states.attempt` sets Failed only on the report of a worker that
+held the attempt. Only the last attempt can be unfinished, because a claim needs a Pending run. `states.run` neither
+gives up nor reopens a run whose work may be running.
 
 Terms:
     rerun: an operator reopens a finished run. Its earlier attempts stay in the history.
@@ -109,6 +114,7 @@ def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
             # The work may be complete, or even still running, so neither state is ever retried.
             return _unconfirmed_status(history) or _status_of_attempt(last)
         case _:
+            # Only the run's `Cancel` leads to Cancelling or Cancelled, and it also sets `history.cancelled`.
             raise AssertionError("an attempt was cancelled without its run")
 
 
@@ -134,7 +140,10 @@ def _was_delivered(history: RunHistory) -> bool:
 
 
 def _is_retryable(history: RunHistory, failed: Attempt) -> bool:
-    """Return whether the retry policy covers this kind of failure."""
+    """Return whether the retry policy covers this kind of failure.
+
+    `PERMANENT` is the stored reason of any failure that its worker reported as not to be retried.
+    """
     if failed.reason == PERMANENT:
         return False
     if history.retried_codes is None:
@@ -145,6 +154,8 @@ def _is_retryable(history: RunHistory, failed: Attempt) -> bool:
 
 def has_attempts_left(history: RunHistory, *, further_failures: int = 0) -> bool:
     """Return whether the retry limit allows another launch.
+
+    Only failures are counted, because no other result of a launch is followed by a retry.
 
     Args:
         further_failures: failures to assume beyond the recorded ones; 1 asks whether an open attempt can be retried.
@@ -219,6 +230,7 @@ def _status_after_giving_up(history: RunHistory, why: str) -> RunStatus:
     """Derive the status of a run that expired, was superseded or had its rerun withdrawn.
 
     Skipped means that no recorded attempt launched. A run that did launch therefore keeps that result.
+    No attempt is unfinished here: a run is given up only while Pending, or in the step that fences its claim.
     """
     return _last_launch_status(history) or RunStatus(RunState.SKIPPED, why)
 
