@@ -196,7 +196,11 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
             commit.cache.drop_skip(skip)
             if _can_plan_again(commit, schedule, skip):
                 watermark_ms = min(watermark_ms, skip.first_ms - 1)
-    spans = [span for span in schedule.early_spans_ms if span[1] > watermark_ms]
+    obsolete_until_ms = watermark_ms
+    if commit.has(Feature.LASTING_EARLY_SPANS):
+        # Until pruning passes a span again, only the span keeps a backfill from repeating its pruned runs.
+        obsolete_until_ms = min(watermark_ms, schedule.pruned_before_ms or 0)
+    spans = [span for span in schedule.early_spans_ms if span[1] > obsolete_until_ms]
     spans += [] if early_ms is None else [(early_ms, commit.now_ms)]
     encoded = msgspec.json.encode(sorted(spans)).decode() if spans else None
     values = {"id": schedule_id, "watermark": watermark_ms, "spans": encoded, "revision": commit.revision}

@@ -219,7 +219,7 @@ MOVES: Final = MappingProxyType[Pair, Rule](
         (_CANCELLING, Lose): Transition((_CANCELLING, _CANCELLED), _LOSE_GUARDS),
         (_ADMITTED, CannotTell): Transition((_UNKNOWN, _FAILED), _CANNOT_TELL_GUARDS),
         (_ACCEPTED, CannotTell): Transition((_UNKNOWN, _FAILED), _CANNOT_TELL_GUARDS),
-        (_CANCELLING, CannotTell): Transition((_CANCELLING, _CANCELLED), _CANNOT_TELL_GUARDS),
+        (_CANCELLING, CannotTell): Transition((_CANCELLING, _CANCELLED), _SAME_LEDGER + _LOSE_GUARDS),
         # The worker proves that the work has stopped, but has no result. The work may be complete, so only a delivery
         # becomes Failed, which allows a retry.
         (_ADMITTED, Quiet): Transition((_UNKNOWN, _QUIESCED, _FAILED), _SAME_LEDGER),

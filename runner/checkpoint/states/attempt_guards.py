@@ -27,6 +27,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from msgspec import UNSET, Struct
 
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt_commands import (
     Admit,
@@ -42,7 +43,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
 )
 from fencepost.runner.checkpoint.states.evidence import ALIVE
 from fencepost.runner.checkpoint.states.former_holders import former_holders
-from fencepost.worker.protocol import GRANT_EXPIRY_S, Accept, ConfirmStopped, Finish, Forfeit, Quiet, Report
+from fencepost.worker.protocol import GRANT_EXPIRY_S, Accept, CannotTell, ConfirmStopped, Finish, Forfeit, Quiet, Report
 from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 NO_ANSWER: Final = "no_answer"
@@ -235,6 +236,17 @@ def _is_earlier_generation(request: Request[Command]) -> bool:
     return request.attempt.generation < request.facts.generation
 
 
+def _stands_for_lost_attempts(request: Request[CannotTell]) -> bool:
+    """A restored attempt also holds other workers' reports on later attempts. The transition would erase an `alive`.
+
+    The restore has already left it unresolved, so the report is needed only as evidence. A delivery is never
+    unresolved, and does take the transition.
+    """
+    if not Feature.RESTORED_CANCELLATIONS.is_in(request.facts.version):
+        return False
+    return request.attempt.unresolved and request.attempt.generation < request.facts.generation
+
+
 def _is_other_execution(request: Request[Accept]) -> bool:
     """An attempt has one execution. Overwriting its ID would lose track of the work that was recorded first."""
     recorded_id = request.attempt.execution_id
@@ -384,10 +396,9 @@ _REPORT_GUARDS: Final[dict[Reason, Guard]] = {
     Reason.HELD: _proof_needs_attestation,
     Reason.OUT_OF_SIGHT: _worker_has_stopped_observing,
     Reason.RELEASED: _slots_were_released,
-    Reason.MAY_BE_ANSWERED: _delivery_may_be_in_flight,
     Reason.NOT_AWAITED: _is_not_awaited,
 }
-"""The guards of a worker's reports, and of `Resume`."""
+"""The guards of `Resume`, and of a worker's reports other than `CannotTell`."""
 
 _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
     Claim: {
@@ -432,6 +443,11 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         Reason.EXECUTION_DIFFERS: _is_other_pod,
     },
     Fence: {Reason.WORKER_DIFFERS: _fence_is_from_other_worker},
+    CannotTell: {
+        Reason.LEDGER_DIFFERS: _is_other_ledger,
+        Reason.GENERATION_DIFFERS: _stands_for_lost_attempts,
+        Reason.MAY_BE_ANSWERED: _delivery_may_be_in_flight,
+    },
     Lose: {Reason.MAY_BE_ANSWERED: _delivery_may_be_in_flight},
 }
 """The guards of the other commands. Each row of `attempt.MOVES` lists the reasons that it checks, in order."""

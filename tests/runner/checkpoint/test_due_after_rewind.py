@@ -5,19 +5,20 @@ import pytest
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Rerun, RewindClock, SetFrozen
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Prune
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.selection import Selection, page_of_runs
 from fencepost.runner.ids import job_name
 from fencepost.runner.schedule_spec import After, At, Retry
 from fencepost.worker.protocol import TaskTarget
-from tests.support.checkpoint import CLUSTER, HOUR_MS, OTHER_SCHEDULE, owned_checkpoint, spec
+from tests.support.checkpoint import CLUSTER, HOUR_MS, OTHER_SCHEDULE, SCHEDULE, owned_checkpoint, spec
 
 RIGHT_MS, WRONG_MS = HOUR_MS, 49 * HOUR_MS
 
 
-def rewind(driver):
-    driver.now_ms = RIGHT_MS
-    while not driver.do(RewindClock(driver.operation(), RIGHT_MS)).detail["finished"]:
+def rewind(driver, to_ms=RIGHT_MS):
+    driver.now_ms = to_ms
+    while not driver.do(RewindClock(driver.operation(), to_ms)).detail["finished"]:
         pass
 
 
@@ -131,3 +132,24 @@ def test_an_early_run_did_not_end_after_the_rewind(since_ms, matches):
     driver.finish(run_id := driver.admitted(WRONG_MS), succeeded=False)
     rewind(driver)
     assert page_of_runs(driver.db, Selection(ended_since_ms=since_ms), None, 10)[0] == [run_id] * matches
+
+
+@pytest.mark.parametrize(("version", "repeats"), [(5, True), (VERSION, False)])
+def test_a_backfill_after_two_rewinds_does_not_repeat_a_pruned_early_run(version, repeats):
+    driver = owned_checkpoint(spec(retention_s=3_600))
+    driver.version = version
+    early = driver.admitted(WRONG_MS)
+    driver.finish(early)
+    driver.now_ms = WRONG_MS + 48 * HOUR_MS
+    driver.materialise()
+    driver.do(Prune(SCHEDULE, driver.now_ms - HOUR_MS, 100))
+    assert queries.run(driver.db, early) is None
+    rewind(driver)
+
+    # Real time passes the early span, and then the clock is wrong again.
+    driver.now_ms = 500 * HOUR_MS
+    driver.materialise()
+    rewind(driver, 200 * HOUR_MS)
+    revision = queries.schedule_named(driver.db, "demo", "tick").definition_revision
+    assert driver.do(Backfill(driver.operation(), "demo", "tick", revision, (WRONG_MS,))).kind == "done"
+    assert driver.claimable() == [early] * repeats

@@ -154,6 +154,21 @@ def test_one_worker_does_not_clear_anothers_report_of_a_live_restored_job():
     assert driver.attest(run_id).kind == "done"
 
 
+@pytest.mark.parametrize(("version", "reason"), [(5, None), (VERSION, "still_alive")])
+def test_the_worker_of_a_restored_cancellation_does_not_clear_anothers_live_job(version, reason):
+    driver = owned_checkpoint()
+    driver.version = version
+    run_id = driver.admitted()
+    driver.cancel(run_id)
+    driver.restore()
+    report_from(driver, "w2", CannotTell, run_id, 2, alive=True)
+    driver.report(CannotTell, run_id, evidence="no process was found")
+    assert driver.attest(run_id).reason == reason
+    if reason is not None:
+        report_from(driver, "w2", CannotTell, run_id, 2)
+        assert driver.attest(run_id).kind == "done"
+
+
 def test_a_restored_result_needs_force_again_unless_its_rerun_launched():
     driver = owned_checkpoint()
     run_id = driver.admitted()
