@@ -93,7 +93,10 @@ def _workers_section(view: StatusForm) -> Iterator[Part]:
     yield Table(headings, rows, empty="No workers.", droppable=("INCARNATION",))
     yield from _worker_scopes(view)
     if unseen := health.unseen_workers(view):
-        fix = "Start it, or run `fencepost doctor` on its host. If it is retired, use `fencepost credential revoke`"
+        fix = (
+            "Start it, or run `fencepost doctor` on its host. If it is retired, use `fencepost credential revoke`,"
+            " or `fencepost drain` if its credential is file-based"
+        )
         yield f"{abbreviate(unseen)}: stopped, or not seen since {view.owner} took over. {fix}."
 
 

@@ -129,7 +129,7 @@ def _next_steps(arguments: Namespace, layout: Layout, host: HostSetup) -> str:
     is_packaged = service_of("runner", host.voters[0]) is not None
     if not (arguments.host or arguments.worker or is_packaged):
         voter = f"`fencepost runner --config {folder / 'node1.toml'}`"
-        return f"next: start each voter (for example, {voter}), then each worker with `fencepost worker`"
+        return f"next: start each voter (for example, {voter}), then each worker with `fencepost worker --config FILE`"
     lines = [host.start_or_hint()]
     if others := [name for name in layout.hosts if folder / f"{name}.toml" not in host.voters]:
         config = "" if is_packaged else f" --config {folder / 'operator.toml'}"

@@ -192,7 +192,7 @@ class ScheduleFollower:
         summary = [
             *changed,
             *(f"{name} enabled" for name in to_enable),
-            *(f"{name} disabled: removed from the file" for name in to_disable),
+            *(f"{name} disabled: no longer declared" for name in to_disable),
         ]
         self._write(f"{self._label}: {', '.join(map(cell, summary)) or 'no changes'}")
         for warning in (done and done.warnings) or ():

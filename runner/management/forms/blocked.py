@@ -22,7 +22,7 @@ _STATES: Final = {
     RunState.SUCCEEDED: "succeeded",
     RunState.FAILED: "failed",
     RunState.CANCELLED: "was cancelled",
-    RunState.QUIESCED: "has stopped, with an unknown result",
+    RunState.QUIESCED: "has stopped, and may be complete",  # its worker may since have reported a success
     RunState.SKIPPED: "was skipped",
 }
 _STATES_BY_REASON: Final[dict[tuple[RunState, str | None], str]] = {
