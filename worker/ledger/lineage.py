@@ -37,8 +37,9 @@ class Host:
     """Where an incarnation (one lifetime of a worker process) runs. Field names are part of the stored format.
 
     Attributes:
-        machine: a unique machine identity; None if there is no reliable one, as in a container.
-        boot: the boot ID.
+        machine: the machine ID and hardware network addresses, so that a copied disk alone does not match. None if
+            there is no reliable identity, as in a container.
+        boot: the kernel's boot ID. Outside Linux it is a constant, so no reboot is detected.
         cgroup: the incarnation's dedicated cgroup, if it has one.
         is_confined: its jobs cannot leave that cgroup.
         container: its PID namespace, if it runs in a container.
@@ -132,7 +133,8 @@ def contradicts(claimed: Binding, consumed: Binding, reply_epoch: int) -> bool:
     if claimed.attempt > consumed.attempt:
         return False  # this may be an ordinary retry
     # The consumed attempt was created only after the claimed one had finished. An owner that was deposed before then
-    # may not know that. Any other owner does, unless it has lost history.
+    # may not know that. Any other owner does, unless it has lost history. Its reply cannot merely be late: the worker
+    # handles one poll at a time, and discards the reply to an interrupted one (`admission/poller.py`).
     return consumed.epoch <= reply_epoch
 
 

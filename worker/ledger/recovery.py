@@ -297,7 +297,7 @@ def _recheck_liveness(
 def recheck_on_host(
     rows: Iterable[LedgerRow], engine: HostEngine, host: Host | None
 ) -> list[tuple[Key, StoreOutcome | MarkLost]]:
-    """Apply `recheck_lost`, with scans, to the lost commands and tasks in the ledger of an exited instance."""
+    """Apply `recheck_lost`, with scans, to the commands and tasks among an exited instance's lost `rows`."""
     commands = []
     for row in rows:
         if row.kind not in _RUNS_ON_HOST:

@@ -304,8 +304,9 @@ def _missed_deadline(commit: Commit, run: Run) -> bool:
     feature = Feature.DEADLINE_AT_PERMIT if is_one_off_task else Feature.EVERY_DEADLINE_AT_PERMIT
     if not commit.has(feature):
         return False
-    # Except for webhooks, the deadline limits only the first launch. It must not deny a retry, or the repeated
-    # request for a permit that was granted in time.
+    # Except for webhooks, the deadline limits only the first launch. `expiry_ms` is None once the work may have
+    # started, so neither its retry nor a repeated request for its permit is denied. A webhook's repeated request can
+    # be, and its worker then returns the unused permit.
     history = history_of(run, commit.cache.attempts(run.run_id), commit.version)
     return run_states.expiry_ms(history) is not None
 

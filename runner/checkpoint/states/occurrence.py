@@ -158,6 +158,7 @@ def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
     # A backfill is forced because the occurrence may have run before. That stays true if the new run never launches.
     was_forced = run.backlog == "forced"
     if run.state is RunState.SKIPPED:
+        # Skipped means that no recorded attempt launched. Only a triggered run has no scheduled time.
         if _is_before_restore(head, run.scheduled_for_ms or run.created_ms):
             return Verdict(Launch.POSSIBLE, RESTORED, run)  # it may have been backfilled after the backup
         if not was_forced:

@@ -211,7 +211,11 @@ def expiry_ms(history: RunHistory) -> int | None:
 
 
 def is_finished_or_released(history: RunHistory, status: RunStatus) -> bool:
-    """Return whether a run no longer blocks its schedule's later runs. The caller then sets its `ended_ms`."""
+    """Return whether a run no longer blocks its schedule's later runs. The caller then sets its `ended_ms`.
+
+    Retention counts from that time, so a released run can be pruned while it is Unknown. Its occurrence then counts as
+    one that may have run (`occurrence.is_pruned`).
+    """
     if status.state in TERMINAL:
         return True
     if status.state is _ACTIVE:
