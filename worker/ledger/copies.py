@@ -295,8 +295,9 @@ def _await_return(folder: Path, clock: Clock, deadline_s: float) -> Iterator[Non
 
 @contextmanager
 def _take_turn(folder: Path, mode: int) -> Iterator[bool]:
-    """Lock an instance's directory while a start inspects or opens its ledger; yield False if another has the lock.
+    """Lock an instance's directory while a start inspects or opens its ledger.
 
+    Waits for the lock or, with `LOCK_NB`, yields False if another process holds it.
     Inspecting a ledger locks it briefly, so a concurrent start would otherwise skip it as being in use.
     """
     with ExitStack() as held:

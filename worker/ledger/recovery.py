@@ -371,7 +371,10 @@ def _key(row: LedgerRow) -> Key:
 
 
 def work_ref(row: LedgerRow) -> WorkRef:
-    """Extract the fields that an engine needs to find a row's work. A launch would also need a capability."""
+    """Extract the fields that an engine needs to find a row's work. A launch would also need a capability.
+
+    An attempt launches at most once, so its run ID and number identify the work even without an execution ID.
+    """
     return WorkRef(
         run_id=row.binding.run_id,
         attempt=row.binding.attempt,

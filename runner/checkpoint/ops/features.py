@@ -191,7 +191,7 @@ class Feature(Enum):
     """Only an explicit rename is rolled back, an apply can be strict, and a run that a retiming left out is recorded."""
     HIDDEN_LOGINS = 6
     """The audit event of an edit omits arguments such as `-u NAME:PASSWORD`."""
-    RESTORED_CANCELLATIONS = 6
-    """A restored Cancelling attempt keeps what other workers reported when its own worker loses sight of the job."""
+    RESTORED_LIVENESS = 6
+    """Each job's latest report counts for a restored attempt, also if it is a repeat or the attempt is Cancelling."""
     LASTING_EARLY_SPANS = 6
     """A clock rewind keeps the record of occurrences that ran early before an earlier rewind."""

@@ -242,7 +242,7 @@ def _stands_for_lost_attempts(request: Request[CannotTell]) -> bool:
     The restore has already left it unresolved, so the report is needed only as evidence. A delivery is never
     unresolved, and does take the transition.
     """
-    if not Feature.RESTORED_CANCELLATIONS.is_in(request.facts.version):
+    if not Feature.RESTORED_LIVENESS.is_in(request.facts.version):
         return False
     return request.attempt.unresolved and request.attempt.generation < request.facts.generation
 
@@ -396,9 +396,10 @@ _REPORT_GUARDS: Final[dict[Reason, Guard]] = {
     Reason.HELD: _proof_needs_attestation,
     Reason.OUT_OF_SIGHT: _worker_has_stopped_observing,
     Reason.RELEASED: _slots_were_released,
+    Reason.MAY_BE_ANSWERED: _delivery_may_be_in_flight,
     Reason.NOT_AWAITED: _is_not_awaited,
 }
-"""The guards of `Resume`, and of a worker's reports other than `CannotTell`."""
+"""The guards of a worker's reports, and of `Resume`."""
 
 _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
     Claim: {
@@ -443,11 +444,7 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         Reason.EXECUTION_DIFFERS: _is_other_pod,
     },
     Fence: {Reason.WORKER_DIFFERS: _fence_is_from_other_worker},
-    CannotTell: {
-        Reason.LEDGER_DIFFERS: _is_other_ledger,
-        Reason.GENERATION_DIFFERS: _stands_for_lost_attempts,
-        Reason.MAY_BE_ANSWERED: _delivery_may_be_in_flight,
-    },
+    CannotTell: _REPORT_GUARDS | {Reason.GENERATION_DIFFERS: _stands_for_lost_attempts},
     Lose: {Reason.MAY_BE_ANSWERED: _delivery_may_be_in_flight},
 }
-"""The guards of the other commands. Each row of `attempt.MOVES` lists the reasons that it checks, in order."""
+"""The commands with guards of their own. Each row of `attempt.MOVES` lists the reasons that it checks, in order."""

@@ -69,7 +69,11 @@ def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) 
         if is_trusted(attempt, report, facts) and not _is_alive_elsewhere(attempt, fact):
             attempt = with_reported_liveness(attempt, report)
     if Feature.STORED_FACTS.is_in(facts.version):
-        evidence = _append_line(attempt.evidence, _encode_report(fact, now_ms), time_separator=",")
+        evidence = attempt.evidence
+        line = _encode_report(fact, now_ms)
+        if fact.alive and Feature.RESTORED_LIVENESS.is_in(facts.version):
+            evidence = _without_earlier_copy(evidence, line)
+        evidence = _append_line(evidence, line, time_separator=",")
     else:
         sentence = legacy_text.report_line(fact, is_delivery=attempt.is_delivery)
         evidence = _append_line(attempt.evidence, f"{format_timestamp(now_ms)} {sentence}", time_separator=" ")
@@ -134,7 +138,7 @@ def _is_alive_elsewhere(attempt: Attempt, report: Fact) -> bool:
     Several jobs can report on one restored attempt. The end of one must not clear `alive` while another is running.
 
     This sees only the lines that `_with_source` marked `alive`, which it does only after a restore. An `alive` from
-    before the backup has no mark, so another job's report can clear it, as it can one whose line was dropped.
+    before the backup has no mark, so another job's report can clear it, as it can one dropped for lack of space.
     """
     if attempt.reported_status != ALIVE:
         return False
@@ -144,6 +148,17 @@ def _is_alive_elsewhere(attempt: Attempt, report: Fact) -> bool:
             alive_by_job[earlier.worker, earlier.attempt] = earlier.alive
     alive_by_job.pop((report.worker, report.attempt), None)
     return any(alive_by_job.values())
+
+
+def _without_earlier_copy(evidence: str, line: str) -> str:
+    """Remove a copy of a JSON line, unless it is the last line, so that `_append_line` records the line as the latest.
+
+    A pod can be reported alive, out of sight and alive again. `_is_alive_elsewhere` must not stop at the second report.
+    """
+    *earlier_lines, last_line = evidence.split("\n")
+    content = line.partition(",")[2]
+    other_lines = [each for each in earlier_lines if each.partition(",")[2] != content]
+    return "\n".join([*other_lines, last_line])
 
 
 def _append_line(evidence: str, line: str, *, time_separator: str) -> str:

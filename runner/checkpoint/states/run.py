@@ -242,7 +242,8 @@ def _may_reopen(history: RunHistory, state: RunState, reopen: Reopen) -> bool:
 def _may_displace(history: RunHistory) -> bool:
     """Return whether a Pending or Active run can be given up.
 
-    With a permit it may be running, and must be cancelled. `MOVES` has already refused Unknown and Cancelling runs.
+    With a permit it may be running, and must be cancelled. `MOVES` has already refused Unknown and Cancelling runs,
+    which leaves Admitted and Accepted as the only unfinished states with a permit.
     """
     if not history.attempts:
         return True

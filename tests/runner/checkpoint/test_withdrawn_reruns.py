@@ -169,6 +169,19 @@ def test_the_worker_of_a_restored_cancellation_does_not_clear_anothers_live_job(
         assert driver.attest(run_id).kind == "done"
 
 
+@pytest.mark.parametrize(("version", "reason"), [(5, None), (VERSION, "still_alive")])
+def test_a_restored_job_that_is_found_alive_again_blocks_an_attestation(version, reason):
+    driver = owned_checkpoint()
+    driver.version = version
+    run_id = driver.create_run()
+    driver.restore()
+    for alive in (True, False, True, True):
+        report_from(driver, "w2", CannotTell, run_id, 2, alive=alive)
+    assert len(driver.attempt(run_id).evidence.splitlines()) == 2
+    report_from(driver, "w1", Finish, run_id, 1, succeeded=False)
+    assert driver.attest(run_id).reason == reason
+
+
 def test_a_restored_result_needs_force_again_unless_its_rerun_launched():
     driver = owned_checkpoint()
     run_id = driver.admitted()
