@@ -21,8 +21,7 @@ command = { argv = ["/bin/sh", "-c", "echo right >> OUT"] }
 def command_in(path: Path) -> str:
     db = sqlite3.connect(path)
     try:
-        (target,) = db.execute("SELECT CAST(target AS TEXT) FROM payloads").fetchone()
-        return str(target)
+        return "".join(target for (target,) in db.execute("SELECT CAST(target AS TEXT) FROM payloads"))
     finally:
         db.close()
 
@@ -33,9 +32,11 @@ def test_a_corrupted_command_is_never_run_and_is_repaired(tmp_path: Path) -> Non
         cluster.apply(SCHEDULE.replace("OUT", str(out)))
         wait_for("a run", out.exists)
         odd = next(name for name in cluster.voters if name != cluster.wait_for_owner())
+        path = cluster.dir / "data" / odd / "checkpoint.db"
+        # A voter that is stopped during a sync leaves its unsaved changes in the log.
+        wait_for("the command to be saved", lambda: "right" in command_in(path))
         cluster.processes[odd].terminate()
         cluster.processes.pop(odd).wait()
-        path = cluster.dir / "data" / odd / "checkpoint.db"
         db = sqlite3.connect(path, isolation_level=None)
         changed = db.execute("UPDATE payloads SET target = CAST(replace(target, 'right', 'wrong') AS BLOB)").rowcount
         db.close()
