@@ -279,6 +279,25 @@ def test_shadow_occurrences_do_not_run_after_shadow_mode_ends(
     assert record(driver)[1:] == [(HOUR_MS + 1, "Pending", None)]
 
 
+@pytest.mark.parametrize("created_ms", [0, 2_000])
+def test_an_occurrence_that_the_shadow_did_not_record_does_not_run_afterwards(created_ms: int) -> None:
+    """The other scheduler ran it, while the shadow was disabled or before the shadow was created."""
+    driver = owned_checkpoint(spec())
+    if created_ms == 0:
+        driver.apply(after("b", shadow=True))
+        driver.do(SetEnabled(driver.operation(), "demo", "b", enabled=False))
+    run_id = driver.admitted(1_000)
+    driver.finish(run_id, succeeded=False)
+    driver.now_ms = 2_000
+    driver.apply(after("b", shadow=True))
+    driver.do(SetEnabled(driver.operation(), "demo", "b", enabled=True))
+    driver.now_ms = HOUR_MS
+    driver.apply(after("b"))
+    assert driver.do(Rerun(driver.operation(), run_id)).kind == "done"
+    succeed(driver, run_id, 2)
+    assert record(driver) == []
+
+
 @pytest.mark.parametrize("edited", [after("b", "load"), spec("b", schedule_id="id of b", trigger=Cron("* * * * *"))])
 def test_changing_the_upstream_records_waiting_occurrences_as_skipped(edited: ScheduleSpec) -> None:
     driver = owned_checkpoint(spec(overlap="allow"), after("b"))
