@@ -98,7 +98,8 @@ def test_an_interrupted_rerun_resumes_without_repeating_one(shop, monkeypatch):
     late = shop.run(shop.submit("shop/late"))
     assert shop.cli(f"rerun --task charge {raised.value.retry_flags()}").endswith("queued 3 reruns")
     assert shop.ids("Pending") == ["4", "5", "6"]
-    output = shop.cli(f"rerun --task charge --key {raised.value.key}")
+    # Another option changes each request, but not the key of any rerun in it.
+    output = shop.cli(f"rerun --task charge --permanent --key {raised.value.key}")
     assert output.endswith("queued 5 reruns, 4 of them in an earlier try with this key")
     assert output.count(" Pending (earlier try)") == 4
     assert (shop.ids("Failed"), late in output) == (["0", "1", "2", "3"], True)
