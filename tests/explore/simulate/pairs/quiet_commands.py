@@ -46,7 +46,9 @@ class QuietCommands:
 
     def _excuse(self):
         """Record a warning, a restore or a rewind, which may concern any period up to the next."""
-        self._excused_periods.update(range(self._first_period - 1, self._period_of(self._now_s()) + 2))
+        current = self._period_of(self._now_s())
+        earliest = min(self._first_period, current)  # the plan may have begun under a clock that was ahead
+        self._excused_periods.update(range(earliest - 1, current + 2))
 
     def acted(self, before, after, named, *, has_warned):
         """Check the lists of schedules around an action.
