@@ -33,7 +33,8 @@ def test_the_work_of_lost_and_partitioned_workers_is_adopted():
 @pytest.mark.extended
 def test_cancelled_work_is_not_failed_by_the_report_of_its_former_holder():
     faults = Action(5.0, "part", ("worker1", "both", "all", 2.0, 0)), Action(5.5, "cancel adopted", (3.0,))
-    plan = Plan(2, workers=2, slots=4, actions=(Action(1.5, APPLY), *faults))
+    # The race depends on the timing of messages. If the first assertion fails, choose a seed that has it.
+    plan = Plan(1, workers=2, slots=4, actions=(Action(1.5, APPLY), *faults))
     with (
         patch("fencepost.runner.checkpoint.states.attempt.may_be_stopped_by_another", return_value=False),
         logs_silenced(),
