@@ -10,6 +10,7 @@ from random import Random
 from typing import Any
 
 import schemathesis
+from schemathesis.core import NotSet
 
 from tests.support.processes import fresh_key
 
@@ -21,11 +22,13 @@ MADE_UP = 0.3
 @schemathesis.hook
 def before_call(_: schemathesis.HookContext, case: schemathesis.Case, __: dict[str, Any]) -> None:
     """Add an allowed role's token, and replace most keys, parameters and body fields with valid ones."""
-    chance = Random(f"{case.method} {case.path} {case.query} {case.body!r}")
+    # The marker of a missing body prints its address, which differs between runs.
+    body = None if isinstance(case.body, NotSet) else case.body
+    chance = Random(f"{case.method} {case.path} {case.query} {body!r}")
     roles = {role for way in case.operation.definition.raw["security"] for role in way["bearer"]}
-    case.headers["Authorization"] = (
-        f"Bearer {SETTING['tokens'].get(chance.choice(sorted(roles - {'viewer', 'inspector'})))}"
-    )
+    tokens = [token for role, token in SETTING["tokens"].items() if role in roles]
+    token = chance.choice(tokens) if tokens else "invalid"
+    case.headers["Authorization"] = f"Bearer {token}"
     if chance.random() > MADE_UP:
         case.headers["Idempotency-Key"] = fresh_key()
     for group in (case.path_parameters, case.query):
