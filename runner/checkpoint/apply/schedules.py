@@ -332,13 +332,11 @@ def _build_edit(
     keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
     if stored is not None and stored.deleted_ms is None:
         source = source or stored.applied_by
+    if stored is not None and "trigger" in keys:
         # Following a renamed upstream is not a new dependency, which would drop the occurrences that wait for it.
-        if (
-            new_names
-            and "trigger" in keys
-            and upstreams.follow_upstream(stored.spec, new_names).trigger == spec.trigger
-        ):
-            stored = msgspec.structs.replace(stored, spec=upstreams.follow_upstream(stored.spec, new_names))
+        followed = _after_upstream_renames(commit, stored, new_names)
+        if followed.trigger == spec.trigger:
+            stored = msgspec.structs.replace(stored, spec=followed)
     former_names = former_names_after(op, spec, stored, source)
     edit = Edit(spec, stored, target_bytes(default_target(spec)), keys, source, former_names)
     if not commit.has(Feature.CHECKED_DEPLOYMENTS):
@@ -348,6 +346,15 @@ def _build_edit(
     if stored is not None and has_same_times(spec, stored):
         left_out_ms = stored.left_out_ms
     return msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms)
+
+
+def _after_upstream_renames(commit: Commit, stored: Schedule, new_names: Mapping[FullName, str]) -> ScheduleSpec:
+    """Return a row's definition with the name that its upstream has after this apply."""
+    if stored.deleted_ms is None:
+        return upstreams.follow_upstream(stored.spec, new_names)
+    if commit.has(Feature.DEPENDANTS_FOLLOW):
+        return upstreams.follow_missed_renames(commit.tables, stored.spec, new_names)
+    return stored.spec
 
 
 def check_repeated_one_shot(

@@ -135,6 +135,7 @@ SAMPLE = [
     ("failed, clock behind", "restore an old backup", "apply"),
     ("scheduled, rewound", "cancel all"),
     ("stranded", "rename and edit"),
+    ("running, with a dependant", "prune", "rename"),
     ("skipped", "rerun", "backfill"),
     ("failed", "edit", "rerun --current"),
     ("attested, but complete", "backfill the dependant --force", REPORT, "backfill the dependant --force"),

@@ -44,6 +44,25 @@ def follow_upstream(spec: ScheduleSpec, new_names: Mapping[FullName, str]) -> Sc
     return spec
 
 
+def follow_missed_renames(
+    db: sqlite3.Connection, spec: ScheduleSpec, new_names: Mapping[FullName, str]
+) -> ScheduleSpec:
+    """Return a tombstone's definition with the name that its upstream has after this apply.
+
+    A rename updates only live dependants. If several schedules have had the stored name, it stays as it is: following
+    the wrong one could repeat occurrences that the other served.
+    """
+    if type(spec.trigger) is not After:
+        return spec
+    name = (spec.namespace, spec.trigger.schedule)
+    holders = list(schedule_lists.by_name(db, {name}).values())
+    holders += schedule_lists.by_former_name(db, {name}).get(name, ())
+    if len({row.schedule_id for row in holders}) != 1:
+        return spec
+    current = replace(spec, trigger=After(holders[0].spec.name))
+    return follow_upstream(current, new_names)
+
+
 def other_dependants(
     db: sqlite3.Connection, new_names: Mapping[FullName, str], handled: Container[str]
 ) -> list[Schedule]:
