@@ -22,9 +22,13 @@ class CauseChecker:
         self._world = world
         self.reruns: set[str] = set()
 
-    def interrupted(self, key: Key, host: str) -> None:
-        """Check that only a shutdown of its host or container interrupts a command."""
-        is_shutting_down = self._world.live_workers[host].stops_jobs
+    def interrupted(self, key: Key, host: str, *, is_delivery: bool) -> None:
+        """Check that only a shutdown of its host or container interrupts a command.
+
+        A delivery cannot outlive the worker's process, so any requested stop may abort it.
+        """
+        worker = self._world.live_workers[host]
+        is_shutting_down = worker.stop_requested if is_delivery else worker.stops_jobs
         self._world.checker.report_all(f"work {key}", promises.check_stop_cause([is_shutting_down]))
 
     def stopped(self, key: Key) -> None:

@@ -171,9 +171,10 @@ class Machine:
         """On the first stop request, check its cause and schedule the job's exit, unless the job ignores stops."""
         if not work.stopped:
             work.stopped, work.cause = True, cause if work.alive else None
-            if cause is StopCause.SHUTDOWN and work.behaviour.reception is None:
-                self._world.checker.causes.interrupted(work.key, self.name)
-            elif not (cause is StopCause.SHUTDOWN and self._world.live_workers[self.name].stops_jobs):
+            if cause is StopCause.SHUTDOWN:
+                is_delivery = work.behaviour.reception is not None
+                self._world.checker.causes.interrupted(work.key, self.name, is_delivery=is_delivery)
+            else:
                 self._world.checker.causes.stopped(work.key)
             if work.behaviour.stop_delay_s is not None:
                 self._world.loop.after(work.behaviour.stop_delay_s, None, self.end, work, work.behaviour.stop_exit_code)
