@@ -1,7 +1,7 @@
 """Operators' changes of schedules and pools: apply, trigger, delete."""
 
 import sqlite3
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -43,7 +43,7 @@ from fencepost.runner.checkpoint.tables.payloads import store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
-from fencepost.runner.schedule_spec import AppliedBy, EndpointSpec, FullName, PoolSpec, ScheduleSpec, changed_keys
+from fencepost.runner.schedule_spec import AppliedBy, EndpointSpec, PoolSpec, ScheduleSpec, changed_keys
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
@@ -172,13 +172,16 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     if limits := {pool.name: pool.limit for pool in plan.pools}:
         _store_pools(commit, limits, principal)
     endpoint_names = [endpoints.store(commit, spec, stored, principal) for spec, stored in plan.endpoints]
-    write_schedules.rename_tombstones(commit, found.displaced, None)
+    write_schedules.rename_tombstones(commit, found.displaced, found.temporary_names)
     outcomes = write_schedules.put_schedules(commit, plan.edits, principal)
     freed = {row.spec.full_name: found.rows[row.spec.full_name].spec.name for row in found.displaced}
     write_schedules.rename_tombstones(commit, found.displaced, freed)
     detail: dict[str, Any] = {"pools": list(limits), "endpoints": endpoint_names, "schedules": outcomes}
     if found.removed:
         detail["deleted"] = _prune(commit, found.removed, principal)
+    if commit.has(Feature.DEPENDANTS_FOLLOW) and (new_names := found.new_names | freed):
+        # After the pruning, which may have removed a dependant of a renamed schedule.
+        write_schedules.update_tombstones(commit, upstreams.deleted_dependants(commit.tables, new_names))
     if found.cautions:  # stored with the result, so that the retry of a lost response still warns
         detail["cautions"] = msgspec.to_builtins(found.cautions)
     return OpResult("done", detail=detail)
@@ -294,11 +297,12 @@ def _validate_edits(commit: Commit, op: Apply, found: Deployment, pools: Contain
     names: set[tuple[str, str]] = set()
     ids = schedule_lists.ids_in_use(commit.tables, [each.schedule_id for each in op.schedules])
     endpoint_names, new_names = {(each.namespace, each.name) for each in op.endpoints}, found.new_names
+    renames = upstreams.Renames(new_names, found.temporary_names)
     has_renames = commit.has(Feature.DEPLOYMENTS)
     specs = upstreams.with_current_upstreams(commit.tables, op.schedules, new_names) if has_renames else op.schedules
     for index, spec in enumerate(specs):
         name = (spec.namespace, spec.name)
-        edit = _build_edit(commit, op, spec, found.rows.get(name), source_of(op, index), new_names, found)
+        edit = _build_edit(commit, op, spec, found.rows.get(name), source_of(op, index), renames, found)
         reason = _check_names(spec, name in names, pools) or _check_edit(commit, edit, ids)
         if reason is not None:
             identity = {"pool": spec.pool} if reason == UNKNOWN_POOL else {}
@@ -314,7 +318,7 @@ def _validate_edits(commit: Commit, op: Apply, found: Deployment, pools: Contain
         edits.append(edit)
     handled = {row.schedule_id for row in (*found.rows.values(), *found.removed)} if new_names else ()
     return edits + [
-        _build_edit(commit, op, upstreams.follow_upstream(row.spec, new_names), row, None, new_names, found)
+        _build_edit(commit, op, upstreams.follow_upstream(row.spec, new_names), row, None, renames, found)
         for row in upstreams.other_dependants(commit.tables, new_names, handled)
     ]
 
@@ -325,18 +329,15 @@ def _build_edit(
     spec: ScheduleSpec,
     stored: Schedule | None,
     source: AppliedBy | None,
-    new_names: Mapping[FullName, str],
+    renames: upstreams.Renames,
     found: Deployment,
 ) -> Edit:
     """Compare a definition with its row. Without a `source`, a live row keeps its own."""
     keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
     if stored is not None and stored.deleted_ms is None:
         source = source or stored.applied_by
-    if stored is not None and "trigger" in keys:
-        # Following a renamed upstream is not a new dependency, which would drop the occurrences that wait for it.
-        followed = _after_upstream_renames(commit, stored, new_names)
-        if followed.trigger == spec.trigger:
-            stored = msgspec.structs.replace(stored, spec=followed)
+    if stored is not None and (stored.deleted_ms is None or commit.has(Feature.DEPENDANTS_FOLLOW)):
+        stored = upstreams.row_to_compare(stored, spec, renames)
     former_names = former_names_after(op, spec, stored, source)
     edit = Edit(spec, stored, target_bytes(default_target(spec)), keys, source, former_names)
     if not commit.has(Feature.CHECKED_DEPLOYMENTS):
@@ -346,15 +347,6 @@ def _build_edit(
     if stored is not None and has_same_times(spec, stored):
         left_out_ms = stored.left_out_ms
     return msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms)
-
-
-def _after_upstream_renames(commit: Commit, stored: Schedule, new_names: Mapping[FullName, str]) -> ScheduleSpec:
-    """Return a row's definition with the name that its upstream has after this apply."""
-    if stored.deleted_ms is None:
-        return upstreams.follow_upstream(stored.spec, new_names)
-    if commit.has(Feature.DEPENDANTS_FOLLOW):
-        return upstreams.follow_missed_renames(commit.tables, stored.spec, new_names)
-    return stored.spec
 
 
 def check_repeated_one_shot(

@@ -120,7 +120,7 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
                 relabelled.append((spec.schedule_id, *edit.labels, commit.revision))
                 commit.mark_changed(f"schedule:{spec.schedule_id}")
             continue
-        if stored is not None and outcome == "changed":
+        if stored is not None:
             skip_waiting_occurrences(commit, db, stored, spec)
         digest = digest_of(edit.target)
         rows.append(_row(commit, spec, edit, digest))
@@ -209,15 +209,18 @@ def prune_schedules(commit: Commit, rows: Sequence[Schedule], principal: str) ->
         audit_deletion(commit, row, principal, "pruned")
 
 
-def rename_tombstones(commit: Commit, rows: Sequence[Schedule], names: Mapping[FullName, str] | None) -> None:
-    """Rename tombstones according to `names`. With None, free their names by renaming each to `#SCHEDULE_ID`."""
+def rename_tombstones(commit: Commit, rows: Sequence[Schedule], names: Mapping[FullName, str]) -> None:
+    """Give tombstones the new names that `names` has for them."""
+    specs = {row.schedule_id: msgspec.structs.replace(row.spec, name=names[row.spec.full_name]) for row in rows}
+    update_tombstones(commit, specs)
+
+
+def update_tombstones(commit: Commit, specs: Mapping[str, ScheduleSpec]) -> None:
+    """Replace the names and definitions of deleted schedules, given by ID. They stay deleted."""
     values = []
-    for row in rows:
-        name = f"#{row.schedule_id}" if names is None else names[row.spec.full_name]
-        values.append(
-            (row.schedule_id, name, tombstone_spec(msgspec.structs.replace(row.spec, name=name)), commit.revision)
-        )
-        commit.mark_changed(f"schedule:{row.schedule_id}")
+    for schedule_id, spec in specs.items():
+        values.append((schedule_id, spec.name, tombstone_spec(spec), commit.revision))
+        commit.mark_changed(f"schedule:{schedule_id}")
     _write_in_batches(commit, _RENAME, values)
 
 

@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.run_end import RunEnd
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of, schedule_of
-from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE, WATCHES_CLUSTER
+from fencepost.runner.checkpoint.tables.schema import IS_RULE, IS_SCHEDULE, RUNS_AFTER, WATCHES_CLUSTER
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW, PRESENT_MS
 from fencepost.runner.schedule_spec import FullName
 
@@ -152,6 +152,19 @@ def by_former_name(db: sqlite3.Connection, names: Collection[FullName]) -> dict[
         for name in row.earlier_names:
             if (row.spec.namespace, name) in names:
                 found.setdefault((row.spec.namespace, name), []).append(row)
+    return found
+
+
+def tombstones_after(db: sqlite3.Connection, upstreams: Iterable[FullName]) -> list[Schedule]:
+    """Return the deleted schedules that ran after one of these names, with one query per namespace."""
+    query = (
+        f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_after WHERE namespace = ?"
+        f" AND {RUNS_AFTER} IS NOT NULL AND {RUNS_AFTER} IN (SELECT value FROM json_each(?))"
+        " AND deleted_ms IS NOT NULL ORDER BY name"
+    )
+    found: list[Schedule] = []
+    for namespace, names in _by_namespace(upstreams):
+        found += map(schedule_of, db.execute(query, (namespace, json.dumps(names))))
     return found
 
 

@@ -62,6 +62,11 @@ class Deployment:
         return {row.spec.full_name: name for (_, name), row in self.rows.items() if row.spec.name != name}
 
     @property
+    def temporary_names(self) -> dict[FullName, str]:
+        """The name under which each displaced tombstone waits for a rename to free another, by its old name."""
+        return {row.spec.full_name: f"#{row.schedule_id}" for row in self.displaced}
+
+    @property
     def continued_ids(self) -> set[str]:
         return {row.schedule_id for row in self.rows.values()}
 

@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -10,6 +11,13 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.schedule_spec import After, FullName, ScheduleSpec
+
+
+class Renames(NamedTuple):
+    """The properties of a `Deployment` with these names, computed once for all of its schedules."""
+
+    new_names: Mapping[FullName, str]
+    temporary_names: Mapping[FullName, str]
 
 
 def with_current_upstreams(
@@ -44,23 +52,26 @@ def follow_upstream(spec: ScheduleSpec, new_names: Mapping[FullName, str]) -> Sc
     return spec
 
 
-def follow_missed_renames(
-    db: sqlite3.Connection, spec: ScheduleSpec, new_names: Mapping[FullName, str]
-) -> ScheduleSpec:
-    """Return a tombstone's definition with the name that its upstream has after this apply.
+def row_to_compare(stored: Schedule, spec: ScheduleSpec, renames: Renames) -> Schedule:
+    """Return a row whose `after` equals that of its new definition only if both mean the same schedule."""
+    if not renames.new_names:
+        return stored
+    if stored.deleted_ms is not None and stored.spec.trigger == spec.trigger:
+        # If the name of its deleted upstream passes to another schedule, that is a new upstream.
+        return replace(stored, spec=follow_upstream(stored.spec, renames.temporary_names))
+    # Following a renamed upstream is not a new dependency, which would drop the occurrences that wait for it.
+    followed = follow_upstream(stored.spec, renames.new_names)
+    return replace(stored, spec=followed) if followed.trigger == spec.trigger else stored
 
-    A rename updates only live dependants. If several schedules have had the stored name, it stays as it is: following
-    the wrong one could repeat occurrences that the other served.
+
+def deleted_dependants(db: sqlite3.Connection, new_names: Mapping[FullName, str]) -> dict[str, ScheduleSpec]:
+    """Return by ID the definitions of the tombstones that ran after a renamed schedule, with its new name.
+
+    With the old name, a revived dependant would take its upstream for a new one and leave out an occurrence. If another
+    schedule took that name, the dependant could repeat an occurrence instead.
     """
-    if type(spec.trigger) is not After:
-        return spec
-    name = (spec.namespace, spec.trigger.schedule)
-    holders = list(schedule_lists.by_name(db, {name}).values())
-    holders += schedule_lists.by_former_name(db, {name}).get(name, ())
-    if len({row.schedule_id for row in holders}) != 1:
-        return spec
-    current = replace(spec, trigger=After(holders[0].spec.name))
-    return follow_upstream(current, new_names)
+    rows = schedule_lists.tombstones_after(db, new_names)
+    return {row.schedule_id: follow_upstream(row.spec, new_names) for row in rows}
 
 
 def other_dependants(

@@ -1,11 +1,11 @@
-"""Records the occurrences that a dependent schedule stops waiting for when it is edited."""
+"""Records the occurrences that a dependent schedule stops waiting for when it is edited or revived."""
 
 import sqlite3
 
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.states.occurrence import REDEFINED
+from fencepost.runner.checkpoint.states.occurrence import REDEFINED, coverage_after
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After, ScheduleSpec
@@ -19,17 +19,22 @@ def skip_waiting_occurrences(commit: Commit, db: sqlite3.Connection, stored: Sch
     Args:
         db: has all runs and skips. Flushing here instead would write each of an apply's audit events separately.
     """
-    trigger = stored.spec.trigger
-    if not isinstance(trigger, After) or keeps_upstream(spec, stored) or not stored.enabled or stored.reached_max_runs:
+    if _has_same_dependency(spec, stored) or stored.reached_max_runs:
         return
-    upstream = queries.schedule_named(db, stored.spec.namespace, trigger.schedule)
-    assert upstream is not None, "a schedule stays while another one runs after it"
+    if not stored.enabled and not commit.has(Feature.DEPENDANTS_FOLLOW):
+        return
+    upstream = coverage.upstream_of(db, stored)
+    if upstream is None:  # it has another kind of trigger, or is a tombstone that outlived its upstream's
+        return
+    served_until_ms = coverage_after(spec, stored, commit.now_ms).served_until_ms
     reason = "shadow" if stored.spec.shadow else REDEFINED
     limit = max(0, commit.displace_budget)
     awaited_after_ms = -1 if commit.has(Feature.DEPENDANTS_FOLLOW) else stored.watermark_ms
     for run in queries.open_scheduled_runs(db, upstream.schedule_id, awaited_after_ms, limit):
         at_ms = run.scheduled_for_ms
         assert at_ms is not None, "only scheduled runs are listed"
+        if not stored.enabled and at_ms > served_until_ms:
+            continue  # it was paused or deleted by then, so the new definition may still run this time
         if at_ms <= stored.watermark_ms and coverage.is_decided(db, commit.head, stored, at_ms):
             continue
         if queries.run_or_skip_at(db, stored.schedule_id, at_ms) is None:
@@ -38,9 +43,14 @@ def skip_waiting_occurrences(commit: Commit, db: sqlite3.Connection, stored: Sch
 
 
 def keeps_upstream(spec: ScheduleSpec, stored: Schedule) -> bool:
+    """Return whether a dependant that is not deleted keeps its dependency through an edit."""
+    return stored.deleted_ms is None and _has_same_dependency(spec, stored)
+
+
+def _has_same_dependency(spec: ScheduleSpec, stored: Schedule) -> bool:
     """Return whether an edit keeps the same upstream schedule and does not leave shadow mode.
 
     Occurrences from the shadow period belong to the other scheduler and must not also run here.
     """
     is_same = isinstance(spec.trigger, After) and stored.spec.trigger == spec.trigger
-    return is_same and stored.deleted_ms is None and (spec.shadow or not stored.spec.shadow)
+    return is_same and (spec.shadow or not stored.spec.shadow)
