@@ -101,8 +101,24 @@ def try_instances(
 
 
 def instance_folders(data_dir: Path) -> list[Path]:
-    """Return the subdirectories that are named like an instance ID, sorted. Others are left alone. Raises OSError."""
-    return sorted(each for each in data_dir.iterdir() if re.fullmatch(COPY_PATTERN, each.name))
+    """Return the subdirectories that may belong to instances, sorted. Others are left alone. Raises OSError."""
+    named = (each for each in data_dir.iterdir() if re.fullmatch(COPY_PATTERN, each.name))
+    return sorted(each for each in named if not _is_foreign(each))
+
+
+def _is_foreign(folder: Path) -> bool:
+    """Return whether a directory holds files, but has neither a ledger nor a record that an instance used it.
+
+    A name such as `20250101` is also an instance ID. With a ledger in it, pruning would later delete the directory.
+    """
+    try:
+        if (folder / "ledger.db").exists() or loans.read_last_use_ms(folder) is not None:
+            return False
+        names = {each.name for each in folder.iterdir()}
+    except OSError:
+        return False  # opening it reports the fault
+    # Lock files prove nothing: a start of release 0.5 left them in every directory that it inspected.
+    return bool(names - {COPY_LOCK, LOCK})
 
 
 def read_unused(folders: Sequence[Path], credential: str) -> dict[Path, UnusedLedger | Unfit] | None:

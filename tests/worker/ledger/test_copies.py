@@ -10,7 +10,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from fencepost.worker.errors import Unfit
-from fencepost.worker.ledger import copies
+from fencepost.worker.ledger import copies, loans
 from fencepost.worker.ledger.copies import open_instance
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.row import Acknowledge, MarkLost, Reserve
@@ -118,6 +118,27 @@ def test_other_files_in_the_folder_are_left_alone(tmp_path: Path) -> None:
     one, _ = opened(tmp_path)
     one.close()
     assert not any((tmp_path / name / "ledger.db").exists() for name in ("output", "keepers", "0123456"))
+
+
+@pytest.mark.parametrize("names", [{"export.csv"}, {"export.csv", "copy.lock", "lock"}])
+def test_a_directory_that_is_only_named_like_an_instance_is_left_alone(tmp_path, names):
+    folder = tmp_path / "20250101"
+    folder.mkdir()
+    for name in names:
+        (folder / name).touch()
+    ledger, _ = opened(tmp_path)
+    ledger.close()
+    assert {each.name for each in folder.iterdir()} == names
+
+
+def test_an_instance_whose_ledger_was_removed_keeps_its_name(tmp_path):
+    first, folder = opened(tmp_path)
+    loans.record_use(folder, 1_000)
+    first.close()
+    (folder / "ledger.db").unlink()
+    second, _ = opened(tmp_path)
+    second.close()
+    assert second.worker == first.worker
 
 
 def test_an_unusable_folder_is_reported(tmp_path: Path) -> None:
