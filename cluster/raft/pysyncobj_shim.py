@@ -20,9 +20,6 @@ from fencepost.cluster.storage.raft_db import LogStore
 
 JournalEntry = tuple[bytes, int, int]  # command, index, term
 
-FOLLOWER, CANDIDATE, LEADER = 0, 1, 2  # PySyncObj's numbers for the roles
-ROLES: Final = ("follower", "candidate", "leader")
-
 Post = Callable[[str, int, Message], None]  # (peer, term, message), sent once the tick is committed
 
 

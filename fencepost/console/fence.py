@@ -11,7 +11,6 @@ from fencepost.models.runs import SpanForm
 
 Kind = Literal["well", "failed", "unknown", "skipped", "stopped", "going"]
 POST_PITCH: Final = 10
-HIGH: Final = 44
 _BASELINE_Y: Final = 38
 _MIN_HEIGHT: Final = 8
 _HEIGHT_RANGE: Final = 16

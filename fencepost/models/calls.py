@@ -44,7 +44,7 @@ class Read(Call[T_co]):
 
 
 class Change(Call[T_co]):
-    """A mutating request. It needs an idempotency key and is never resent after an unknown outcome."""
+    """A mutating request. After an unknown outcome, it may be resent only with the same idempotency key."""
 
 
 @dataclass(frozen=True)
