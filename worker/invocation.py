@@ -214,6 +214,8 @@ class Invocation:
         async with self._lock:
             # This fences a reserved row. For launched work it must be durable first: after a crash, the exit that the
             # stop caused would otherwise not be recognized as a cancellation.
+            # The decision needs no check. The ledger denies it only if the row already has its result or fence, or is
+            # lost. The only lost work still observed here is a stuck task, which a timeout or shutdown is stopping.
             await self._store(RecordStop())
             self._context.changed()
             self._context.permits.withdraw(self.key)

@@ -24,8 +24,10 @@ def next_attempt_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> in
 
     That SQL proposes the number and this function checks it, so a difference would keep the run from starting.
 
-    A run that is due after the last restore has lost no attempts, because none is claimed before its run is due. If a
-    wrong clock did start one early, its rerun skips the earlier generations' numbers through `reopened_after`.
+    A run that is due after the last restore has lost no attempts, because none is claimed before its run is due. This
+    rests on an assumption of the failure model: at a restore, the host's clock is not behind the lost cluster's time.
+    A run that a wrong clock started early, and that the backup has, is finished or Unknown after the restore. Only a
+    rerun starts it again, which skips the earlier generations' numbers through `reopened_after`.
     """
     due_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert due_ms is not None, "a run is either scheduled or triggered"
