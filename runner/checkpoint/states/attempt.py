@@ -10,7 +10,8 @@ makes it Unknown.
 `attempt_guards`, and the fields that a transition sets in `attempt_effects`.
 
 Every voter applies committed commands one at a time and in the same order, so two commands never race on an attempt.
-A worker learns of a permit only after its commit, so a failover cannot lose a permit that was used.
+A worker learns of a permit only after its commit, so a failover cannot lose a permit that was used. That assumes that
+fsync is durable on a majority of voters, and that their data is rolled back only by a restore.
 
 Terms:
     fence: to commit that an attempt has no permit and never gets one. It is then NotLaunched.
@@ -282,7 +283,10 @@ def step(attempt: Attempt | None, command: Command, facts: Facts, *, now_ms: int
 
 
 def _create_attempt(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | None, Decision]:
-    """Apply a command to an attempt that does not exist. Only a claim or a restore creates one, without a permit."""
+    """Apply a command to an attempt that does not exist. Only a claim or a restore creates one, without a permit.
+
+    A restore needs no guard: its placeholder is Unknown, so it can never get a permit, and its run cannot be claimed.
+    """
     if isinstance(command, Restore):
         return restore_placeholder(command, now_ms), Moved()
     if not isinstance(command, Claim):
@@ -333,7 +337,10 @@ def _next_state(rule: Transition, request: Request[Command]) -> AttemptState:
 
 
 def _state_after_result(attempt: Attempt, finish: Finish, version: int) -> AttemptState:
-    """Return the state for a reported result. A success stands even after a cancellation, because the work is done."""
+    """Return the state for a reported result. A success stands even after a cancellation, because the work is done.
+
+    Failed allows a retry, so workers report work that was interrupted, or whose result is lost, as `Quiet` instead.
+    """
     if finish.succeeded:
         return _SUCCEEDED
     # Two workers may follow adopted work. If one of them stops it for a cancellation, the other sees a failure.
@@ -361,6 +368,7 @@ def _regrant(rule: Regrant, request: Request[Command]) -> Granted | Denied:
 
     This is not a second permit: the guards require the same reservation in the same ledger, which consumes it once.
     Nor does it extend the permit, whose age the worker measures from its first request.
+    A freeze or hold does not deny it: they stop only new permits, and this one may already have been used.
     """
     attempt = request.attempt
     denial = first_denial(rule.unless, request)
@@ -382,9 +390,10 @@ def keep_report(attempt: Attempt, report: Command, facts: Facts, now_ms: int) ->
 
 
 def holds_capacity(attempt: Attempt) -> bool:
-    """Return whether an attempt occupies a pool slot.
+    """Return whether an attempt occupies a pool slot. The pool's count also leaves out `exempt` attempts.
 
-    An Unknown attempt does, because its work may be running, unless it was released (`on_unknown = "release"`).
+    An Unknown attempt does, because its work may be running, unless it was released (`on_unknown = "release"`, or a
+    one-off job that a restore found Pending). A released attempt's run is not Pending, so it is not launched again.
     """
     return attempt.state not in TERMINAL and not attempt.released
 

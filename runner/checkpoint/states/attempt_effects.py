@@ -2,7 +2,7 @@
 
 Nothing here decides whether a transition is allowed. `attempt.step` checks the table and its guards, chooses the next
 state, and only then calls `with_effects`. A worker's report therefore gets there only from a ledger that holds or held
-the attempt, and cannot finish an attempt from before a restore.
+the attempt, and cannot finish an attempt from before a restore, unless that is a delivery.
 
 Terms:
     permit: the right to launch the attempt once. A fenced attempt has none, and never gets one.
@@ -89,6 +89,7 @@ def with_effects(attempt: Attempt, state: AttemptState, command: Command, now_ms
         case Forfeit():
             return replace(attempt, state=state, reason=NOT_CONSUMED, ended_ms=now_ms, unresolved=False)
         case HandOver():
+            # This only delays the detection of a lost worker. The attempt keeps its slots.
             return replace(attempt, state=state, handed_over_by=command.by, handed_over_ms=now_ms)
         case Resume():
             # An attempt that is active again drops the reason why it was lost.
@@ -157,7 +158,10 @@ def _output_tail(finish: Finish) -> str:
 
 
 def _after_confirmed_stop(attempt: Attempt, state: AttemptState, stop: ConfirmStopped) -> Attempt:
-    """Record that cancelled work has stopped. The reason tells whether it never started, quit early or may be done."""
+    """Record that cancelled work has stopped. The reason tells whether it never started, quit early or may be done.
+
+    The guards accept an unconsumed permit only on the record of the one incarnation that could have consumed it.
+    """
     reason = cancelled_reason(stop.result) if stop.consumed else NOT_CONSUMED
     return replace(
         attempt, state=state, reason=reason, exit_code=stop.exit_code, ended_ms=stop.ended_ms, unresolved=False
@@ -238,7 +242,10 @@ def is_already_applied(attempt: Attempt, command: Command, facts: Facts) -> bool
 
 
 def _is_repeated_report(attempt: Attempt, report: AnyReport, facts: Facts) -> bool:
-    """Return whether a worker's report says only what the attempt already records, so that dropping it loses nothing."""
+    """Return whether a worker's report gives only a status or result that the attempt already records.
+
+    Such a report is dropped, even if its message differs. Missing a repeat is harmless: it then goes through the table.
+    """
     match report:
         case Accept():
             # A pod's acceptance is sent again with a new message, to explain why the pod has not started.
@@ -264,7 +271,10 @@ def _is_repeated_report(attempt: Attempt, report: AnyReport, facts: Facts) -> bo
 
 
 def _is_repeated_cannot_tell(attempt: Attempt, report: CannotTell, facts: Facts) -> bool:
-    """Return whether the attempt's worker has already reported that it cannot observe the outcome."""
+    """Return whether the attempt's worker has already reported that it cannot observe the outcome.
+
+    The ledger is not compared: True changes nothing, and a report with a new status must still pass the ledger checks.
+    """
     if facts.worker != attempt.worker or not _is_lost(attempt, CANNOT_TELL):
         return False
     # The job may have been found alive or gone since. That decides whether it can be attested, so it must be stored.

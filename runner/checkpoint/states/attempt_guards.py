@@ -6,6 +6,9 @@ owner (the leading voter) proposed from an outdated view of the rows.
 Times are in cluster time, which follows the owner's wall clock. Workers time permits and requests on their own clocks,
 so the clocks need not agree. But a forward step of cluster time shortens the wait for a permit or request to expire.
 
+The failure model assumes that workers are not malicious, and that a ledger is never rolled back or run as two copies.
+The guards therefore check who sent a report, not whether it is true.
+
 Terms:
     claim: the assignment of an attempt to an incarnation, which is one lifetime of a worker process.
     ledger: a worker's durable record of its attempts. It outlives an incarnation.
@@ -291,7 +294,10 @@ def in_flight_until_ms(attempt: Attempt) -> int | None:
 
 
 def _delivery_may_be_in_flight(request: Request[Command]) -> bool:
-    """Giving a delivery up too early would send its retry, or confirm its cancellation, during the first request."""
+    """Giving a delivery up too early would send its retry, or confirm its cancellation, during the first request.
+
+    A forward clock step could pass this guard, so the owner also checks polls and its monotonic clock before a `Lose`.
+    """
     until_ms = in_flight_until_ms(request.attempt)
     return until_ms is not None and request.now_ms < until_ms
 
@@ -376,7 +382,10 @@ def _is_bound_to_host(request: Request[Adopt]) -> bool:
 
 
 def _is_other_pod(request: Request[Adopt]) -> bool:
-    """An adopter that found a pod other than the recorded one would report the result of the wrong work."""
+    """An adopter that found a pod other than the recorded one would report the result of the wrong work.
+
+    No ID is recorded if the launch was never reported. A former holder that still follows the work sends no ID.
+    """
     if request.attempt.kind != "pod":
         return False  # a remote job has several addresses, so different IDs prove nothing
     recorded_id = request.attempt.execution_id

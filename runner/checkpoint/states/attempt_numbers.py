@@ -55,7 +55,11 @@ def forced_backfill_base_number(head: Head, forced_backfills: int) -> int:
 
 
 def _last_number_before(generation: int) -> int:
-    """Return the highest number that earlier generations can have used. No run has `PER_GENERATION` attempts."""
+    """Return the highest number that earlier generations can have used. No run has `PER_GENERATION` attempts.
+
+    The failure model assumes that a restore is given a higher generation than any earlier one, even one that the backup
+    does not record. Otherwise two histories would share a block, and an attempt could get a second permit.
+    """
     return (generation - 1) * PER_GENERATION
 
 
