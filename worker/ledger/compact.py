@@ -88,7 +88,10 @@ def consumed_binding(row: LedgerRow, claimed: Binding) -> Binding:
 
 
 def encode(row: LedgerRow) -> Stored:
-    """Encode a row that will never be reported again: the compact form lacks the fields of a report."""
+    """Encode a row that will never be reported again: the compact form lacks the fields of a report.
+
+    Callers pass only acknowledged rows that are ended or fenced. No command makes such a row reportable again.
+    """
     assert row.answer is not None, "only an acknowledged row is compacted"
     assert row.state in {RowState.ENDED, RowState.FENCED}, "a lost row may still get evidence"
     binding = row.binding

@@ -147,6 +147,9 @@ async def open_unused(
 ) -> Ledger | None:
     """Borrow a ledger, or return None if it may not be borrowed now. Wrap any long use in `loans.run_until_recalled`.
 
+    The caller closes the ledger. A borrower takes no work under its name, and cannot launch its attempts: only the
+    process that reserved an attempt may use the permit.
+
     Args:
         adopts: the caller will report the ledger's attempts. Otherwise a ledger with unreported rows is left alone.
 

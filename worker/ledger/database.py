@@ -1,7 +1,8 @@
 """Queries and transactions on an open ledger file.
 
-Every SQLite error becomes `LedgerBroken`, which makes the worker exit. After a failed write it cannot know what the
-file holds, and a failed read must not pass for a missing row, which would allow the attempt to be reserved again.
+Every SQLite error becomes `LedgerBroken`, on which the worker exits, or closes the ledger if it is another instance's.
+After a failed write it cannot know what the file holds, and a failed read must not pass for a missing row, which would
+allow the attempt to be reserved again.
 
 The *ledger* has a row for each attempt that the worker has *reserved*, the first step toward a launch. A row that fails
 its checksum does read as missing. That repeats no work, because the cluster grants no second permit to launch.
@@ -99,7 +100,8 @@ class LedgerDatabase:
     def transaction(self) -> Iterator[sqlite3.Connection]:
         """Begin and commit a write transaction. The commit survives a power loss only after the next sync.
 
-        It never rolls back, because the worker exits after a failure.
+        Callers share one connection, so the block must not await: others would read its uncommitted rows. It needs no
+        rollback, because the ledger is closed after a failure, which discards an open transaction.
         """
         # A write that succeeded after an earlier failure could hide what that failure lost.
         self._syncer.raise_if_failed()

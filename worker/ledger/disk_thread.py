@@ -43,6 +43,7 @@ class DiskThread:
     """Implements `DiskRunner` with a daemon thread.
 
     An executor would refuse jobs at interpreter exit, when an embedded worker may still be draining.
+    An exit during a job is like a crash: the job was not reported as done, so no launch has relied on it.
     The queue and thread classes are looked up on use, because gevent may replace them after this module is loaded.
     """
 

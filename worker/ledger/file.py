@@ -3,6 +3,8 @@
 The ledger records which attempts a worker has launched. That record is reliable only if one process writes it at a
 time, it belongs to this worker, and its content is what was written. This module checks all three. The table `attempt`
 has a row per attempt, and the table `ledger` has the *metadata*, as names and values.
+It cannot detect a reverted or cloned data directory, which could show launched work as never launched. The failure
+model assumes that a ledger is never reverted, and that copies never run concurrently.
 
 Checksums on each row and on the metadata detect corruption. A corrupt row is ignored, so its attempt is not reported
 and becomes Unknown; only a webhook is sent again. No other work is repeated: the cluster never reads a missing row as
@@ -335,7 +337,7 @@ def check_format(path: Path, version: int) -> None:
 def _check_existing(path: Path, worker: str) -> None:
     """Raise Unfit if an existing ledger is too new, another worker's or corrupt. Opens it read-only."""
     if not path.exists() or path.stat().st_size == 0:
-        return
+        return  # a new ledger gets a new ID, so it cannot use the permits of a deleted or emptied one
     with open_read_only(path) as db:
         version = read_format(db)
         check_format(path, version)

@@ -65,6 +65,7 @@ class Incarnation:
         """Use a reply's epoch and lineage in later messages.
 
         The ledger must store the lineage first, which bars the reservations of earlier generations from launching.
+        The poller passes only SAME and LATER replies, so the worker never follows another cluster or an old generation.
         """
         self.lineage = lineage_of(reply)
         self.epoch = reply.epoch

@@ -14,6 +14,7 @@ A change passes through three stages, all on the event loop:
 
 The ledger also keeps the latest position that it has seen in the cluster's history. That exposes a *rollback*: voters
 that were reverted to old data. A declared restore from a backup starts a new *generation* instead.
+The failure model assumes that the ledger itself is never reverted, and that copies of it never run concurrently.
 """
 
 import asyncio
@@ -74,8 +75,9 @@ def _by_key(rows: Iterable[LedgerRow]) -> dict[Key, LedgerRow]:
 class Ledger:
     """The attempts in `data_dir/ledger.db`, guarded by a lock on `data_dir/lock` (`copy.lock` with `is_copy`).
 
-    The lock makes this process the only writer, so its caches cannot go stale. After a failed write or sync the file's
-    content is unknown, so every waiting and later caller gets LedgerBroken, and the worker exits.
+    The lock makes this process the only writer, so its caches cannot go stale. After a failed `_commit` or sync the
+    file's content is unknown, so every waiting and later writer gets LedgerBroken. The worker then exits; a *borrower*,
+    which opened the ledger of an exited instance, only closes it.
 
     Attributes:
         id: 32 random hex digits, generated when the file was created.
@@ -136,7 +138,7 @@ class Ledger:
 
         Raises:
             Unfit: the directory is unusable or locked, or the file is invalid, has a newer format or belongs to another
-                worker. No data was changed.
+                worker. A file that fails validation is left unchanged.
         """
         file = open_file(data_dir, worker, randomness, is_copy=is_copy)
         return cls(file, clock, worker, runner())
@@ -270,7 +272,7 @@ class Ledger:
         return decisions
 
     async def sync(self) -> None:
-        """Wait until every earlier change is durable and cached."""
+        """Wait until every earlier command and commit is durable and cached. `record_position` alone makes neither."""
         await self.steps([])  # returns once everything that was queued before it is committed
         self._syncer.start_sync()
         await self._syncer.wait_synced(self._syncer.written)
@@ -283,7 +285,7 @@ class Ledger:
         self._syncer.after_sync(callback)
 
     async def watch(self) -> None:
-        """Raise LedgerBroken as soon as a write or sync fails, even if no caller waits for it."""
+        """Raise LedgerBroken as soon as `_commit` or a sync fails, even if no caller waits for it."""
         await self._syncer.watch()
 
     async def consume(
@@ -292,12 +294,14 @@ class Ledger:
         """Durably consume a reserved row's permit, and return the single-use capability that a launch requires.
 
         Nothing else creates capabilities, and a row is consumed only once, so an attempt launches at most once.
+        The ledger cannot verify the permit: `Invocation` calls this only after the cluster has granted it.
 
         Args:
             asked_mono_s: when the permit was first requested, on the monotonic clock.
             receipt: the work's execution ID and start time, if the engine knows them before the launch. It is stored in
                 the same commit, so it is durable before the launch: recovery takes an in-process task without a receipt
-                as never called. A row that remains unconsumed denies the receipt.
+                as never called. Its decision needs no check: a newly consumed row accepts it, and an unconsumed one
+                denies it.
         """
         key = (run_id, attempt)
         commands: list[tuple[Key, Command]] = [(key, command)]
@@ -336,6 +340,7 @@ class Ledger:
         no_caller: asyncio.Future[_Committed] = asyncio.get_running_loop().create_future()
         no_caller.cancel()  # `_commit_queued` delivers no result to a cancelled future
         # The fences go first, because a `Consume` of one of these rows may already be queued.
+        # Their decisions need no check: each finds its row still reserved, and such a row always accepts a fence.
         self._queued.insert(0, (fences, no_caller))
         self._store_metadata()
         return fenced

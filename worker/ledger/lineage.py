@@ -58,6 +58,7 @@ class Host:
         # A new boot ID alone proves nothing. The disk may have been copied or moved from a machine that still runs.
         if self.machine != earlier.machine:
             return False
+        # A clone with the same identity would pass. The failure model assumes that none runs beside the original.
         return self.boot != earlier.boot
 
 

@@ -11,6 +11,7 @@ runs overlap. Finding no process is never a proof, because the work may run wher
 These functions only return ledger commands, which the caller commits. `host` is where this incarnation runs, and
 `row.host` is where the work was launched. Without both, the host proves nothing. A caller that commits holds the
 ledger's lock, so no earlier incarnation can still consume a permit or change a row.
+The failure model assumes that a ledger is never reverted, and that copies of a host or ledger never run concurrently.
 
 The *ledger* has a row per attempt. A row is *reserved* first, *consumed* once it uses its permit to launch, and
 *accepted* once it has the engine's *receipt*: the work's execution ID and start time. An *instance* is one of several
@@ -65,7 +66,8 @@ def recover_rows(
 
     Returns:
         The reattached rows with their work, and the ledger commands to commit first. Reattaching never starts work,
-        so recovery can start over after a crash before that commit.
+        so recovery can start over after a crash before that commit. The decisions need no check: the worker commits
+        before anything else can change these rows, and their states allow these commands.
     """
     resumed: list[tuple[LedgerRow, Work]] = []
     commands: list[tuple[Key, MarkLost | StoreReceipt]] = []
@@ -101,6 +103,7 @@ def _mark_lost(row: LedgerRow, engine: HostEngine, host: Host | None, *, is_hidd
     if proof is not None:
         return _mark_stopped(proof, loss.evidence)
     evidence = loss.evidence + _cgroup_note(row, engine, host)
+    # An engine sets `quiet` only for an in-process task without a receipt. Tasks are called only once that is durable.
     return MarkLost(evidence, alive=loss.alive, quiet=loss.quiet)
 
 
@@ -157,7 +160,8 @@ def _is_in_another_container(row: LedgerRow, host: Host | None) -> bool:
 def _is_hidden(row: LedgerRow, engine: HostEngine, host: Host | None) -> bool:
     """Return whether a command has no result, and may still be running where this worker cannot see its processes.
 
-    Such work is not reattached, because it would seem to have died.
+    Such work is not reattached, because it would seem to have died. Work of another boot needs no such protection: the
+    engine reattaches to it only if it has finished.
     """
     if row.kind != "command" or row.host is None or host is None:  # an isolated task is stored as a command too
         return False
@@ -216,7 +220,8 @@ def interrupt_tasks(keys: Iterable[Key], now_ms: int) -> list[tuple[Key, StoreOu
     """Return the commands that record `stuck_tasks` as interrupted: stopped, but neither succeeded nor failed.
 
     Each command is a proof of stop. The caller (`process/stuck_tasks.py`) has already destroyed the tasks' threads with
-    execve(2), and confirmed that their processes are gone.
+    execve(2), and confirmed that their processes are gone. A lost row denies the command while its last report is
+    unacknowledged, so the caller sends that report and tries again.
     """
     outcome = Outcome(
         succeeded=False,
@@ -245,7 +250,8 @@ def recheck_lost(
 
     Args:
         scan_processes: also scan all processes for survivors, which is slow.
-        shared_proof: another instance's proof that the container of the row's worker has ended.
+        shared_proof: another instance's proof that the container of the row's worker has ended. The caller looks it up
+            by `row.host`, and that instance got it from `proof_of_container_end`, within the same boot.
     """
     if row.quiet and row.kind == "pod":
         return None  # the proof came from the pod's final status, so no result can follow

@@ -63,6 +63,7 @@ class LedgerRetention:
 
         Lost rows stay whole: their result is unknown, and finding or reporting it later needs their fields. A row that
         is `in_use` may be compacted: if the ledger then writes it in full again, reads prefer the full row.
+        Acknowledged rows that are not lost are final, so the fields that are dropped are never needed for a report.
         """
         await self._syncer.wait_writable()
         rows = self._db.select_rows(_SELECT_EXCESS, (keep, limit))

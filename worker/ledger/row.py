@@ -9,7 +9,8 @@ Work is launched only after the step from `reserved` to `consumed` is durable. N
 so that step happens at most once. A row that will never launch is `fenced`, and one without a known result is `lost`.
 
 The worker derives its reports from the row, and repeats them until the row is *acknowledged*: it holds the owner's
-final answer. The functions here are pure; `ledger.py` loads and stores the rows.
+final answer. The functions here are pure; `ledger.py` loads and stores the rows. The failure model assumes that a
+ledger is never reverted, and that copies never run concurrently: either could show launched work as `reserved`.
 
 An *engine* starts the work, and returns a *receipt*: its execution ID and start time. A worker can also *adopt* a pod
 or remote job that another launched. To *attest* is to state, as an operator, that work has stopped.
@@ -125,7 +126,7 @@ class Adopt(Struct, frozen=True):
 
 
 class Consume(Struct, frozen=True):
-    """Consume a granted permit.
+    """Consume a granted permit. The row cannot verify the grant; `Invocation` sends this only after receiving one.
 
     Attributes:
         incarnation: the incarnation that wants to launch.
@@ -375,6 +376,7 @@ def _denial_reason(row: LedgerRow, command: Command) -> Reason | None:
         if command.incarnation != row.binding.incarnation:
             return Reason.OTHER_INCARNATION
         # Once a permit has expired, an operator may attest that the attempt is stopped. It must not start after that.
+        # The sync that follows can stall, so `Invocation` and the engine check the age again before the launch.
         if command.waited_s > command.limit_s:
             return Reason.GRANT_EXPIRED
 

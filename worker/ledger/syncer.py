@@ -8,7 +8,7 @@ process, and after the next fdatasync a power loss too. A *checkpoint* copies th
 the WAL can be reused. Syncs and checkpoints block, so each runs in the `DiskRunner` as a *job*, one at a time.
 
 The first failure is final. The kernel may drop the pages that it failed to write, so a second sync could succeed
-although the data is lost.
+although the data is lost. A sync that succeeds before any failure is assumed to be durable.
 """
 
 import asyncio
@@ -56,6 +56,7 @@ class Syncer:
         self._runner = runner
         self._after_checkpoint = after_checkpoint
         # Closing any descriptor of a file drops the process's POSIX locks on it, but SQLite holds none on the WAL.
+        # SQLite deletes the WAL only when its last connection closes, so this stays the file that commits go to.
         self._wal = os.open(f"{path}-wal", os.O_RDONLY | os.O_CLOEXEC)
 
         self.written = 0
@@ -91,7 +92,8 @@ class Syncer:
     def after_sync(self, callback: Callable[[], None]) -> None:
         """Call back once all commits so far are durable, without hastening that.
 
-        A failure or `close` drops the callbacks that still wait.
+        A failure or `close` drops the callbacks that still wait. A callback must not raise, or `_mark_synced` would
+        not wake the waiters.
         """
         if self._synced == self.written:
             callback()
@@ -240,6 +242,7 @@ class Syncer:
             # Every launch waits while this runs, so it waits only briefly for readers.
             (default_timeout_ms,) = db.execute("PRAGMA busy_timeout").fetchone()
             db.execute(f"PRAGMA busy_timeout = {_READER_WAIT_MS}")
+            # A "busy" result needs no check: commits that were not copied stay in the WAL, which is synced below.
             db.execute(f"PRAGMA wal_checkpoint({mode})").fetchall()
             db.execute(f"PRAGMA busy_timeout = {default_timeout_ms}")
             # The first commit of a new WAL syncs its header. This one changes nothing, and spares the event loop that.
