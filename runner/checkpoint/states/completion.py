@@ -70,6 +70,7 @@ def proved_not_started(attempt: Attempt) -> bool:
     refused again, so the retry limit must apply.
 
     Both reasons come only from a report that passed the ledger guards, never from silence or a missing ledger row.
+    That proof rests on the failure model: workers are not malicious, and a ledger is never rolled back.
     """
     if attempt.state not in _FAILED_OR_CANCELLED:
         return False
@@ -80,6 +81,7 @@ def left_work_in_flight(attempt: Attempt) -> bool:
     """Return whether a task gave up while a thread or subprocess that it had started continued.
 
     That is stored as a success, so that a rerun needs an override. Callers that need a real success must exclude it.
+    Only the evidence records the difference, so False may also mean that the report was dropped for lack of space.
     """
     return any(report.in_flight for report in reports_of(attempt))
 
@@ -135,7 +137,11 @@ def result_in(report: Command) -> str | None:
 
 
 def with_result(attempt: Attempt, report: Command, version: int) -> Attempt:
-    """Return the attempt with the result in a report, if it has one. The caller has checked the report's source."""
+    """Return the attempt with the result in a report, if it has one.
+
+    The report has passed a transition's guards or `evidence.is_trusted`. A stored failure allows no retry, because
+    `run_status` decides that by the attempt's state and reason.
+    """
     if not isinstance(report, Report):
         return attempt
     result = result_in(report)

@@ -91,7 +91,10 @@ def due_ms(run: Run, endpoint: Endpoint, *, was_tried: bool) -> int:
 
 
 def after_claim(endpoint: Endpoint, now_ms: int) -> Endpoint:
-    """Return the endpoint after one of its deliveries was assigned to a worker."""
+    """Return the endpoint after one of its deliveries was assigned to a worker.
+
+    `held` is not incremented here: the tables derive it from the deliveries that are Active or Cancelling.
+    """
     if endpoint.next_probe_ms is None:
         return endpoint
     # This delivery is the probe. Postpone the next one now, or more would be claimed before its result arrives.

@@ -164,6 +164,8 @@ def _without_earlier_copy(evidence: str, line: str) -> str:
 def _append_line(evidence: str, line: str, *, time_separator: str) -> str:
     """Add a line, and drop the oldest ones to fit `MAX_EVIDENCE_CHARS`. The new line is always kept whole.
 
+    Dropping a line clears neither `reported_status` nor `Attempt.result`, so both still guard against a rerun.
+
     Args:
         time_separator: the character that follows the time at the start of a line.
     """
@@ -228,7 +230,8 @@ def attestation_fact(attest: Attest, incarnation: str | None = None) -> Fact:
 def reports_of(attempt: Attempt) -> list[Fact]:
     """Return the recorded reports, oldest first.
 
-    They include untrusted ones, and the oldest may have been dropped, so the absence of a report proves nothing.
+    They include untrusted ones. The absence of a report proves nothing: the oldest may have been dropped, and one that
+    passed a transition's guards is recorded only if it had a message.
     """
     return [decode_report(line) for line in attempt.evidence.split("\n") if line]
 
@@ -271,6 +274,8 @@ def liveness_detail(
     version: int, owner_evidence: str | None, attempts: Sequence[Attempt], *, of_incarnation: bool = False
 ) -> dict[str, object]:
     """Return the fields of a `still_alive` refusal, which show an operator the evidence that an override would ignore.
+
+    The caller has already decided to refuse, so a report that is missing here allows nothing.
 
     Args:
         owner_evidence: a sign of life in the workers' recent polls, as the leading voter saw them.

@@ -60,6 +60,8 @@ def may_be_stopped_by_another(attempt: Attempt, version: int) -> bool:
 
     Only the holder at the time receives the stop request. Any other sees the work die, and reports a failure. That
     includes the current holder, which may have taken the attempt back from the one that stopped the work.
+
+    True makes the attempt Cancelled instead of Failed. Neither is retried, because the run is already cancelled.
     """
     if attempt.state is not AttemptState.CANCELLING:
         return False
@@ -96,6 +98,6 @@ def _encode_former_holders(attempt: Attempt, adopt: Adopt) -> str:
     holders.append((attempt.worker, attempt.ledger))
     # A worker that takes an attempt back is no longer a former holder.
     holders = [holder for holder in holders if holder != (adopt.worker, adopt.ledger)]
-    # The row's size is bounded. Forgetting a holder only means that its reports no longer count.
+    # The row's size is bounded. A forgotten holder's reports and polls no longer count, but the current holder's do.
     newest = tuple(holders[-MAX_FORMER_HOLDERS:])
     return msgspec.json.encode(replace(record, holders=newest)).decode()

@@ -11,7 +11,7 @@ Backfill, rerun, `why`, apply and dependent schedules all decide by this module.
 
 `tables.coverage` reads the evidence. A backfill is classified in the command that stores its runs, so a second request
 finds those runs. Only `reproduced` and `shifted` need the calendar, and the leading voter computes them beforehand.
-The backfill is refused if the definition has changed since.
+The backfill is refused if the definition has changed since, or if it names a time that planning has yet to reach.
 
 Terms:
     skip range: consecutive skipped occurrences, stored only as their first time, last time and count.
@@ -112,7 +112,11 @@ class Coverage(NamedTuple):
 
 
 def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> Verdict:
-    """Return whether a past occurrence never launched, may have launched or was declined, and why."""
+    """Return whether a past occurrence never launched, may have launched or was declined, and why.
+
+    `at_ms` is not checked against the calendar here. The caller must pass one of the schedule's times, because any
+    other time has no run either, and could be classified as never launched.
+    """
     record = evidence.record
     if isinstance(record, Run):
         return _classify_with_run(head, record, evidence)
@@ -197,11 +201,13 @@ def may_backfill(verdict: Verdict, schedule: Schedule, version: int, *, include_
     """
     if verdict.forbidden:
         # The one exception: the upstream run is not Succeeded, but its work reported success.
+        # `classify` sets that flag only for an occurrence without a run, so it cannot reopen one that launched.
         can_be_forced = verdict.upstream_reported_success and Feature.DEPENDANTS_FOLLOW.is_in(version)
         return force and can_be_forced
     if verdict.launch is Launch.NEVER:
         # Running it repeats nothing. But a recorded skip was a policy's decision, which the operator must ask to undo.
         return verdict.record is None or include_skipped
+    # Only `POSSIBLE` remains, because every `DECLINED` verdict is forbidden.
     if force:
         return True  # it may have run, and the operator accepts that
     # A webhook that a restore lost is safe to send again, but only under the idempotency key that its receiver knows.
@@ -378,5 +384,7 @@ def _is_before_restore(head: Head, at_ms: int) -> bool:
     """Return whether `at_ms` is at or before the latest restore.
 
     Times before the backup count too, because they may have been backfilled or rerun after it was taken.
+    Later times count as never lost. That rests on the failure model: at a restore, every old voter is stopped for good,
+    and the host's clock is not behind the lost cluster's time.
     """
     return head.restored_ms is not None and at_ms <= head.restored_ms

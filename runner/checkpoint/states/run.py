@@ -231,6 +231,7 @@ def _may_reopen(history: RunHistory, state: RunState, reopen: Reopen) -> bool:
     """Return whether a finished run may become Pending again.
 
     This does not check whether the work succeeded. The sender of `Reopen` decides whether it may be repeated.
+    A Quiesced attempt counts as stopped, because the failure model assumes that an attestation is true.
     """
     if any(attempt.state in UNCERTAIN for attempt in history.attempts):
         return False  # the new attempt could run at the same time as that one
@@ -300,7 +301,10 @@ def _expire_if_too_late(history: RunHistory, previous_state: RunState, now_ms: i
 
 
 def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
-    """Return the history reset for a rerun: not cancelled or given up, with a new deadline and all its retries."""
+    """Return the history reset for a rerun: not cancelled or given up, with a new deadline and all its retries.
+
+    The earlier attempts stay, so that a late report on one can still withdraw the rerun (`apply.recheck`).
+    """
     # New attempts are numbered above this. It never decreases, because an earlier rerun or backfill may have skipped
     # the numbers of attempts that a restore lost or retention deleted.
     reopened_after = max(last_attempt_number(history.attempts), history.reopened_after, command.after)
@@ -318,6 +322,9 @@ def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
 
     A cancelled run stays Cancelling, and a delivery continues. `apply.restore` does this before any voter opens the
     tables, so no claim can come first.
+
+    A released run does not get here. It is already Unknown or Cancelling, and no report can finish an attempt of an
+    earlier generation, so it is not retried either.
     """
     restore = attempt_commands.Restore(
         run_id=command.run_id, n=command.n, pool=command.pool, digest=command.digest, generation=command.generation
@@ -351,7 +358,8 @@ def _step_all_attempts(
 def _step_attempt(attempt: Attempt | None, command: attempt_commands.Command, now_ms: int) -> Attempt:
     """Apply a `Cancel`, `Fence` or `Restore` through the attempt's state machine. None of them depends on other rows.
 
-    The decision can be ignored: a denial leaves the attempt unchanged, and the run's state is derived from the attempt.
+    The decision can be ignored, because only a finished attempt refuses, and stays unchanged. `Cancel` and `Restore`
+    have no guards. `Fence` names no worker, and `_may_displace` has ruled out an unfinished attempt with a permit.
     """
     after, _decision = attempt_states.step(attempt, command, NO_FACTS, now_ms=now_ms)
     assert after is not None

@@ -119,7 +119,10 @@ def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
 
 
 def _status_after_failure(history: RunHistory, last: Attempt) -> RunStatus:
-    """Decide whether another attempt follows one that is Failed or NotLaunched. No other automatic retry exists."""
+    """Decide whether another attempt follows one that is Failed or NotLaunched. No other automatic retry exists.
+
+    Pending needs no check for an unfinished earlier attempt: `last` could not have been claimed beside one.
+    """
     if _was_delivered(history):
         return _SUCCEEDED
     if not was_launched(last):
