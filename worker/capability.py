@@ -16,7 +16,7 @@ MINT: Final = object()
 
 
 class CapabilityMisuse(Exception):
-    """A launch capability was illegally created, copied or spent. Nothing was launched."""
+    """A launch capability was illegally created, copied or spent. The call that raises this launches nothing."""
 
 
 @final
@@ -48,6 +48,8 @@ class LaunchCapability:
 
     def spend(self, run_id: str, attempt: int) -> int:
         """Spend the capability on this attempt and return the permit's fencing token.
+
+        Every engine calls it before starting the work, and only on the worker's event loop, so it needs no lock.
 
         Raises:
             CapabilityMisuse: it is already spent or belongs to another attempt. The caller must not launch.

@@ -14,6 +14,9 @@ does the cluster start another attempt instead.
 
 This module sends no reports. The reporter derives them from the ledger, so they survive a crash.
 
+The failure model assumes that the ledger is never rolled back, and that no copy of this host runs at the same time. A
+cloned VM would share the reservation, and could consume the same permit (docs/internals/guarantees.md).
+
 An *incarnation* is one lifetime of a worker process. To *attest* is to state, as an operator, that work has stopped.
 """
 
@@ -161,7 +164,8 @@ class Invocation:
         Cancelling this coroutine leaves the work running and the row unchanged, as a crash would. The next worker
         process then reattaches to the work, or reports that its outcome is unknown.
         """
-        # The permit's age counts from before the request, so it expires here no later than the cluster assumes.
+        # The permit's age counts from before the request, and includes time spent suspended. So it expires here no
+        # later than the cluster assumes, unless cluster time steps forward.
         asked_mono_s = self._context.clock.mono_s()
         answer = await self._request_permit()
         work = await self._launch(answer, asked_mono_s)
@@ -178,7 +182,11 @@ class Invocation:
         release_when_durable(work, self.kind, self._context.ledger)
 
     async def _store(self, command: Command) -> Decision:
-        """Apply a command to the attempt's row, and wait for the sync if it needs one. The caller holds the lock."""
+        """Apply a command to the attempt's row, and wait for the sync if it needs one. The caller holds the lock.
+
+        A failed write or sync raises LedgerBroken, which stops the worker. The `_record_*` methods ignore the decision:
+        `_launch` has held the lock since the consumption, so the row has no result yet and allows their commands.
+        """
         return await self._context.ledger.step(self._run_id, self._attempt, command)
 
     async def _store_and_report(self, command: StoreReceipt | StoreOutcome | MarkLost) -> None:
@@ -246,7 +254,10 @@ class Invocation:
             return None
 
     async def _launch(self, answer: Answer | None, asked_mono_s: float) -> Work | None:
-        """Consume the permit and submit the work. Return None if the row was instead fenced, refused or lost."""
+        """Consume the permit and submit the work. Return None if the row was instead fenced, refused or lost.
+
+        An unexpected exception from the engine stops the worker. As after a crash, the permit stays consumed.
+        """
         # Without the lock, a `stop` in between would be too late to fence the row, and too early to find the work.
         async with self._lock:
             early_receipt = self._context.receipt_in_advance(self._claim)

@@ -71,12 +71,17 @@ class Outcome(Struct, frozen=True):
 
     @property
     def is_interrupted(self) -> bool:
-        """Whether the work may or may not have finished, so that it is neither a success nor a failure."""
+        """Whether the work may or may not have finished, so that it is neither a success nor a failure.
+
+        `ledger.row.outcome_command` then stores it as stopped without a result, because a failure could be retried.
+        """
         return self.reason == INTERRUPTED
 
 
 def refused_outcome(why: str, now_ms: int, *, job_at_fault: bool = True, retry_after_ms: int | None = None) -> Outcome:
     """Return the outcome of work that definitely did not start, so that another attempt cannot repeat it.
+
+    Nothing here checks that. The caller must know that the work cannot start later either.
 
     Args:
         job_at_fault: the job itself was rejected, which is an ordinary failure. Otherwise the cause lies elsewhere,

@@ -4,6 +4,9 @@ The guarantees depend on one of them, `grant_expiry_s`. Voters assume that a per
 `GRANT_EXPIRY_S`, and then let an operator attest that its attempt is stopped. With a longer value the work could start
 after that, so the configuration loader rejects one. The other values can delay or interrupt work, or make its outcome
 unknown, but cannot launch an attempt twice.
+
+The worker times a permit on its monotonic clock, and voters in cluster time, so the two need not agree. But a forward
+step of cluster time shortens the voters' wait (docs/internals/safety.md).
 """
 
 from dataclasses import dataclass

@@ -7,7 +7,11 @@
 
 A permit and a fence both require the state Claimed. Every voter applies commands one at a time and in the same order,
 so only the first of the two succeeds. The *owner*, the leading voter, proposes them as *ops*, many to a command.
-An earlier op may have changed the rows that it read, so every condition is checked again here.
+An earlier op may have changed the rows that the owner read, so every condition on them is checked again here. A
+worker's name, and the pools and namespaces that its credential allows, are trusted as the op gives them.
+
+Claimed proves that no permit exists, provided that voters are never reverted to old data without a restore. A restore
+leaves no attempt Claimed, because its permit may have been granted after the backup.
 
 `states.attempt` makes the decisions; this module gathers their inputs and stores their results. `commit.has(feature)`
 keeps an old command on the rules of its cluster version, because replaying it must write the same rows.
@@ -227,6 +231,7 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
     if isinstance(admitted, OpResult):
         return admitted
     # Only a new permit is rechecked: one that was already granted cannot be taken back.
+    # The owner leaves `earlier` unset unless a poll lists an earlier attempt whose stop is unconfirmed.
     if op.earlier is not UNSET:
         denial = _recheck_rerun(commit, op)
         if denial is not None:
@@ -332,7 +337,10 @@ def _recheck_rerun(commit: Commit, op: AdmitOp) -> OpResult | None:
 
 
 def fence(commit: Commit, op: FenceOp) -> OpResult:
-    """Permanently rule out a permit for an attempt, at the request of its worker or after the owner's deadline."""
+    """Permanently rule out a permit for an attempt, at the request of its worker or after the owner's deadline.
+
+    The worker need not be stopped or reachable: it cannot launch without a permit, and a later request is denied.
+    """
     found = run_with_history(commit, op.run_id)
     if found is None:
         return OpResult("no_such_run")

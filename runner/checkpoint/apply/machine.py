@@ -9,6 +9,9 @@ differs between releases depends on the command's version (`commit.has`), never 
 
 If a handler does raise, as on a failed assertion, the leader undoes the whole command: it tries each one before adding
 it to the log. A refusal undoes nothing, so a handler must check before it writes.
+
+The failure model assumes that fsync is durable on a majority, and that no voter's data directory is rolled back or run
+twice at once. Otherwise the log itself could lose a permit (docs/internals/guarantees.md).
 """
 
 import sqlite3
@@ -298,6 +301,8 @@ def _apply_change(commit: Commit, op: ops.Change) -> OpResult:
     """Apply a caller's request once per idempotency key, so that a retry after a lost response repeats nothing.
 
     `apply_once` stores the result in the same command as the change, so no failover can separate them.
+    The timestamp in a key shows whether a restore may have lost its result. That assumes that the client's clock was
+    not ahead of the restoring host's.
     """
     handler = _CHANGES[type(op)]
     # While this is set, the caller's audit events include the request's comment.
@@ -313,6 +318,7 @@ def _apply_change(commit: Commit, op: ops.Change) -> OpResult:
     if type(op) is RewindClock:
         # Under a time in the future, every key may look old, and the clock could never be repaired.
         # Repeating a rewind is safe: it never plans a period again in which runs may have been created.
+        # A restricted credential cannot get here: it is limited to namespaces, so the API refuses its rewind.
         return rewind.rewind(commit, op)
     return result
 
@@ -333,6 +339,7 @@ def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
 
     From here on, `_apply_command` rejects every command of the previous owner, which expects the old epoch.
     No check is needed here: only the Raft leader can commit this, and only against the head that it has just read.
+    Earlier claims and permits stay valid, because they are in the tables that the new owner inherits.
 
     The first owner lifts the default pool's limit, which Unknown runs would fill. Upgraded and restored clusters have
     had an owner, and keep theirs.

@@ -110,6 +110,7 @@ def mark_lost(commit: Commit, op: LoseOp) -> OpResult:
 
     The work may still be running, so the attempt becomes Unknown, or stays Cancelling and becomes unresolved. Neither is
     retried. Only a webhook, which may be sent twice, finishes instead, once its request can no longer be in flight.
+    The owner may be mistaken or late: a finished attempt keeps its result, and an Unknown one still accepts a result.
     """
     lose = Lose(why=op.why, evidence=op.evidence, last_poll=op.last_poll or None)
     return _apply_reports(commit, op.run_id, op.attempt, [lose], worker=None)
@@ -135,6 +136,9 @@ def _apply_reports(
     rejected_by: str | None = None,
 ) -> OpResult:
     """Apply one or more reports in order to attempt `n`, store any change, and return the result of the last report.
+
+    Only the `Accept` that `report` extracts can precede the last one. Its decision can be ignored, because the final
+    report must pass its own guards, and needs no recorded start.
 
     Args:
         worker: the authenticated sender; None for the owner.
@@ -186,6 +190,7 @@ def _may_report(worker: str | None, attempt: Attempt) -> bool:
         return True
     if not attempt.worker:
         # A restore created this placeholder for a launch that may have followed the backup, on any worker.
+        # It matches no ledger, so no report can finish it or cause a retry.
         return True
     # A worker whose attempt another has adopted may only have been partitioned, and may have seen the result.
     return worker in former_workers(attempt)
@@ -285,7 +290,11 @@ def _drop_repeated_failures(commit: Commit, run_id: str) -> None:
 
 
 def _result_of(decision: Decision, before: Attempt, attempt: Attempt) -> OpResult:
-    """Return the answer to a report, given the decision on it and the attempt before and after it."""
+    """Return the answer to a report, given the decision on it and the attempt before and after it.
+
+    The worker takes `recorded` and `evidence` as final. The owner answers only after the command has committed, so a
+    failover cannot lose a report that the worker has stopped resending.
+    """
     match decision:
         case Moved() | Granted() | PermitExists():  # a report never gets the last two
             return OpResult("recorded", again=attempt == before)
@@ -351,6 +360,7 @@ def _record_success_for_backfill(commit: Commit, run_id: str, report: AttemptRep
         return
     assert commit.head.restored_ms is not None, "only a restore loses a success"
     # Run IDs sort by scheduled time. An occurrence after the restore is not one that the restore lost.
+    # The failure model assumes that the restoring host's clock was not behind the lost cluster's time.
     first_later_id = RunCursor(at_ms=commit.head.restored_ms + 1, rank=0, id="").first_run_id
     if run_id < first_later_id:
         lost_successes.record(commit.tables, run_id)

@@ -136,6 +136,7 @@ def put_attempt(
     """Store an attempt. If its state changed, write an audit event and return True.
 
     The run's row is not updated, so use `write_transition` for any change that can affect the run's state.
+    The cache takes or frees the attempt's pool slot by comparing it with the stored row, so none is freed twice.
 
     Args:
         before: the stored attempt; None for a new one.
@@ -195,6 +196,8 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, r
         if status.state in run_states.TERMINAL and run.scheduled_for_ms is not None:
             commit.finished_runs.append(after)
 
+    # `holds_slot` is refreshed from the schedule's row whenever the run is read. A released run that finishes later
+    # therefore cannot pass on a slot that another run now holds.
     if ended and run.holds_slot:
         pass_slot_to_next_run(commit, run.schedule_id)
     elif _retries_after_release(run, status) and queries.slot_holder_id(commit.tables, run.schedule_id) is None:
@@ -203,7 +206,10 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, r
 
 
 def _next_attempt_due_ms(commit: Commit, run: Run, history: RunHistory, requested: RequestedDelay) -> int:
-    """Return when a run that has become Pending again may next be claimed."""
+    """Return when a run that has become Pending again may next be claimed.
+
+    This only delays the attempt. The run state machine has already decided that another one is allowed.
+    """
     retry_ms = commit.now_ms + retry_delay_ms(run, history.attempts, requested)
     had_permit = any(attempt.token for attempt in history.attempts)
     if had_permit and commit.has(Feature.DUE_AFTER_REWIND):
