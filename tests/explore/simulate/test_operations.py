@@ -96,3 +96,31 @@ def test_saved_plan_replays_exactly():
 def test_oracle_uses_no_product_code():
     for module in (oracle, timetable):
         assert "fencepost" not in Path(module.__file__).read_text()
+
+
+def changed_upstream(stop, version=None):
+    """Return a plan that stops a dependant while its upstream runs, gives it another upstream, and backfills it."""
+    child = {"overlap": "queue_all", "command": {"argv": ["work", "1"]}}
+    steps = [
+        (1, "apply", "a", {"cron": "0/10 * * * *", "command": {"argv": ["work", "100"]}}),
+        (1, "apply", "b", {"cron": "5/10 * * * *", "command": {"argv": ["work", "5"]}}),
+        (2, "apply", "child", child | {"after": "a"}),
+        (620, stop, "child"),
+        (640, "apply", "child", child | {"after": "b"}),
+        (650, "enable", "child", False),
+        (720, "failover"),
+        (800, "backfill", "child", 10, 630, {"include_skipped": True}),
+    ]
+    actions = tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in steps)
+    return Plan(0, kind="operations", version=version, actions=actions)
+
+
+@pytest.mark.parametrize("stop", ["delete", "disable"])
+def test_a_stopped_dependant_that_changes_its_upstream_loses_no_occurrence(stop):
+    with logs_silenced():
+        result = run_plan(changed_upstream(stop))
+        earlier = run_plan(changed_upstream(stop, version=5))
+    assert not result.violations
+    launches = result.oracle.histories["child"].launches
+    assert [each.scheduled_s - timetable.START_S for each in launches] == [600, 900, 1_500]
+    assert earlier.violations[0].startswith("rule 1: backfill left out an occurrence")

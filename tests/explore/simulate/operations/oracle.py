@@ -70,6 +70,8 @@ class History:
     paused_at_restore: set[int] = field(default_factory=set)  # a lost `enable --catch-up` may have run them
     shadowed: set[int] = field(default_factory=set)
     backfilled: set[int] = field(default_factory=set)
+    awaited: list[Launch] = field(default_factory=list)  # upstream launches that it waited for when `after` changed
+    redefined_s: float = 0  # until when an earlier `after` was responsible
     overrides: Counter[int] = field(default_factory=Counter)
     released_s: float = 0  # when its last hold ended
     owed: dict[int, str] = field(default_factory=dict)  # with the violation to report if it never launches
@@ -149,6 +151,11 @@ class Oracle:
     def applied(self, name, definition, schedule_id):
         now_s, intent, history = self._now(), self.intents.get(name), self.histories[name]
         timetable = Timetable.of(definition, math.ceil(now_s))
+        if intent is not None and intent.definition.get("after") not in {None, definition.get("after")}:
+            stopped_s = intent.disabled_s or intent.deleted_s or now_s
+            history.redefined_s = stopped_s
+            upstream = self.histories[intent.definition["after"]].launches
+            history.awaited += [each for each in upstream if each.outcome is None and each.scheduled_s <= stopped_s]
         if intent is None or intent.deleted:
             provable_s = now_s if history.timetables else 0
             intent = self.intents[name] = Intent(definition, schedule_id, timetable, now_s, now_s, now_s, provable_s)
@@ -202,6 +209,11 @@ class Oracle:
         provable = self._provable(name, span_s[0] - 1, span_s[1])
         if not options.get("include_skipped") or not self.is_idle(name):
             provable -= history.allowed  # these fell due, so they were skipped or are still queued
+        for each in history.awaited if options.get("include_skipped") else ():
+            is_requested = span_s[0] <= each.scheduled_s <= span_s[1]
+            if is_requested and each.outcome == "succeeded" and not history.launches_of(each.occurrence):
+                provable.add(each.occurrence)
+                history.allowed.add(each.occurrence)
         created = {self._identify(name, at_s): at_s for at_s in created}
         for each in provable - created.keys():
             self._violation("rule 1: backfill left out an occurrence that never launched", name, each)
@@ -304,6 +316,8 @@ class Oracle:
         for name, intent in self.intents.items():
             if outcome == "succeeded" and intent.definition.get("after") == launch.name:
                 history, occurrence = self.histories[name], launch.occurrence
+                if occurrence <= history.redefined_s:
+                    continue
                 history.allowed.add(occurrence)
                 floor_s = max(self._restored_s + 300, self._now() - RETENTION_S)
                 is_expected = launch.backfilled or occurrence - 300 > intent.calendar_since_s
