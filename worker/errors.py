@@ -2,7 +2,7 @@
 
 
 class Unfit(Exception):
-    """The data directory or configuration is unusable, so the worker cannot start. No data was changed.
+    """The data directory or configuration is unusable, so the worker cannot start. No attempt was lost.
 
     The message is one line that gives the problem and its fix.
     """
@@ -13,7 +13,7 @@ class DataDirLocked(Unfit):
 
 
 class LedgerBroken(BaseException):
-    """Ledger I/O failed and its content is unknown. The process must exit without launching more work.
+    """Ledger I/O failed and its content is unknown. Nothing more may be launched from this ledger.
 
     A BaseException, so that `except Exception` cannot swallow it. The first failure is fatal because a later successful
     write could hide the loss. The next start reads the real state from disk.

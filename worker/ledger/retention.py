@@ -1,7 +1,7 @@
 """Compacts and deletes a ledger's old rows. `admission/pruning.py` decides when.
 
 A row keeps its attempt from being reserved again, even if reverted voters have forgotten its permit. It is therefore
-deleted only once the cluster no longer has its run, after pruning or a restore. Until then it can be *compacted*: moved
+deleted only once the cluster no longer has its attempt, as after pruning. Until then it can be *compacted*: moved
 to a table that keeps only a few fields. Both need a row that is *acknowledged* (`answered_ms` is set): the cluster has
 its final report.
 
@@ -53,7 +53,7 @@ class LedgerRetention:
     def answered_rows(self, *, before_ms: int, limit: int) -> list[LedgerRow]:
         """Return up to `limit` rows that were last acknowledged before `before_ms`, oldest first.
 
-        They are only candidates: one is deleted only if the cluster has answered that its run is gone.
+        They are only candidates: one is deleted only if the cluster has answered that its attempt is gone.
         """
         query = f"SELECT {COLUMNS} FROM attempt WHERE answered_ms < ? ORDER BY answered_ms, run_id, attempt LIMIT ?"
         return self._db.select_rows(query, (before_ms, limit))

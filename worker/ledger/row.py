@@ -257,7 +257,7 @@ Decision = Done | Denied
 TRANSITIONS: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState](
     {
         # Only an attempt without a row can be reserved, so an assignment that arrives twice starts nothing new.
-        # A row is deleted only once the cluster no longer has its run (`retention.py`).
+        # A row is deleted only once the cluster no longer has its attempt (`retention.py`).
         (None, Reserve): RowState.RESERVED,
         # Another worker submitted adopted work. Its row starts past `Consume`, so this worker cannot launch it again.
         (None, Adopt): RowState.ACCEPTED,

@@ -43,6 +43,7 @@ def forced_backfill_base_number(head: Head, forced_backfills: int) -> int:
     """Return the offset for the attempt numbers of a pruned run that a forced backfill creates again.
 
     It has the ID of the pruned run, whose attempts a worker's ledger or a remote engine may still remember.
+    The numbers are new unless that run outgrew its block of 1,000 attempts, or the blocks have wrapped around.
 
     Args:
         forced_backfills: the schedule's count of such backfills, so that each gets another block.

@@ -385,6 +385,6 @@ def _is_before_restore(head: Head, at_ms: int) -> bool:
 
     Times before the backup count too, because they may have been backfilled or rerun after it was taken.
     Later times count as never lost. That rests on the failure model: at a restore, every old voter is stopped for good,
-    and the host's clock is not behind the lost cluster's time.
+    and the host's clock is not behind the lost cluster's time. A rewind to before the restore breaks that too.
     """
     return head.restored_ms is not None and at_ms <= head.restored_ms
