@@ -385,6 +385,9 @@ def _is_other_pod(request: Request[Adopt]) -> bool:
     """An adopter that found a pod other than the recorded one would report the result of the wrong work.
 
     No ID is recorded if the launch was never reported. A former holder that still follows the work sends no ID.
+    Passing without a comparison is safe, because the adopter looks work up by run ID and attempt number. A remote job
+    is submitted once under that key. A pod without a recorded ID counts only if its scheduling gate was lifted, which a
+    worker does for one pod per attempt.
     """
     if request.attempt.kind != "pod":
         return False  # a remote job has several addresses, so different IDs prove nothing
