@@ -69,6 +69,8 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
         other = "another schedule" if blocker is None else f"{blocker.namespace}/{blocker.schedule}"
         if skip.reason == REDEFINED:
             waited = f"it waited for run {skip.blocked_by} of {other} when the schedule was edited"
+            if blocker is not None and blocker.state is not RunState.SUCCEEDED:
+                waited += "; it can be backfilled once that run has succeeded"
             return WhyForm(form.at, skip.reason, skip.blocked_by, waited)
         if skip.reason == NOT_SUCCEEDED:
             return WhyForm(form.at, skip.reason, skip.blocked_by, f"it runs after {other}, and that run {since}")
@@ -83,7 +85,10 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
 def explain_before_dependency(form: ExplainedForm, row: Schedule, upstream: Schedule) -> WhyForm:
     """Explain that an occurrence has no run because it predates the dependency of `row` on `upstream`."""
     since = format_timestamp(row.watermark_ms)
-    return WhyForm(form.at, BEFORE_CREATION, None, f"it has followed {schedule_name(upstream)} only since {since}")
+    message = f"it has followed {schedule_name(upstream)} only since {since}"
+    if coverage_of(row).created_ms < row.watermark_ms:
+        message = f"it was last enabled, revived or set to follow {schedule_name(upstream)} at {since}"
+    return WhyForm(form.at, BEFORE_CREATION, None, message)
 
 
 def explain_dependent(form: ExplainedForm, upstream_record: Run | SkipRange) -> WhyForm:

@@ -105,6 +105,8 @@ async def test_no_backfill_is_suggested_for_occurrences_before_an_upstream_renam
     claim_and_admit(owner, live, one := newest(owner, "tick"))
     renamed = [LOAD | {"name": "load"}, REPORT | {"after": "load"}]
     assert (await change(owner, "/v1/apply", {"schedules": renamed}, 2)).status == 200
+    ((_, says),) = await why(owner, "report", "01:00", "01:00")
+    assert says.endswith("it can be backfilled once that run has succeeded")
     end(live, one, succeeded=True)
     (redefined,) = await why(owner, "report", "01:00", "01:00")
     at = "2026-01-01T01:00:00Z"
@@ -115,6 +117,18 @@ async def test_no_backfill_is_suggested_for_occurrences_before_an_upstream_renam
     )
     ((what, says),) = await why(owner, "report", "00:00", "00:00")
     assert (what, "backfill" in says) == ("before_definition", False)
+
+
+async def test_why_dates_the_return_of_a_dependant_that_was_deleted_when_its_upstream_succeeded():
+    owner, live = await started(LOAD, REPORT)
+    plan(owner, live, 1)
+    claim_and_admit(owner, live, one := newest(owner, "tick"))
+    assert (await change(owner, "/v1/delete", NAME | {"name": "report"}, 2)).status == 200
+    end(live, one, succeeded=True)
+    owner.clock.now_ms += 60_000
+    assert (await change(owner, "/v1/apply", {"schedules": [REPORT]}, 3)).status == 200
+    ((_, says),) = await why(owner, "report", "01:00", "01:00")
+    assert says.startswith("it was last enabled, revived or set to follow demo/tick at 2026-01-01T01:01:00Z; ")
 
 
 async def test_why_still_works_after_the_upstream_schedule_is_pruned() -> None:
