@@ -336,7 +336,7 @@ def _build_edit(
     keys = [] if stored is None else changed_keys(stored.spec, spec, exact=commit.has(Feature.EXACT_EDITS))
     if stored is not None and stored.deleted_ms is None:
         source = source or stored.applied_by
-    if stored is not None and (stored.deleted_ms is None or commit.has(Feature.DEPENDANTS_FOLLOW)):
+    if stored is not None and _may_keep_upstream(commit, stored, spec):
         stored = upstreams.row_to_compare(stored, spec, renames)
     former_names = former_names_after(op, spec, stored, source)
     edit = Edit(spec, stored, target_bytes(default_target(spec)), keys, source, former_names)
@@ -347,6 +347,14 @@ def _build_edit(
     if stored is not None and has_same_times(spec, stored):
         left_out_ms = stored.left_out_ms
     return msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms)
+
+
+def _may_keep_upstream(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> bool:
+    """Return whether a dependant can go on waiting for the runs of an upstream that this apply renames."""
+    if not commit.has(Feature.DEPENDANTS_FOLLOW):
+        return stored.deleted_ms is None
+    # Leaving shadow mode skips the waiting occurrences, which are found by the upstream's stored name.
+    return spec.shadow or not stored.spec.shadow
 
 
 def check_repeated_one_shot(

@@ -18,6 +18,7 @@ from fencepost.models.queries import ApplyQuery
 from fencepost.runner.calendar import BadExpression, check_timing, timing_of
 from fencepost.runner.checkpoint.apply.deployment.match import check_before_proposing
 from fencepost.runner.checkpoint.apply.deployment.plan import STRICT, Deployment, strict_refusal
+from fencepost.runner.checkpoint.apply.deployment.upstreams import follow_upstream
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.schedules import check_repeated_one_shot
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, ScopeCheck
@@ -164,8 +165,23 @@ def _match(commit: Commit, op: Apply) -> tuple[Apply, Deployment]:
     plan = check_before_proposing(commit, op)
     if isinstance(plan, OpResult):
         raise refusal_problem(plan.reason or plan.kind, plan.detail)
+    if not commit.has(Feature.DEPENDANTS_FOLLOW):
+        _require_separate_rename(op, plan)
     affected = (*plan.new_names, *(row.spec.full_name for row in plan.removed))
     return replace(op, affected=affected or UNSET), plan
+
+
+def _require_separate_rename(op: Apply, plan: Deployment) -> None:
+    """Raise a 422 if a dependant leaves shadow mode while its upstream is renamed, which version 5 cannot apply."""
+    new_names = plan.new_names
+    for spec in op.schedules:
+        row = plan.live_row(spec)
+        if row is None or not row.enabled or row.reached_max_runs or not row.spec.shadow or spec.shadow:
+            continue
+        followed = follow_upstream(row.spec, new_names).trigger
+        if followed != row.spec.trigger and followed == follow_upstream(spec, new_names).trigger:
+            why = "before cluster version 6, it cannot leave shadow mode while its upstream is renamed"
+            raise _invalid(f"schedule {spec.qualified_name}", f"{why}; apply the rename first")
 
 
 def _check_later_steps(principal: Principal, pruned_ids: Sequence[str], rest: Read) -> Steps[Read]:

@@ -126,3 +126,10 @@ def test_the_occurrence_that_it_no_longer_awaits_is_skipped_and_can_be_backfille
 def test_nothing_is_skipped_after_it_stopped_or_under_version_5(stop, version, due_ms):
     driver, _ = return_with_another_upstream(stop, due_ms, version)
     assert queries.run_or_skip_at(driver.db, OTHER_SCHEDULE, due_ms) is None
+
+
+def test_version_5_does_not_accept_a_command_that_release_0_5_cannot_apply():
+    driver = owned_checkpoint(spec(), spec("report", trigger=After("tick"), shadow=True))
+    driver.version = 5
+    with pytest.raises(AssertionError, match="a schedule stays"):
+        rename(driver, "tick", RENAMED, REVIVED)

@@ -230,3 +230,22 @@ async def test_a_rejected_delete_names_the_dependants() -> None:
     owner, _ = await started()
     refused = await change(owner, "/v1/delete", NAME, 2)
     assert (refused.status, "schedule demo/report" in decoded(refused)["detail"]) == (409, True)
+
+
+@pytest.mark.parametrize("after", ["tick", "load"])
+@pytest.mark.parametrize("version", [5, 6])
+async def test_leaving_shadow_mode_during_an_upstream_rename_skips_the_waiting_occurrence(version, after):
+    owner, live = await started(LOAD, REPORT | {"shadow": True})
+    owner.node.cluster_version = live.version = version
+    plan(owner, live, 1)
+    claim_and_admit(owner, live, one := newest(owner, "tick"))
+    renamed = LOAD | {"name": "load", "renamed_from": "tick"}
+    both = {"schedules": [renamed, REPORT | {"after": after}]}
+    if version == 5:
+        refused = await change(owner, "/v1/apply", both, 2)
+        assert refused.status == 422
+        assert decoded(refused)["detail"].endswith("apply the rename first.")
+        assert (await change(owner, "/v1/apply", {"schedules": [renamed]}, 3)).status == 200
+    assert (await change(owner, "/v1/apply", both, 4)).status == 200
+    end(live, one, succeeded=True)
+    assert [what for what, _ in await why(owner, "report", "01:00", "01:00")] == ["shadow"]

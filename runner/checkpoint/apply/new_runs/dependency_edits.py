@@ -19,12 +19,14 @@ def skip_waiting_occurrences(commit: Commit, db: sqlite3.Connection, stored: Sch
     Args:
         db: has all runs and skips. Flushing here instead would write each of an apply's audit events separately.
     """
-    if _has_same_dependency(spec, stored) or stored.reached_max_runs:
+    if not isinstance(stored.spec.trigger, After) or _has_same_dependency(spec, stored) or stored.reached_max_runs:
         return
     if not stored.enabled and not commit.has(Feature.DEPENDANTS_FOLLOW):
         return
     upstream = coverage.upstream_of(db, stored)
-    if upstream is None:  # it has another kind of trigger, or is a tombstone that outlived its upstream's
+    if upstream is None:
+        # Release 0.5 fails this too, so it also keeps a command out of the log that would stop such a follower.
+        assert stored.deleted_ms is not None, "a schedule stays while another one runs after it"
         return
     served_until_ms = coverage_after(spec, stored, commit.now_ms).served_until_ms
     reason = "shadow" if stored.spec.shadow else REDEFINED
