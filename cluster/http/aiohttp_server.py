@@ -209,6 +209,12 @@ class GuardedServer(web.Server):
         self._held.discard(connection)
         self._waiting.pop(connection, None)
 
+    def pre_shutdown(self) -> None:
+        """Take no more requests. Abort unfinished TLS handshakes: aiohttp has yet to see them, and would serve them."""
+        super().pre_shutdown()
+        for connection in self._handshakes:
+            connection.drop()
+
     def _log_full(self, *, rejected: bool) -> None:
         """Warn, at most once a minute, that new connections are `rejected`, or else that waiting ones are evicted."""
         if self._log_throttle.allows(self._loop.time()):

@@ -13,12 +13,13 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import BinaryIO, ClassVar, Final, NoReturn, cast
+from typing import BinaryIO, ClassVar, Final, NoReturn
 
 import structlog
 from aiohttp import web
 
 from fencepost.cluster.errors import FailStop, NotApplied, Unfit
+from fencepost.cluster.http.accepting import accept_connections, stop_accepting
 from fencepost.cluster.http.access import Access
 from fencepost.cluster.http.aiohttp_server import FileResponse, GuardedConnection, GuardedServer
 from fencepost.cluster.http.allowed_hosts import check_host_and_origin
@@ -26,18 +27,13 @@ from fencepost.cluster.http.auth import ANYONE, Authenticator, Principal
 from fencepost.cluster.http.client_certificates import require_certificate
 from fencepost.cluster.http.connection_pool import ConnectionPool
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits, RequestLimiter
-from fencepost.cluster.http.pacing import PacedSocket, Pacer
+from fencepost.cluster.http.pacing import Pacer
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, not_applied_problem, unauthorized
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
-from fencepost.cluster.http.tls_protocol import TlsProtocolFactory
 
 BODY_TIMEOUT_S: Final = 15.0
 
-ACCEPT_BACKLOG: Final = 1024
-"""The kernel's accept backlog. Beyond it, clients retry after 1 s."""
-ACCEPTS_PER_ITERATION: Final = 16
-"""Connections accepted per loop iteration. asyncio also uses this as the backlog, so `accept_connections` overrides that."""
 PACED_STEPS_PER_ITERATION: Final = 32
 """Requests to paced routes that start or get their response per loop iteration, at about 0.2 ms of CPU time each."""
 
@@ -187,19 +183,6 @@ def bind_socket(name: str, host: str, port: int) -> Iterator[sockets.socket]:
         yield socket
 
 
-async def accept_connections(http: GuardedServer, socket: sockets.socket, tls: ssl.SSLContext | None) -> asyncio.Server:
-    """Start passing a bound socket's connections to `http`; with `tls`, they count from before their handshake."""
-    loop = asyncio.get_running_loop()
-    if tls is None:
-        server = await loop.create_server(http, sock=socket, backlog=ACCEPTS_PER_ITERATION)
-    else:
-        factory = TlsProtocolFactory(http, tls)
-        paced = cast("sockets.socket", PacedSocket(socket, factory.pacer, loop.time, http.record_long_backlog))
-        server = await loop.create_server(factory, sock=paced, backlog=ACCEPTS_PER_ITERATION)
-    socket.listen(ACCEPT_BACKLOG)
-    return server
-
-
 class Listener:
     """One listening address, its credentials and its routes."""
 
@@ -292,7 +275,7 @@ class Listener:
         self._server = self._http = None
         if server is None or http is None:
             return
-        server.close()
+        await stop_accepting(server)
         http.pre_shutdown()
         await http.shutdown(CLOSE_GRACE_S)
 

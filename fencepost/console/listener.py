@@ -15,8 +15,8 @@ import structlog
 from aiohttp import web
 
 from fencepost.cluster.errors import FailStop
+from fencepost.cluster.http.accepting import accept_connections, stop_accepting
 from fencepost.cluster.http.aiohttp_server import GuardedConnection, GuardedServer
-from fencepost.cluster.http.listener import accept_connections
 
 MAX_CONNECTIONS: Final = 1_024
 """Twice the number of requests that the API proxy forwards at once."""
@@ -55,7 +55,7 @@ class ConsoleListener:
         try:
             yield
         finally:
-            server.close()
+            await stop_accepting(server)
             self._http.pre_shutdown()
             await self._http.shutdown(shutdown_s)
             await self._runner.cleanup()

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from ipaddress import ip_network
 from pathlib import Path
 
+from fencepost.cluster.http.accepting import stop_accepting
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook import Delivery, WebhookEngine
@@ -85,7 +86,7 @@ async def receiver(answer: Answer = OK) -> AsyncIterator[Receiver]:
     try:
         yield made
     finally:
-        server.close()
+        await stop_accepting(server)
         for task in made.serving:
             task.cancel()
         await asyncio.gather(*made.serving, return_exceptions=True)

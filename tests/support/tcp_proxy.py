@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 
+from fencepost.cluster.http.accepting import stop_accepting
+
 
 class Proxy:
     """Forwards one voter's connections to another.
@@ -23,8 +25,9 @@ class Proxy:
         """Serve until cancelled."""
         async with await asyncio.start_server(self._serve, "127.0.0.1", self.port) as server:
             try:
-                await server.serve_forever()
+                await asyncio.Event().wait()
             finally:
+                await stop_accepting(server)
                 self.cut()
 
     def hold(self, sender: str) -> None:

@@ -13,6 +13,7 @@ import pytest
 import structlog
 
 from fencepost.cluster import messages
+from fencepost.cluster.http.accepting import stop_accepting
 from fencepost.cluster.transport.websocket import MAX_MESSAGE_BYTES, PATH
 from tests.support.peer_links import RETIRED, TOKEN, FakeVoter, hello_of, identity, quick_timing, serving, until
 
@@ -90,7 +91,7 @@ async def test_a_late_or_restarted_listener_is_reached() -> None:
             await until(lambda: lines)
             server = await asyncio.start_server(lambda _reader, writer: writer.close(), "127.0.0.1", int(port))
             await until(lambda: len(lines) > 1)
-            server.close()
+            await stop_accepting(server)
             await server.wait_closed()
     assert [line["why"] for line in lines][:2] == [
         "cannot connect (ClientConnectorError)",
