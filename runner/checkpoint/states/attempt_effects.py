@@ -153,6 +153,7 @@ def _output_tail(finish: Finish) -> str:
     """Return the end of a failed job's output. Every voter stores it, so its size is bounded whatever was sent."""
     if finish.succeeded:
         return ""
+    # Encoding cannot fail: the command's decoder has already rejected text that is not valid Unicode.
     tail = finish.tail.encode()[-MAX_TAIL_BYTES:]
     return tail.decode(errors="ignore")  # the cut may have split a character
 

@@ -288,6 +288,7 @@ def in_flight_until_ms(attempt: Attempt) -> int | None:
     The worker sends the request before the permit expires or never, and enforces the request timeout itself. The
     receiver may still be processing it after that, and must recognize the retry by its idempotency key.
     """
+    # Only a delivery's claim sets `timeout_ms`. The timeout of other work is in its target.
     if attempt.timeout_ms is None or attempt.admitted_ms is None:
         return None
     return attempt.admitted_ms + _GRANT_EXPIRY_MS + attempt.timeout_ms

@@ -167,7 +167,7 @@ def has_attempts_left(history: RunHistory, *, further_failures: int = 0) -> bool
         return True
     failures = 0
     for attempt in history.current_attempts():
-        # A broken worker must not use up the retries of a job that it never started.
+        # A broken worker must not use up the retries of a job that it never started (reason `not_started`).
         if attempt.state is AttemptState.FAILED and not proved_not_started(attempt):
             failures += 1
     return failures + further_failures < history.attempts_allowed
