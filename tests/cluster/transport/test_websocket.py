@@ -354,6 +354,8 @@ class _Mute:
         socket._req.transport.abort()
 
     async def close(self) -> None:
+        for site in self._runner.sites:
+            await stop_accepting(site._server)
         self._released.set()
         await self._runner.cleanup()
 
