@@ -11,7 +11,7 @@ its checksum does read as missing. That repeats no work, because the cluster gra
 # ruff: noqa: S608 -- the names of the columns are constants; values are always bound
 
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -118,3 +118,8 @@ class LedgerDatabase:
             yield self.connection
         except sqlite3.Error as fault:
             raise write_failure(self._data_dir, fault) from fault
+
+
+def by_key(rows: Iterable[LedgerRow]) -> dict[Key, LedgerRow]:
+    """Index rows by run ID and attempt number. Of two rows for one attempt, the later wins."""
+    return {(row.binding.run_id, row.binding.attempt): row for row in rows}

@@ -97,13 +97,19 @@ class OpenLedgerFile:
     """
 
     db: sqlite3.Connection
-    locks: Sequence[int]
+    locks: list[int]
     ledger_id: str
     life: int
     lineage: Lineage
     witnessed: Witnessed
     unanswered: Sequence[LedgerRow]
     lost: Sequence[LedgerRow]
+
+    def close(self) -> None:
+        """Close a file that no `Ledger` has taken over. The locks go last, so that a successor is the only writer."""
+        self.db.close()
+        while self.locks:
+            os.close(self.locks.pop())
 
 
 def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> OpenLedgerFile:
@@ -379,7 +385,7 @@ def _has_corrupt_metadata(db: sqlite3.Connection, version: int) -> bool:
 
 
 def _initialize_and_load(
-    db: sqlite3.Connection, locks: Sequence[int], worker: str, randomness: Randomness
+    db: sqlite3.Connection, locks: list[int], worker: str, randomness: Randomness
 ) -> OpenLedgerFile:
     """Durably create or migrate the schema and increment the start counter, and load the unanswered and lost rows."""
     db.execute("PRAGMA journal_mode = WAL")

@@ -21,6 +21,7 @@ import asyncio
 import os
 from collections import ChainMap
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Final, Self
@@ -32,7 +33,7 @@ from fencepost.worker.engine import forks
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger import compact
 from fencepost.worker.ledger.commit_plan import Commands, plan_commit
-from fencepost.worker.ledger.database import LedgerDatabase
+from fencepost.worker.ledger.database import LedgerDatabase, by_key
 from fencepost.worker.ledger.disk_thread import DiskRunner, InlineRunner
 from fencepost.worker.ledger.file import (
     OpenLedgerFile,
@@ -67,11 +68,6 @@ _Committed = tuple[list[Decision], int]
 _NO_COMMIT: Final = 0  # commits are numbered from 1, so waiting for this one returns at once
 
 
-def _by_key(rows: Iterable[LedgerRow]) -> dict[Key, LedgerRow]:
-    """Index rows by run ID and attempt number. Of two rows for one attempt, the later wins."""
-    return {(row.binding.run_id, row.binding.attempt): row for row in rows}
-
-
 class Ledger:
     """The attempts in `data_dir/ledger.db`, guarded by a lock on `data_dir/lock` (`copy.lock` with `is_copy`).
 
@@ -94,7 +90,7 @@ class Ledger:
         self.worker = worker
         self.life = file.life
         self._clock = clock
-        self._locks = list(file.locks)
+        self._locks = file.locks  # shared, so that a lock which `file.close` has closed is not closed again
         # A forked child that kept the locks could outlive this process, and lock its successor out.
         forks.close_in_children(self, Ledger._close_locks)
 
@@ -107,8 +103,8 @@ class Ledger:
 
         self._queued: list[tuple[Commands, asyncio.Future[_Committed]]] = []
         self._unsynced: dict[Key, LedgerRow] = {}  # committed, and withheld from the two caches below
-        self._unanswered = _by_key(file.unanswered)
-        self._lost = _by_key(file.lost)
+        self._unanswered = by_key(file.unanswered)
+        self._lost = by_key(file.lost)
         self._subscribers: list[set[Key]] = []
 
         # SQLite's path is absolute, so it stays valid if a task changes the working directory.
@@ -141,7 +137,13 @@ class Ledger:
                 worker. A file that fails validation is left unchanged.
         """
         file = open_file(data_dir, worker, randomness, is_copy=is_copy)
-        return cls(file, clock, worker, runner())
+        with ExitStack() as on_failure:  # a borrower survives a failure, and would keep the ledger locked
+            on_failure.callback(file.close)
+            disk = runner()
+            on_failure.callback(disk.close)
+            ledger = cls(file, clock, worker, disk)
+            on_failure.pop_all()
+        return ledger
 
     def close(self, *, keep_lock: bool = False) -> None:
         """Sync and close the database, and only then release the lock. Idempotent.
@@ -189,7 +191,7 @@ class Ledger:
         if found is not None:
             return found
         compacted = self.retention.compact_rows_of([run_id])
-        return _by_key(compacted).get(key)
+        return by_key(compacted).get(key)
 
     def rows_of_runs(self, run_ids: Iterable[str]) -> list[LedgerRow]:
         """Return the rows of all attempts of these runs, including compact rows.
@@ -447,7 +449,7 @@ class Ledger:
                     uncached.append(key)
         full = self._db.full_rows(uncached)
         compacted = self.retention.compact_rows_of(run_id for run_id, _ in uncached)
-        return _by_key(compacted + full)  # if an attempt has both, the full row wins
+        return by_key(compacted + full)  # if an attempt has both, the full row wins
 
     def _write(self, rows: Mapping[Key, LedgerRow]) -> None:
         """Commit rows with any changed metadata, so that no launch is stored without the history that permitted it."""

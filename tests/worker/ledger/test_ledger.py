@@ -1,17 +1,22 @@
 import asyncio
+import errno
 import hashlib
 import shutil
 import sqlite3
+import threading
 from contextlib import closing
 from pathlib import Path
 from random import Random
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.errors import LedgerBroken, Unfit
+from fencepost.worker.ledger.disk_thread import DiskThread
 from fencepost.worker.ledger.file import FORMAT
+from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.row import (
     Acknowledge,
     Consume,
@@ -340,3 +345,20 @@ async def test_a_row_that_is_not_text_is_skipped(folder: Path) -> None:
     again = open_ledger(folder / "w1")
     assert [row.reservation for row in again.unanswered()] == ["x2"]
     again.close()
+
+
+@pytest.mark.parametrize(
+    ("failing", "error"),
+    [
+        ("threading.Thread.start", RuntimeError("can't start new thread")),
+        ("fencepost.worker.ledger.ledger.Syncer", OSError(errno.EMFILE, "Too many open files")),
+    ],
+)
+def test_an_open_that_hits_a_resource_limit_leaves_the_ledger_unlocked(folder, failing, error):
+    threads = set(threading.enumerate())
+    with mock.patch(failing, side_effect=error), pytest.raises(type(error)):
+        Ledger.open(folder, worker="w1", clock=FrozenClock(), randomness=Random(1), runner=DiskThread)
+
+    with closing(open_ledger(folder)) as ledger:
+        assert ledger.life == 2
+    assert set(threading.enumerate()) <= threads
