@@ -10,6 +10,8 @@ from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import OutputWanted
 from tests.support.commands import engine, output
 
+pytestmark = pytest.mark.usefixtures("kill_leftovers")
+
 
 def ended(**fields):
     return Mock(state=RowState.ENDED, outcome=Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=0, **fields))
