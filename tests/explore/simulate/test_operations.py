@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.runner.checkpoint.apply import pause
+from fencepost.runner.checkpoint.states import occurrence
 from tests.explore.simulate.operations import oracle, timetable
 from tests.explore.simulate.operations.cluster import Worker
 from tests.explore.simulate.operations.plans import draw_operations, held_at_version_1
@@ -124,3 +125,31 @@ def test_a_stopped_dependant_that_changes_its_upstream_loses_no_occurrence(stop)
     launches = result.oracle.histories["child"].launches
     assert [each.scheduled_s - timetable.START_S for each in launches] == [600, 900, 1_500]
     assert earlier.violations[0].startswith("rule 1: backfill left out an occurrence")
+
+
+def backfill_after_retiming(old_minute, edited_s):
+    """Move a schedule to minute 0 of every ten, and backfill its occurrence at 600 s."""
+    steps = [
+        (1, "apply", "a", {"cron": f"{old_minute}/10 * * * *", "command": {"argv": ["work", "1"]}}),
+        (edited_s, "edit", "a", {"cron": "0/10 * * * *"}),
+        (edited_s + 10, "backfill", "a", 590, 610, {}),
+    ]
+    actions = tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in steps)
+    with logs_silenced():
+        return run_plan(Plan(0, kind="operations", actions=actions))
+
+
+def test_a_run_that_a_retiming_left_out_can_be_backfilled():
+    result = backfill_after_retiming(old_minute=6, edited_s=700)
+    assert not result.violations
+    assert [each.scheduled_s - timetable.START_S for each in result.oracle.launches()][:3] == [360, 600, 1_200]
+
+
+@pytest.mark.parametrize(
+    ("old_minute", "edited_s"), [(6, 1_000), (1, 700), (9, 700)], ids=["ran later", "ran just after", "ran just before"]
+)
+def test_oracle_detects_the_backfill_of_a_served_period(old_minute, edited_s, monkeypatch):
+    assert not backfill_after_retiming(old_minute, edited_s).violations
+    monkeypatch.setattr(occurrence, "was_left_out", lambda *_: True)
+    violations = backfill_after_retiming(old_minute, edited_s).violations
+    assert violations[0].startswith("rule 2: backfill repeats a period")

@@ -16,7 +16,14 @@ import math
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
-from tests.explore.simulate.operations.timetable import SHIFT_S, TRIGGER_KEYS, Timetable, seconds, timestamp
+from tests.explore.simulate.operations.timetable import (
+    CRON_STEP_S,
+    SHIFT_S,
+    TRIGGER_KEYS,
+    Timetable,
+    seconds,
+    timestamp,
+)
 
 RETENTION_S = 30 * 86_400
 HANDOFF_S = 2  # from the end of one run to the launch of the next
@@ -222,17 +229,30 @@ class Oracle:
             history.owed[each] = "rule 1: a backfilled occurrence did not launch"
             if options.get("force"):
                 history.overrides[each] += 1
-            elif each not in history.allowed and self._served_otherwise(history, at_s):
+            elif each not in history.allowed and self._served_otherwise(name, at_s):
                 self._violation("rule 2: backfill repeats a period served by an earlier trigger", name, each)
         history.backfilled |= created.keys()
         history.allowed |= created.keys() & intent.timetable.possibly_in(span_s[0] - 1, span_s[1])
 
-    def _served_otherwise(self, history, at_s):
-        """Return whether another timetable was active at that time, and launched something near it."""
+    def _served_otherwise(self, name, at_s):
+        """Return whether another timetable was active at that time, and launched something near it.
+
+        Launches of the previous period do not count if a retiming left out this period's run, unless they are within a
+        quarter of a period (docs/reference/cron-and-time-zones.md, "Changing the time of a schedule").
+        """
+        history = self.histories[name]
+        period_start_s = at_s - at_s % CRON_STEP_S
+        period_end_s = period_start_s + CRON_STEP_S - 1
         for after_s, until_s, timetable in history.served:
-            if after_s < at_s <= until_s and timetable.occurrence_at(at_s) is None:
-                near = timetable.possibly_in(at_s - 300, at_s + 300)
-                return any(each.occurrence in near and not each.backfilled for each in history.launches)
+            if not after_s < at_s <= until_s or timetable.occurrence_at(at_s) is not None:
+                continue
+            near = timetable.possibly_in(at_s - 300, at_s + 300)
+            launches = [each for each in history.launches if each.occurrence in near and not each.backfilled]
+            replaced_s = max(end_s for _, end_s, each in history.served if each is timetable)
+            if timetable.possibly_in(replaced_s, period_end_s):
+                since_s = min(period_start_s, at_s - CRON_STEP_S // 4)
+                launches = [each for each in launches if each.scheduled_s >= since_s]
+            return bool(launches)
         return False
 
     def reran(self, launch, *, force):
