@@ -92,8 +92,7 @@ class ResponseChecker:
             mutation.uncertain = mutation.uncertain or document["certainty"] == "unknown"
             return
         document.pop("again", None)
-        if mutation.path in {"/v1/apply", "/v1/jobs"}:
-            document.pop("warnings", None)  # they describe the workers that are connected now, and are not stored
+        document.pop("warnings", None)  # a retry gets fresh ones (docs/reference/http-api.md, "Idempotency keys")
         if mutation.key in self.spent:
             self._world.checker.expect(
                 "status" in document or not was_spent,
