@@ -12,9 +12,9 @@ from msgspec import Struct
 from fencepost.cluster.errors import FailStop
 from fencepost.runner.checkpoint.ops import attempt_ops, credential_ops, job_ops, management_ops, schedule_ops
 
-VERSION: Final = 6
+VERSION: Final = 7
 """The highest cluster version that this release can apply."""
-RELEASED_VERSION: Final = 5
+RELEASED_VERSION: Final = 6
 """The highest cluster version of any release. Its behavior is fixed: a new `Feature` needs a higher version."""
 
 
