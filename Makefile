@@ -15,7 +15,7 @@ PYTEST = $(VENV)/bin/python -m pytest -q -rfEs $(NO_PLUGINS) -n $(JOBS) $(addpre
 HOST_PYTEST = $(TEST_ENV) PYTHONPATH=$(VENV)/host $(PYTEST) --dist loadgroup
 LOCK_FLAGS := --quiet --allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links --no-emit-options --no-emit-trusted-host
 
-.PHONY: help demo test test-dependencies test-integration test-extended test-processes release-check check docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-dependencies test-integration test-extended test-processes release-check check generate docs wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
 	@echo "make demo               Run three voters and a worker, kill the owner and check every run (30 s; DEMO_SECONDS=0 runs until Ctrl-C)"
@@ -24,6 +24,7 @@ help:
 	@echo "make test-extended      Run the random and long tests (PART=one of: $(PARTS); needs .ci/install --extended)"
 	@echo "make release-check      Run the gate, every extended part, mutant and pair; resumes (PART=gate or others runs only those)"
 	@echo "make check              Run ruff, mypy and import-linter"
+	@echo "make generate           Rewrite the generated files: references, tables, OpenAPI contracts and expected CLI output"
 	@echo "make docs               Build the manual as a site in build/site, which works offline"
 	@echo "make wheel              Build a wheel in dist/"
 	@echo "make deb                Build a Debian package in dist/"
@@ -109,6 +110,15 @@ check: $(READY)
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy
 	$(VENV)/bin/lint-imports --no-cache
+
+generate: $(READY)
+	@for name in $(basename $(notdir $(wildcard contracts/openapi/*.yaml))); do \
+	  contract=$$($(VENV)/bin/python -m contracts.generator.$$(echo $$name | tr - _)) || exit; \
+	  printf '%s\n' "$$contract" > contracts/openapi/$$name.yaml; \
+	done
+	@$(VENV)/bin/python -m tests.project.cli_reference
+	@$(VENV)/bin/python -m tests.project.design_tables
+	@FENCEPOST_REWRITE_SCREENS=1 $(TEST_ENV) $(VENV)/bin/python -m pytest -q $(NO_PLUGINS) tests/fencepost/cli/test_screens.py
 
 # The generator has an environment of its own.
 $(VENV)/docs/.ready: deploy/manual/requirements.lock | $(READY)

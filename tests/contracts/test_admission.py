@@ -48,7 +48,7 @@ POLL = Poll(version=1, incarnation="i1", ledger="l1", life=1, number=1, epoch=0,
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:
-    assert YAML.read_text() == text(), "regenerate it: python -m contracts.generator.admission"
+    assert YAML.read_text() == text(), "regenerate it: make generate"
 
 
 def test_paths_methods_and_roles_are_those_of_the_routes() -> None:

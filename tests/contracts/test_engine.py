@@ -21,7 +21,7 @@ ACCEPTED = b"HTTP/1.1 202 Accepted\r\nLocation: /jobs/1\r\nContent-Length: 0\r\n
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:
-    assert YAML.read_text() == text(), "regenerate it: python -m contracts.generator.engine"
+    assert YAML.read_text() == text(), "regenerate it: make generate"
 
 
 async def test_a_worker_submits_only_documented_headers(tmp_path: Path) -> None:

@@ -26,7 +26,7 @@ PARSERS = {(each.method, each.path): each.parse for each in ENDPOINTS}
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:
-    assert YAML.read_text() == text(), "regenerate it: python -m contracts.generator.management"
+    assert YAML.read_text() == text(), "regenerate it: make generate"
 
 
 def test_every_reference_resolves_and_every_component_is_used() -> None:

@@ -24,7 +24,7 @@ OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept
 
 
 def test_the_yaml_file_matches_the_generated_document() -> None:
-    assert YAML.read_text() == text(), "regenerate it: python -m contracts.generator.scheduler"
+    assert YAML.read_text() == text(), "regenerate it: make generate"
 
 
 def test_the_contract_has_not_changed() -> None:

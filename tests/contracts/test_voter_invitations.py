@@ -14,7 +14,7 @@ DOCUMENT = document()
 
 
 def test_the_yaml_file_matches_the_generated_document():
-    assert YAML.read_text() == text(), "regenerate it: python -m contracts.generator.voter_invitations"
+    assert YAML.read_text() == text(), "regenerate it: make generate"
 
 
 def test_it_describes_every_route_and_uses_every_component():

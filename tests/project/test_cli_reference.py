@@ -14,7 +14,7 @@ ROOT = parser()
 
 
 def test_reference_is_current():
-    assert PAGE.read_text() == render(), "run `python -m tests.project.cli_reference`"
+    assert PAGE.read_text() == render(), "run `make generate`"
 
 
 def test_help_lists_every_command_once():

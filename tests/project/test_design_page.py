@@ -11,14 +11,14 @@ def test_generated_tables_match_the_code() -> None:
     for path, tables in PAGES.items():
         page = path.read_text()
         assert [found[2] for found in TABLE.finditer(page)] == tables
-        assert regenerate_tables(page) == page, "renew them: python -m tests.project.design_tables"
+        assert regenerate_tables(page) == page, "renew them: make generate"
 
 
 def test_generated_pages_match_the_code() -> None:
     pages = generated_pages()
     assert set(pages) == {DOCS / path for path in INTRODUCTIONS}
     for path, text in pages.items():
-        assert path.read_text() == text, "renew them: python -m tests.project.design_tables"
+        assert path.read_text() == text, "renew them: make generate"
 
 
 def test_the_drawn_layers_are_the_enforced_ones():
