@@ -358,6 +358,7 @@ CHARGES = {
     "use_additions_of_0_3": ["7", "7"],
     "use_additions_of_0_4": ["-8", "-8", "-9", "-9"],
     "use_additions_of_0_5": ["11"],
+    "use_additions_of_0_6": ["-13", "13"],
 }
 """The orders that each program of `shop_client.py` charges."""
 

@@ -3,11 +3,11 @@
 import random
 from itertools import product
 
-from fencepost.runner.checkpoint.ops.management_ops import Rerun
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, Origin, Pruning, SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, Cron, Retry
-from fencepost.worker.protocol import CommandTarget, TaskTarget
+from fencepost.worker.protocol import CommandTarget, SharedDefaults, TaskTarget, WebhookTarget
 from tests.support.checkpoint import spec, webhook_checkpoint
 from tests.support.jobs import submit
 from tests.upgrades.scenario_steps import REPORTS, RULE, TARGETS, fail, launch, pending_run, send_notifications
@@ -90,6 +90,77 @@ def unset_fields(leaf, is_old_worker):
     driver.admit(run_id)
 
 
+def shared_defaults(second, is_computed):
+    """Submit a call whose defaults are stored per class, and then an equal or different call under the same ID."""
+    driver = webhook_checkpoint(RULE)
+    computed = [["id"]] if is_computed else []
+
+    def call(name):
+        return TaskTarget(
+            "patch", {"row": {"id": 1}}, defaults={"row": SharedDefaults([{"name": name}], [0], computed)}
+        )
+
+    calls = {
+        "same": call('"x"'),
+        "other_default": call('"y"'),
+        "marked": TaskTarget("patch", {"row": {"id": 1, "name": "x"}}, unset={"row": {"name": "send"}}),
+        "set": TaskTarget("patch", {"row": {"id": 1, "name": "x"}}),
+        "bytes": TaskTarget("patch", {"row": "aGk="}, base64_args=("row",)),
+    }
+    run_id = submit(driver, call=calls["same"]).detail["run_id"]
+    submit(driver, call=calls[second])
+    submit(driver, "Other", call=calls[second])
+    launch(driver, run_id)
+
+
+def live_runs_behind_a_rerun(overlap, holder):
+    """Let occurrences fall due, and trigger a run, while a rerun holds the slot. Then free the slot."""
+    driver = webhook_checkpoint(spec(overlap=overlap), spec("dependant", trigger=After("tick")), RULE)
+    run_id = driver.create_run(1_000)
+    fail(driver, run_id, launch(driver, run_id), reason="exit", exit_code=1)
+    driver.do(Rerun(driver.operation(), run_id))
+    attempt = launch(driver, run_id)
+    if holder == "Unknown":
+        driver.lose(run_id, attempt)
+    elif holder == "Cancelling":
+        driver.do(CancelOp(driver.operation(), run_id))
+    for instant_ms in (2_000, 3_000):
+        driver.now_ms = instant_ms
+        driver.materialise(instant_ms)
+    driver.do(Trigger(driver.operation(), "demo", "tick"))
+    if holder == "Unknown":
+        driver.attest(run_id, attempt)
+    else:
+        driver.finish(run_id, attempt)
+    send_notifications(driver)
+
+
+def rerun_before_a_dependants_creation(predecessor):
+    """Rerun an occurrence that is older than a dependant, whose target another schedule had."""
+    target = CommandTarget(("pay",))
+    driver = webhook_checkpoint(spec(), spec("timed", target=target))
+    run_id = driver.create_run(1_000)
+    fail(driver, run_id, launch(driver, run_id), reason="exit", exit_code=1)
+    driver.now_ms = 5_000
+    if predecessor == "deleted":
+        driver.do(Delete(driver.operation(), "demo", "timed"))
+    driver.apply(spec("dependant", trigger=After("tick"), target=target))
+    driver.do(Rerun(driver.operation(), run_id))
+    driver.finish(run_id, launch(driver, run_id))
+
+
+def webhook_backfill_after_restore(force):
+    """Backfill a time before a restore, for a webhook whose schedule was created after it."""
+    driver = webhook_checkpoint(RULE)
+    driver.now_ms = 7_200_000
+    driver.restore()
+    driver.acquire()
+    driver.now_ms += 1_000
+    driver.apply(spec(target=WebhookTarget("ledger")))
+    revision = queries.schedule_named(driver.db, "demo", "tick").definition_revision
+    driver.do(Backfill(driver.operation(), "demo", "tick", revision, (3_600_000,), include_skipped=False, force=force))
+
+
 def burst_of_failures(count):
     driver = webhook_checkpoint(RULE)
     for n in range(count):
@@ -104,5 +175,11 @@ DEPLOYMENT_SCENARIOS = {
     forced_dependant: product(("success", "exit", "interrupted")),
     edited_arguments: product(("--retry 3", "--password example", "-u admin:example")),
     unset_fields: product(("omit", "send"), (False, True)),
+    shared_defaults: product(("same", "other_default", "marked", "set", "bytes"), (False, True)),
+    live_runs_behind_a_rerun: product(
+        ("skip", "allow", "queue_one", "queue_all", "cancel_previous"), ("Active", "Unknown", "Cancelling")
+    ),
+    rerun_before_a_dependants_creation: product(("kept", "deleted")),
+    webhook_backfill_after_restore: product((False, True)),
     burst_of_failures: product((2, 25)),
 }

@@ -40,6 +40,7 @@ def between_voters() -> Iterator[voters.Message]:
 
 def with_workers() -> Iterator[Any]:
     """Yield a message of each kind between workers and voters, with a report and a target of each kind."""
+    defaults = workers.SharedDefaults([{"name": '"x"'}], [0], [["id"]])
     targets: tuple[tuple[workers.Target, workers.Endpoint | None], ...] = (
         (workers.CommandTarget(("true",), {"KEY": workers.SecretName("key")}, "/", 1, "ann", "027", 64, 512, 9), None),
         (workers.WebhookTarget("shop"), workers.Endpoint("https://shop.example", 5, {"X-A": "b"}, ("key",))),
@@ -53,6 +54,8 @@ def with_workers() -> Iterator[Any]:
             workers.Endpoint(workers.SecretName("address"), 5),
         ),
         (workers.TaskTarget("patch", {"row": {"id": 1, "name": "x"}}, unset={"row": {"name": "send"}}), None),
+        (workers.TaskTarget("patch", {"row": {"id": 1}}, defaults={"row": defaults}), None),
+        (workers.TaskTarget("store", {"data": "aGk="}, base64_args=("data",)), None),
     )
     of: dict[str, Any] = {"run_id": "r1", "attempt": 1, "incarnation": "i", "ledger": "l", "evidence": "seen"}
     accepted = workers.Acceptance("x1", 1)

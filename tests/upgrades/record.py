@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import uuid
 from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
@@ -16,6 +17,7 @@ import pydantic
 import pytest
 
 import fencepost
+from fencepost.main import main
 from fencepost.worker.protocol import PollReply
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from tests.support.ledger import open_ledger
@@ -43,7 +45,8 @@ SUITES = (
     ),
     *(f"tests/runner/owner/test_{name}.py" for name in ("forced_backfills", "rechecked_reruns", "stranded_reruns")),
     *(f"tests/runner/management/test_{name}.py" for name in ("condition_monitor", "pages", "value_changes")),
-    "tests/fencepost/commands/test_apply_renames.py",
+    *(f"tests/runner/management/test_{name}.py" for name in ("after_incidents", "dependants", "queued_reruns")),
+    *(f"tests/fencepost/commands/test_apply_{name}.py" for name in ("advice", "renames", "retiming")),
     "--ignore=tests/runner/checkpoint/test_bounded_apply.py",
 )
 MAX_LOG_BYTES = 60_000
@@ -176,6 +179,14 @@ namespace = "demo"
 every = "3650d"
 command.argv = ["echo", "deployed"]
 """
+CORRECTED = """
+[[schedule]]
+namespace = "demo"
+name = "corrected"
+cron = "0 0 29 2 *"
+retention = "3650d"
+command.shell = "{script}"
+"""
 
 
 class Patch(pydantic.BaseModel):
@@ -183,6 +194,12 @@ class Patch(pydantic.BaseModel):
     name: str | None = None
     email: str | None = None
     plan: str = "free"
+
+
+class Note(pydantic.BaseModel):
+    text: str
+    id: uuid.UUID = pydantic.Field(default_factory=uuid.uuid4)
+    author: str = "nobody"
 
 
 def record_logs():
@@ -233,6 +250,7 @@ def submit_jobs(cluster, out):
         # No worker has this task yet, so a later release delivers its arguments.
         patch = fencepost.NewJob("shop.patch", {"rows": [Patch(id=1, name="x"), Patch(id=2, email=None)]})
         client.submit_many({"Partial": patch}, **KEPT)
+        client.submit("shop.note", id="Computed", args={"note": Note(text="x"), "data": b"\xffhi"}, **KEPT)
         postponed = client.submit("shop.charge", id="Postponed", args={"order": 3}, delay=60, **KEPT)
         postponed.reschedule(delay=timedelta(days=3650))
         assert client.submit("shop.poll", id="Interrupted", run_timeout=1, **KEPT).wait(60).state == "Quiesced"
@@ -254,6 +272,15 @@ def deploy_and_rename(cluster):
     assert cluster.cli("disable", "demo/first-name").returncode == 0
     path.write_text(f'{DEPLOYED}name = "renamed"\nrenamed_from = ["first-name"]')
     assert cluster.cli(*apply).returncode == 0
+
+
+def queue_corrected_rerun(cluster):
+    """Rerun a failed run with its schedule's corrected command. The worker is drained, so the rerun waits."""
+    (run,) = cluster.runs("--schedule", "demo/corrected")
+    cluster.apply(CORRECTED.format(script="echo corrected"))
+    done = cluster.cli("rerun", run["run_id"], "--current")
+    assert done.returncode == 0, done.stderr
+    return run["run_id"]
 
 
 def print_secrets(cluster):
@@ -280,6 +307,8 @@ def record_cluster(folder, out):
         assert cluster.cli("disable", "demo/paused", "--until", "3650d").returncode == 0
         submit_jobs(cluster, out)
         deploy_and_rename(cluster)
+        cluster.apply(CORRECTED.format(script="exit 5"))
+        trigger(cluster, "corrected", "Failed")
         assert cluster.cli("credential", "add", "support", "--role", "inspector").returncode == 0
         write_json(out / "secrets.json", print_secrets(cluster))
         runs = [
@@ -295,6 +324,7 @@ def record_cluster(folder, out):
         wait_for("the pod's container", lambda: kube.kubelet.starts)
         assert cluster.cli("drain", "worker1").returncode == 0
         runs += [trigger(cluster, name, "Pending") for name in ("pending", "hook", "pod", "held")]
+        runs.append(queue_corrected_rerun(cluster))
         assert cluster.cli("disable", "demo/held", "--hold").returncode == 0
         write_json(out / "runs.json", [cluster.json("show", run_id) for run_id in runs])
         write_json(out / "listings.json", {name: cluster.json(name) for name in ("jobs", "schedules", "credentials")})
@@ -313,6 +343,15 @@ def record_cluster(folder, out):
         for name in (*cluster.voters, "worker1"):
             archive.add(data / name, name)
     record_compact_ledger(data / "worker1", out)
+
+
+def record_remote_access(folder, out):
+    """Save the files that `init --remote-access` gives the first host."""
+    hosts = [f"--host=node{n}=127.0.0.{n}" for n in (1, 2, 3)]
+    assert main(["init", str(folder / "host"), *hosts, "--remote-access"]) == 0
+    shutil.rmtree(folder / "host" / "data")
+    with tarfile.open(out / "remote-access.tar.xz", "w:xz") as archive:
+        archive.add(folder / "host", "host")
 
 
 def record_compact_ledger(data_dir, out):
@@ -337,6 +376,8 @@ def record(out):
         record_cluster(Path(folder), out)
     with tempfile.TemporaryDirectory() as folder:
         write_json(out / "replacement.json", record_replacement(Path(folder)))
+    with tempfile.TemporaryDirectory() as folder:
+        record_remote_access(Path(folder), out)
     save_logs(out, record_logs())
     modules = [module for name, module in sys.modules.items() if name.startswith("fencepost.")]
     foreign = [each for each in modules if not Path(each.__file__).resolve().is_relative_to(Path.cwd())]

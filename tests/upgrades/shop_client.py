@@ -149,6 +149,18 @@ def use_additions_of_0_5(config):
         assert [(each.name, each.enabled) for each in client.schedules(**SHOP)] == [("annual", False)]
 
 
+def use_additions_of_0_6(config):
+    """Call what release 0.6.0 added, on a cluster as for `use_everything`."""
+    options: fencepost.ScheduleOptions = {"manual": True}
+    with fencepost.Client.from_config(config) as client:
+        client.put_schedule("shop/charge", task="shop.charge", args={"order": -13}, **options)
+        run_id = client.trigger("shop/charge").run_id
+        assert client.wait(run_id, WAIT_S).state == "Failed"
+        client.put_schedule("shop/charge", task="shop.charge", args={"order": 13}, **options)
+        client.rerun(run_id, current=True)
+        assert [each.state for each in client.wait(run_id, WAIT_S).attempts] == ["Failed", "Succeeded"]
+
+
 def submit_orders(config):
     """Submit a few jobs each second until standard input is closed; wait for them, and print their number."""
     with fencepost.Client.from_config(config, timeout=WAIT_S) as client:
@@ -164,6 +176,6 @@ def submit_orders(config):
 
 
 if __name__ == "__main__":
-    additions = (use_additions_of_0_3, use_additions_of_0_4, use_additions_of_0_5)
+    additions = (use_additions_of_0_3, use_additions_of_0_4, use_additions_of_0_5, use_additions_of_0_6)
     programs = {each.__name__: each for each in (use_everything, *additions, submit_orders)}
     programs[sys.argv[1]](sys.argv[2])

@@ -93,6 +93,11 @@ VERSION_5_COMMANDS = (
     "credential add support --role inspector",
     "credential issue shop-app --namespaces ops --targets task --print-secret --url https://jobs.example.org",
 )
+VERSION_6_COMMANDS = (
+    *("validate -f deployed.toml", "apply -f deployed.toml --set shop --prune --strict --yes"),
+    "apply -f unstated.toml --set shop --prune --strict --yes",
+    "rerun $succeeded --succeeded --current",
+)
 CORRECTED_DEFAULTS = {
     "rerun --namespace ops --ended-since 1d --dry-run --json": " --state Failed --state Quiesced",
 }
@@ -215,6 +220,10 @@ def observed(build, folder):
                 (folder / "deployed.toml").write_text(schedule("deployed", argv))
                 (folder / "renamed.toml").write_text(schedule("renamed", argv, more='renamed_from = ["deployed"]'))
                 yield from _commands(cluster, VERSION_5_COMMANDS, expand)
+            if version >= 6:
+                (folder / "unstated.toml").write_text(schedule("unstated", argv))
+                names["succeeded"] = cluster.wait_state("again", "Succeeded")
+                yield from _commands(cluster, VERSION_6_COMMANDS, expand)
 
 
 def _run_command(cluster, words):

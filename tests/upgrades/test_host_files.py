@@ -8,6 +8,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from fencepost.config.console_file import load_console
 from fencepost.config.files import load_node, load_worker
 from fencepost.config.voter_addresses import current_admission_urls, with_learned_addresses
 from fencepost.main import main
@@ -83,3 +84,13 @@ def test_a_compacted_ledger_keeps_its_consumed_permits(tmp_path, release):
     with closing(open_ledger(tmp_path / "worker1", worker="worker1")) as ledger:
         rows = [ledger.row(run_id, attempt) for run_id, attempt, _ in saved]
     assert [(row.is_compact, row.token) for row in rows] == [(True, token) for _, _, token in saved] != []
+
+
+@releases_since(6)
+def test_a_host_keeps_its_remote_access(tmp_path, release):
+    unpack(release, "remote-access.tar.xz", tmp_path)
+    host = tmp_path / "host"
+    access = load_node(host / "node1.toml").remote_access
+    assert (access.port, access.certificate) == (7501, host / "console" / "issued.pem")
+    console = load_console(host / "console.toml")
+    assert (console.api, console.tls is not None) == (True, True)

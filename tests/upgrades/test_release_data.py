@@ -60,7 +60,7 @@ def assert_listed_as_before(cluster, release, listing, key, name, fields):
 
 
 PATCH_TASK = """
-import json, pathlib, fencepost, pydantic
+import json, pathlib, uuid, fencepost, pydantic
 
 class Patch(pydantic.BaseModel):
     id: int
@@ -72,6 +72,16 @@ class Patch(pydantic.BaseModel):
 def patch(rows: list[Patch]):
     received = [[row.model_dump(exclude_unset=True), row.plan] for row in rows]
     pathlib.Path("patched.json").write_text(json.dumps(received))
+
+class Note(pydantic.BaseModel):
+    text: str
+    id: uuid.UUID = uuid.UUID(int=0)
+    author: str = "changed since the submission"
+
+@fencepost.task("shop.note")
+def note(note: Note, data: bytes):
+    received = [note.model_dump(exclude_unset=True), note.id.version, note.author, data.hex()]
+    pathlib.Path("noted.json").write_text(json.dumps(received))
 """
 
 
@@ -83,6 +93,18 @@ def assert_partial_update_delivered(cluster):
     wait_for("the job", lambda: cluster.json("job", "show", "demo/Partial")["state"] == "Succeeded")
     received = json.loads((cluster.folder / "patched.json").read_text())
     assert received == [[{"id": 1, "name": "x"}, "free"], [{"id": 2, "email": None}, "free"]]
+
+
+def assert_computed_default_delivered(cluster):
+    """Check the job with a computed default and bytes, which the worker of `assert_partial_update_delivered` runs."""
+    wait_for("the job", lambda: cluster.json("job", "show", "demo/Computed")["state"] == "Succeeded")
+    assert json.loads((cluster.folder / "noted.json").read_text()) == [{"text": "x"}, 4, "nobody", "ff6869"]
+
+
+def assert_corrected_rerun_runs(cluster, run_id):
+    """The rerun was queued with its schedule's corrected command, and never expires."""
+    wait_for("the rerun", lambda: cluster.json("show", run_id)["state"] == "Succeeded")
+    assert [each["exit_code"] for each in cluster.json("show", run_id)["attempts"]] == [5, 0]
 
 
 def assert_version_5_features_kept(cluster, release):
@@ -173,7 +195,11 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
             assert_version_4_features_kept(cluster, release, saved)
         if CLUSTER_VERSIONS[release] >= 5:
             assert_version_5_features_kept(cluster, release)
+            if CLUSTER_VERSIONS[release] >= 6:
+                assert_corrected_rerun_runs(cluster, saved["corrected"]["run_id"])
             assert_partial_update_delivered(cluster)
+        if CLUSTER_VERSIONS[release] >= 6:
+            assert_computed_default_delivered(cluster)
 
 
 def test_a_cluster_is_restored_from_the_backup(tmp_path, release):

@@ -31,6 +31,7 @@ PINNED = {
     "releases/95503831": "59de7cb909515e5e09996e29228696e185860077ec8dcb204224fa0c152b7181",
     "releases/eab74386": "bc815221b2fb3162b67112ada92b761a6cb4fea8161e366302cd367c86767ec6",
     "releases/75f278d1": "33c84e873d50ac3913caa963bd7a56021f0d551c96de42eb44e9ec546c91d9c7",
+    "releases/c7c48549": "60e2602993dc9c6c191d2d5741251e1641600d4fdf2e5cda518f9a02757989b6",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 
@@ -141,7 +142,27 @@ def test_replay_detects_a_behavior_missing_from_version_5(monkeypatch, feature, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("release", "count"), [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43), ("0.4.0", 48), ("0.5.0", 49)]
+    ("feature", "prefix"),
+    [
+        (Feature.CHECKED_DEPLOYMENTS, "scenarios::deployments"),
+        (Feature.DEPENDANTS_FOLLOW, "scenarios::forced_dependant"),
+        (Feature.HIDDEN_LOGINS, "scenarios::edited_arguments"),
+        (Feature.LASTING_EARLY_SPANS, "test_due_after_rewind::test_a_backfill_after_two"),
+        (Feature.QUEUED_EVENTS, "test_event_queue::test_structured_events"),
+        (Feature.QUEUED_RERUNS, "scenarios::live_runs_behind_a_rerun"),
+        (Feature.RESTORED_LIVENESS, "test_withdrawn_reruns::test_the_worker_of_a_restored"),
+        (Feature.RESTORED_WEBHOOK_KEYS, "scenarios::webhook_backfill_after_restore"),
+    ],
+)
+def test_replay_detects_a_behavior_missing_from_version_6(monkeypatch, feature, prefix):
+    monkeypatch.setattr(feature, "since", 7)
+    with pytest.raises(AssertionError, match=r": (result|rows) of"):
+        assert_same_replay(logs_of("0.6.0"), prefix)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("release", "count"), [("0.1.0", 34), ("0.2.0", 40), ("0.3.0", 43), ("0.4.0", 48), ("0.5.0", 49), ("0.6.0", 49)]
 )
 def test_the_logs_cover_every_operation_type(release, count):
     structs = json.loads((fixtures_of(release) / "formats.json").read_text())["structs"]
@@ -179,7 +200,8 @@ def test_existing_targets_keep_their_bytes_and_digests(release):
     for digest, text in saved.items():
         target = msgspec.json.decode(text, type=Target)
         assert (target_bytes(target).decode(), target_digest(target)) == (text, digest)
-        extensions = ("webhook.method", "webhook.secret_fields", "task.retry_on", "task.unset")
+        extensions = ("webhook.method", "webhook.secret_fields", "task.retry_on")
+        extensions += ("task.unset", "task.defaults", "task.base64_args")
         assert extensions_of(target) == {name for name in extensions if name.partition(".")[2] in text}
 
 

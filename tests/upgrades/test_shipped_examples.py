@@ -300,7 +300,7 @@ def test_going_to_production(cluster, terminal, shipped):
     jobs.write_text(jobs.read_text().replace("0 6 * * *", "0 6 29 2 *"))  # not due during the test
     add_and_join, issue, worker, _, deploy, _, *checks = page.commands[:9]
     add, join = add_and_join.split(" | ")
-    issue = re.sub("--url .*", f"--url http://127.0.0.1:{cluster.base + 201}", issue)
+    issue = f"{issue.partition(' --url')[0]} --url http://127.0.0.1:{cluster.base + 201}"
     terminal.env |= {
         "FENCEPOST_WORKER_SECRET": terminal.run(join, stdin=terminal.run(add)).strip(),
         "FENCEPOST_CLIENT_SECRET": terminal.run(issue).strip(),
@@ -311,6 +311,84 @@ def test_going_to_production(cluster, terminal, shipped):
         for line in (deploy, *checks):
             terminal.run(line)
     assert effects(terminal) == ["marked A-1", "sent A-1", "marked A-2", "sent A-2"]
+
+
+URGENT = """
+client = fencepost.testing.Client()
+
+@fencepost.task("shop.send-mail")
+def send_mail(user: int):
+    print("mail to", user)
+
+{submit}
+print(client.job("Reset-42", namespace="shop-urgent").wait().state)
+"""
+
+
+@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[2:])), indirect=True)
+def test_an_urgent_job(tmp_path, build, shipped):
+    (submit,) = shipped("docs/jobs/limit-concurrency.md").python
+    write(tmp_path / "urgent.py", "import fencepost\n" + URGENT.format(submit=submit))
+    assert Terminal(tmp_path, build).run("python urgent.py") == "mail to 42\nSucceeded\n"
+
+
+FLASK_SHOP = {
+    "flask_app.py": """
+import os, flask, flask_sqlalchemy
+
+db = flask_sqlalchemy.SQLAlchemy()
+
+def create_app():
+    app = flask.Flask(__name__)
+    app.config["SQLALCHEMY_DATABASE_URI"] = os.environ["DATABASE_URL"]
+    db.init_app(app)
+    return app
+""",
+    "database.py": """
+import os
+from sqlalchemy import create_engine, orm
+
+db_session = orm.scoped_session(orm.sessionmaker(create_engine(os.environ["DATABASE_URL"])))
+""",
+    "models.py": """
+from shop.flask_app import db
+
+class Order(db.Model):
+    __tablename__ = "orders"
+    id = db.Column(db.Integer, primary_key=True)
+    item = db.Column(db.Text)
+
+class Invoice(db.Model):
+    order_id = db.Column(db.Integer, primary_key=True)
+""",
+    "invoices.py": "from shop.models import Invoice\ninvoice_for = lambda order_id: Invoice(order_id=order_id)\n",
+}
+PLACE_ORDER = """
+from flask_views import orders
+from shop.flask_app import create_app
+
+app = create_app()
+app.register_blueprint(orders)
+print(app.test_client().post("/orders?item=tea").json["order"])
+"""
+
+
+@pytest.mark.parametrize("versions", list(pages_on_builds(RELEASES[2:])), indirect=True)
+@pytest.mark.usefixtures("with_secrets")
+def test_flask_and_sqlalchemy(cluster, terminal, shipped):
+    """Runs the synchronous examples, on SQLite."""
+    shipped("docs/jobs/flask-and-fastapi.md").write_files(terminal.folder)
+    for name, text in FLASK_SHOP.items():
+        write(terminal.folder / "shop" / name, text)
+    write(terminal.folder / "place_order.py", PLACE_ORDER)
+    terminal.env["DATABASE_URL"] = f"sqlite:///{terminal.folder / 'db'}"
+    sql(terminal, "CREATE TABLE orders (id INTEGER PRIMARY KEY, item)")
+    sql(terminal, "CREATE TABLE invoice (order_id)")
+    for module in ("flask_jobs", "session_jobs", "scoped_jobs"):
+        with terminal.background(f"fencepost worker --tasks {module}", stop=signal.SIGTERM):
+            terminal.run("python place_order.py")
+            wait_for("the job", lambda: {job["state"] for job in cluster.json("jobs")} == {"Succeeded"})
+    assert sql(terminal, "SELECT order_id FROM invoice") == [(1,), (2,), (3,)]
 
 
 def write_django_project(folder, shipped):
