@@ -23,6 +23,7 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("apply", "--s"): "--set",
         ("attest", "--h"): "--help",
         ("backfill", "--f"): "--from",
+        ("cancel", "--b"): "--because",
         ("cancel", "--h"): "--help",
         ("cancel", "--p"): "--pending",
         ("cancel", "--s"): "--schedule",

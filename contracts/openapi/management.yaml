@@ -2726,6 +2726,13 @@ paths:
         schema:
           type: boolean
           default: false
+      - name: backfilled
+        in: query
+        required: false
+        description: Only runs that were backfilled or rerun.
+        schema:
+          type: boolean
+          default: false
       - name: state
         in: query
         required: false
@@ -4689,6 +4696,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/SkippedMeanwhile'
+        queued:
+          description: the runs that were waiting, and can now start.
+          type: array
+          items:
+            $ref: '#/components/schemas/QueuedRuns'
     AttestedAttempt:
       description: An attested attempt and its run's new state.
       type: object
@@ -6160,6 +6172,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/SkippedMeanwhile'
+        queued:
+          description: the runs that were waiting, and can now start.
+          type: array
+          items:
+            $ref: '#/components/schemas/QueuedRuns'
     IncarnationAttested:
       description: The attested attempts of a lost worker incarnation.
       type: object
@@ -6190,6 +6207,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/SkippedMeanwhile'
+        queued:
+          description: the runs that were waiting, and can now start.
+          type: array
+          items:
+            $ref: '#/components/schemas/QueuedRuns'
     Invited:
       description: The credential's scope and the invitation's expiry time.
       type: object
@@ -6661,6 +6683,10 @@ components:
           - type: 'null'
         definition_changed:
           description: present if its rerun would keep a definition that its schedule no longer has.
+          type: boolean
+        delayed:
+          description: present if a cancellation matches a live or triggered run that queued behind a backfill or
+            rerun.
           type: boolean
       required:
       - run
@@ -7357,6 +7383,41 @@ components:
         held:
           description: '`disable --hold` keeps its runs from starting.'
           type: boolean
+    QueuedRun:
+      description: A Pending run in its schedule's queue.
+      type: object
+      required:
+      - run_id
+      - due
+      - origin
+      properties:
+        run_id:
+          type: string
+        due:
+          description: its scheduled time, or when it was triggered.
+          type: string
+        origin:
+          description: '`scheduled`, `triggered`, or `backfilled` for a backfill or rerun.'
+          type: string
+    QueuedRuns:
+      description: The Pending runs that wait for an Unknown or Cancelling run. Its attestation lets them start,
+        one at a time.
+      type: object
+      required:
+      - schedule
+      - count
+      - runs
+      properties:
+        schedule:
+          description: NAMESPACE/NAME.
+          type: string
+        count:
+          type: integer
+        runs:
+          description: up to ten of them; backfills and reruns come last.
+          type: array
+          items:
+            $ref: '#/components/schemas/QueuedRun'
     QuotaForm:
       description: A namespace's usage of `jobs`, `job_bytes`, `definitions` or `definition_bytes`.
       type: object
@@ -8725,6 +8786,9 @@ components:
         has_older_events:
           description: present if there are more, which GET /v1/events lists.
           type: boolean
+        queued:
+          description: present if it is Unknown or Cancelling, and runs wait for it.
+          $ref: '#/components/schemas/QueuedRuns'
         definition_changed:
           description: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
           type: boolean
@@ -9370,6 +9434,9 @@ components:
           type: array
           items:
             type: string
+        queued_behind:
+          description: present if it cannot start yet, because this run of the schedule must finish first.
+          type: string
     TroubledForm:
       description: An unhealthy schedule (`NAMESPACE/NAME`).
       type: object
@@ -9582,6 +9649,9 @@ components:
           type:
           - string
           - 'null'
+        queued:
+          description: present if runs wait for it.
+          $ref: '#/components/schemas/QueuedRuns'
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.

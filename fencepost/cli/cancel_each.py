@@ -22,7 +22,7 @@ class _Incomplete(Uncertain):
 
 def can_cancel_each(arguments: Namespace) -> bool:
     """Return whether a bulk cancellation uses only the options of release 0.3.0."""
-    given = {name for name in (*selection.BULK_ARGUMENTS, "key") if getattr(arguments, name)}
+    given = {name for name in (*selection.BULK_ARGUMENTS, "key", "backfilled") if getattr(arguments, name)}
     return given - {"dry_run"} == {"schedule"}
 
 

@@ -8,6 +8,7 @@ from msgspec import UNSET, Struct, structs
 from fencepost.cli.output import Bad, Good, Page, Part
 from fencepost.client.formatting import cell, plural, replay_command
 from fencepost.client.lost_hosts import rerun_command
+from fencepost.client.queued_runs import name_runs
 from fencepost.client.records import describe_cancel_reply
 from fencepost.client.results import Result
 from fencepost.models.common import Decided
@@ -44,7 +45,7 @@ _OMITTED: Final = {
     "has_succeeded": "a worker reported that its work succeeded",
     "still_alive": "a worker is still running it",
 }
-_UNLISTED: Final = ("again", "before_creation", "cautions", "created", "may_have_run")
+_UNLISTED: Final = ("again", "before_creation", "cautions", "created", "may_have_run", "queued")
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})
 """The states other than Cancelled that a cancellation returns. A rerun or a rescheduling returns none of them."""
 _LABELS: Final = {"left": "omitted"}
@@ -71,6 +72,14 @@ def format_outcome(result: Result[Struct]) -> Page:
     lines = [status, *_field_lines(result)]
     if isinstance(value, Attested | IncarnationAttested | HostAttested):
         lines += [f"to run them: {replay_command(skipped)}" for skipped in value.skipped or ()]
+        for queue in value.queued or ():
+            lines += [
+                f"{plural(queue.count, 'queued run')} of {cell(queue.schedule)} can now start:",
+                *name_runs(queue),
+            ]
+    if isinstance(value, Triggered) and value.queued_behind:
+        withdraw = f"fencepost cancel {value.run_id} --pending"
+        lines.append(f"queued: it starts after the schedule's earlier runs have finished; to withdraw it: {withdraw}")
     if isinstance(value, HostAttested):
         lines.append(f"to rerun the work that you know was not done: {rerun_command(value)}")
     if isinstance(value, Backfilled):

@@ -29,7 +29,7 @@ EXAMPLES: Final = (
     "trigger billing/payout --wait",
     "backfill billing/payout --from 2026-12-01T00:00Z --to 2026-12-08T00:00Z --dry-run",
     "cancel accb96c4",
-    "cancel --schedule billing/payout --pending --dry-run",
+    "cancel --schedule billing/payout --backfilled --pending --dry-run",
     "rerun accb96c4 --wait",
     "rerun --namespace shop --task charge --ended-since 24h --dry-run",
     "tasks --namespace shop",

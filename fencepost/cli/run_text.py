@@ -16,6 +16,7 @@ from fencepost.client.lost_hosts import (
     recovery_advice,
     runs_elsewhere,
 )
+from fencepost.client.queued_runs import preview_queues
 from fencepost.client.records import (
     AnyRun,
     blocking_run,
@@ -118,6 +119,8 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
     page: list[Part] = [Table(headings, cells, droppable=("REVISION", "INCARNATION"), empty="No unconfirmed attempts.")]
     if not rows:
         return page
+    if queued := list(preview_queues(row.queued for row in rows)):
+        page += ["", *queued]
     if proved := list(filter(is_proved_stopped, rows)):
         page += [
             "",
@@ -236,6 +239,8 @@ def run(details: ShowForm, recovery_config: str | None = None) -> Page:
         if not is_attestable(attempt):  # otherwise the explanation above quotes it
             page += _quoted_block(f"Evidence for attempt {attempt.n}", attempt.evidence)
         page += _quoted_block(f"{'Result' if details.endpoint else 'Last output'} of attempt {attempt.n}", attempt.tail)
+    if details.queued:
+        page += ["", *preview_queues([details.queued])]
     for attempt in filter(is_attestable, details.attempts):
         page += ["", f"After verifying that attempt {attempt.n} has stopped:"]
         page += [attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)]

@@ -20,6 +20,7 @@ from fencepost.models.calls import Change, Read
 from fencepost.models.runs import DEFINITION_CHANGED
 
 PROGRESS_INTERVAL_MS: Final = 1_000
+MAX_WARNINGS: Final = 10
 NO_BULK_ROUTES: Final = "no_bulk_routes"
 
 _TIME_FORMS: Final = "today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
@@ -102,11 +103,13 @@ def run_bulk_action(
         if result.outdated:
             reruns = plural(len(result.outdated), "rerun")
             shell.warn(f"{reruns} would keep a definition that has been edited; add --current to use the current one")
+        _warn_of_live_runs(found.matches, result, "would cancel", "add --backfilled to leave it", shell)
         accepted = [each for each in found.matches if each.refusal is None]
         page = [*_tables(accepted), f"would {action} {plural(len(accepted), 'run')}"]
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
     is_complete = _send_batches(bulk.batches(selection, found.matches, timeout_ms), found, result, arguments, shell)
     print_changes(result, action, arguments, shell)
+    _warn_of_live_runs(found.matches, result, "cancelled", "`fencepost rerun RUN` runs it after all", shell)
     is_refused = any(refusal.code not in bulk.EXPECTED_REFUSALS for refusal, _ in result.refusals())
     return Exit.DONE if is_complete and not is_refused else Exit.REFUSED
 
@@ -194,6 +197,18 @@ def _warn_of_refusals(result: BulkResult, shell: Shell) -> None:
     for refusal, count in result.refusals():
         first = next(each.run_id or each.job for each in result.left if each.refusal == refusal)
         shell.warn(f"left {f'run {first}' if count == 1 else f'{count:,} runs, such as {first}'}: {refusal.message}")
+
+
+def _warn_of_live_runs(matches: Sequence[MatchForm], result: BulkResult, verb: str, advice: str, shell: Shell) -> None:
+    """Name the changed runs that only waited behind a backfill or rerun, which the caller may have meant alone."""
+    changed = {each.run_id for each in result.changed}
+    live = [each.run for each in matches if each.delayed and each.run is not None and each.run.run_id in changed]
+    for run in live[:MAX_WARNINGS]:
+        origin = f"due {run.scheduled_for}" if run.scheduled_for else f"triggered {run.triggered_at}"
+        subject = f"run {run.run_id} ({run.namespace}/{run.schedule}, {origin})"
+        shell.warn(f"{verb} {subject}, which is not a backfill or rerun; {advice}")
+    if len(live) > MAX_WARNINGS:
+        shell.warn(f"{verb} {plural(len(live) - MAX_WARNINGS, 'more such run')}")
 
 
 def _tables(matches: Sequence[MatchForm]) -> output.Page:

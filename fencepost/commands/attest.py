@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec import UnsetType
+
 from fencepost import deprecated
 from fencepost.cli.parser import Commands, Parser, between, text_argument
 from fencepost.cli.restore_wait import send_after_reports
@@ -14,6 +16,7 @@ from fencepost.cli.shell import PAGE, Shell, add_change
 from fencepost.client import api
 from fencepost.client.formatting import cell, plural
 from fencepost.client.lost_hosts import attested_rows, format_row, preview_host, runs_elsewhere
+from fencepost.client.queued_runs import preview_queues
 from fencepost.client.records import is_attestable
 from fencepost.config.host_id import HOST_FORM, is_host_id
 from fencepost.config.nearest import quoted
@@ -29,7 +32,7 @@ from fencepost.models.recovery import (
     AttestHostBody,
     AttestIncarnationBody,
 )
-from fencepost.models.runs import AttemptInFull, UnknownForm
+from fencepost.models.runs import AttemptInFull, QueuedRuns, ShowForm, UnknownForm
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 MAX_STATEMENT_CHARS: Final = 1_024
@@ -178,13 +181,14 @@ def _prepare_for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     row_revision = arguments.row_revision
     if row_revision is None:
-        row = _fetch_attempt(run_id, arguments.attempt, shell)
+        run = shell.read(api.run(run_id))
+        row = _find_attempt(run, arguments.attempt)
         if not is_attestable(row):
             raise Failure(f"attempt {row.n} of run {run_id} is {row.state}: there is nothing to attest")
         row_revision = row.row_revision
         evidence = "; ".join(row.evidence.splitlines()) or "no evidence recorded"
         line = f"attempt {row.n} of run {run_id} on worker {row.worker} is {row.state}: {evidence}"
-        _confirm_current_revisions(arguments, shell, [line], f"--row-revision {row_revision}")
+        _confirm_current_revisions(arguments, shell, [line], f"--row-revision {row_revision}", [run.queued])
     body = AttestBody(
         run_id=run_id,
         attempt=arguments.attempt,
@@ -203,7 +207,7 @@ def _prepare_for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
     if arguments.rows is None:
         rows = _fetch_unconfirmed(arguments.worker, arguments.incarnation, shell)
         listed, summary = attested_rows(rows), tuple(map(_describe_attempt, rows))
-        _confirm_current_revisions(arguments, shell, summary, _row_options(listed))
+        _confirm_current_revisions(arguments, shell, summary, _row_options(listed), [row.queued for row in rows])
     else:
         listed = tuple(AttestedBody(*row) for row in arguments.rows)
         summary = tuple(f"attempt {row.attempt} of run {row.run_id}" for row in listed)
@@ -254,6 +258,7 @@ def _confirm_host(host: str, shell: Shell) -> tuple[AttestedBody, ...]:
     lines = [
         f"This attestation covers {count} on host {host}, and no pod or remote job that runs elsewhere:",
         *(f"  {cell(_describe_attempt(row))}, worker {cell(row.worker)}" for row in preview.covered),
+        *preview_queues(row.queued for row in preview.covered),
         *map(cell, preview.warnings),
     ]
     if shell.confirm is None:
@@ -274,7 +279,9 @@ def _repeat_with(arguments: Namespace, listed: Sequence[AttestedBody]) -> Mappin
     return {"row": list(map(format_row, listed))} if arguments.rows is None else {}
 
 
-def _confirm_current_revisions(arguments: Namespace, shell: Shell, rows: Sequence[str], options: str) -> None:
+def _confirm_current_revisions(
+    arguments: Namespace, shell: Shell, rows: Sequence[str], options: str, queues: Sequence[QueuedRuns | UnsetType]
+) -> None:
     """Ask at a terminal whether the current rows are meant. A script gets a warning; the owner still checks evidence.
 
     Raises:
@@ -282,22 +289,27 @@ def _confirm_current_revisions(arguments: Namespace, shell: Shell, rows: Sequenc
         Failure: the answer is no.
     """
     current_rows = "; ".join(cell(row) for row in rows)
+    queued = list(preview_queues(queues))
     if shell.confirm is None:
+        if queued:
+            shell.write("\n".join(queued), None)
         if shell.deprecated is None or not deprecated.may_bind_current_revision(arguments.despite):
             raise InputError(
                 f"a row revision is required: {current_rows}; once you have verified that the work stopped, add {options}"
             )
         shell.deprecated(deprecated.warning("attesting without a row revision", f"{options}, which is assumed now"))
-    elif not shell.confirm("\n".join((*map(cell, rows), "Have you verified that this work has stopped? [y/N]"))):
+    elif not shell.confirm(
+        "\n".join((*map(cell, rows), *queued, "Have you verified that this work has stopped? [y/N]"))
+    ):
         raise Failure("nothing was attested")
 
 
-def _fetch_attempt(run_id: str, n: int, shell: Shell) -> AttemptInFull:
-    """Fetch attempt `n` of the run, warning if the response is stale; raise Failure if there is none."""
-    for attempt in shell.read(api.run(run_id)).attempts:
+def _find_attempt(run: ShowForm, n: int) -> AttemptInFull:
+    """Return attempt `n` of the run; raise Failure if there is none."""
+    for attempt in run.attempts:
         if attempt.n == n:
             return attempt
-    raise Failure(f"run {quoted(run_id)} has no attempt {n}; see `fencepost show`")
+    raise Failure(f"run {quoted(run.run_id)} has no attempt {n}; see `fencepost show`")
 
 
 def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[UnknownForm]:

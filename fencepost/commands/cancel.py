@@ -18,6 +18,8 @@ def register(commands: Commands) -> None:
     cancel.add_argument("run", nargs="?", metavar="RUN", type=text_argument, help=RUN_HELP)
     description = "cancel only Scheduled jobs and Pending runs, and stop no running job"
     cancel.add_argument("--pending", action="store_true", help=description)
+    description = "with filters, cancel only backfills and reruns, and leave live and triggered runs"
+    cancel.add_argument("--backfilled", action="store_true", help=description)
     selection.add_bulk_options(cancel, "cancel")
 
 
@@ -27,11 +29,13 @@ def _cancel(arguments: Namespace, shell: Shell) -> Exit:
             raise InputError("--pending excludes --state Active; remove one of them")
         states = arguments.state or ((SCHEDULED, "Pending") if arguments.pending else None)
         try:
-            return selection.run_bulk_action("cancel", states, arguments, shell)
+            return selection.run_bulk_action("cancel", states, arguments, shell, backfilled=arguments.backfilled)
         except Failure as error:
             if error.code != selection.NO_BULK_ROUTES or not can_cancel_each(arguments):
                 raise
         return cancel_each(arguments, shell)
+    if arguments.backfilled:
+        raise InputError("--backfilled is not allowed with RUN; give one run, or filters")
     try:
         run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     except Failure as error:

@@ -241,6 +241,12 @@ def _describe_cancel(result: RunMoved | JobChanged) -> str:
     return describe_cancel_reply(result.state) + (" Its page shows whether it had started." if has_run else "")
 
 
+def _describe_trigger(result: Triggered) -> str:
+    if result.queued_behind:
+        return "The run is queued behind an earlier run of this schedule, and starts after that has finished."
+    return "The run is queued and starts when a worker has a free slot."
+
+
 def _describe_rerun(result: RunMoved) -> str:
     return " ".join(f"Warning: {each}." for each in result.warnings or ())
 
@@ -292,7 +298,7 @@ ACTIONS: Final[Sequence[AnyAction]] = (
         TRIGGER_SCHEDULE,
         _trigger_body,
         _load_trigger,
-        describe=lambda _: "The run is queued and starts when a worker has a free slot.",
+        describe=_describe_trigger,
         not_run=lambda run: "Skipped, because an earlier run has not finished." if run.state == "Skipped" else "",
     ),
     Action[BackfillBody, Backfilled](

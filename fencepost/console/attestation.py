@@ -1,17 +1,19 @@
 """The dialogs that attest one attempt or a lost host: their data, request bodies and result messages."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.lost_hosts import attested_rows, format_row, preview_host, rerun_command
+from fencepost.client.queued_runs import distinct_queues
 from fencepost.conditions import health
 from fencepost.console.context import PageContext
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.recovery import AttestBody, Attested, AttestedBody, AttestHostBody, HostAttested
 from fencepost.models.recovery_advice import IN_PROCESS
+from fencepost.models.runs import ShowForm, UnknownForm
 
 STATEMENT: Final = "this run has stopped"
 HOST_STATEMENT: Final = "these runs have stopped"
@@ -50,7 +52,8 @@ NODE_GROUNDS: Final = ("the pods are deleted, and the node is destroyed, or off 
 async def load_attempt(ctx: PageContext) -> Mapping[str, object]:
     """Fetch the run, and choose the grounds for the kind of work that the link names."""
     run = (await ctx.read(api.run(ctx.params["run_id"]))).value
-    return {"run": run, "grounds": GROUNDS_BY_KIND.get(ctx.param("kind"), GROUNDS), **_statement(STATEMENT)}
+    grounds = GROUNDS_BY_KIND.get(ctx.param("kind"), GROUNDS)
+    return {"run": run, "grounds": grounds, **_statement(STATEMENT), **_queued_runs([run] if run else [])}
 
 
 async def load_host(ctx: PageContext) -> Mapping[str, object]:
@@ -67,7 +70,14 @@ async def load_host(ctx: PageContext) -> Mapping[str, object]:
         "error": listed.error,
         "grounds": NODE_GROUNDS if any(row.kind == "pod" for row in preview.covered) else HOST_GROUNDS,
         **_statement(HOST_STATEMENT),
+        **_queued_runs(preview.covered),
     }
+
+
+def _queued_runs(attested: Sequence[ShowForm | UnknownForm]) -> dict[str, object]:
+    """Return the data of `queued_runs.html`: the runs that the attestation lets start."""
+    zones = {f"{each.namespace}/{each.schedule}": each.timezone for each in attested}
+    return {"queues": distinct_queues(each.queued for each in attested), "zones": zones}
 
 
 def _statement(text: str) -> dict[str, str]:

@@ -17,11 +17,13 @@ from fencepost.models.calls import Change, Read
 
 MAX_COUNTED_PAGES: Final = 100
 """The dialog counts no further. The action itself has no limit."""
+MAX_NAMED: Final = 10
 
 
 def _selection(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesForm]:
     call = api.matches(action=action, one_off=form.get("one_off") == "true", as_of=form.get("as_of") or None)
-    return call.with_query(current=form.get("current") == "true", **selection_filter(form))
+    options = {name: form.get(name) == "true" for name in ("current", "backfilled")}
+    return call.with_query(**options, **selection_filter(form))
 
 
 def run_timeout_ms(form: Mapping[str, str]) -> int | None:
@@ -48,6 +50,8 @@ async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, obje
         "fields": filters | {"as_of": found.as_of, "total": "" if more else str(len(result.changed))},
         "filters": filters,
         "count": len(result.changed),
+        "first_matches": [each for each in found.matches if each.refusal is None][:MAX_NAMED],
+        "delayed": sum(each.delayed is True for each in found.matches),
         "outdated": len(result.outdated),
         "more": more,
         "refusals": result.refusals(),

@@ -41,12 +41,14 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         job: null for a run.
         refusal: why the action would be refused now; null if it would not.
         definition_changed: present if its rerun would keep a definition that its schedule no longer has.
+        delayed: present if a cancellation matches a live or triggered run that queued behind a backfill or rerun.
     """
 
     run: RunForm | None = None
     job: JobForm | None = None
     refusal: RefusalForm | None = None
     definition_changed: bool | UnsetType = UNSET
+    delayed: bool | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):

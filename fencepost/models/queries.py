@@ -140,6 +140,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
         schedule: NAMESPACE/NAME: only runs of this schedule. Notifications match only if this names their rule.
         worker: Only runs with an attempt on this worker.
         one_off: Only one-off jobs.
+        backfilled: Only runs that were backfilled or rerun.
         state: Comma-separated states. Defaults to Failed, or to Scheduled, Pending and Active.
         succeeded: As in the batch of a rerun.
         force: As in the batch of a rerun.
@@ -153,6 +154,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
     schedule: FullName | None = None
     worker: str | None = None
     one_off: bool = False
+    backfilled: bool = False
     state: str | None = None
     succeeded: bool = False
     force: bool = False

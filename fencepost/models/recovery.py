@@ -6,6 +6,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation
 from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, AuditText, Decided, RunId
+from fencepost.models.runs import QueuedRuns
 from fencepost.worker.protocol import HostName
 
 
@@ -93,6 +94,7 @@ class Attested(Decided):
 
     Attributes:
         attesting_does_not: caveats on the meaning of an attestation.
+        queued: the runs that were waiting, and can now start.
     """
 
     run_id: str
@@ -101,6 +103,7 @@ class Attested(Decided):
     run_state: str
     attesting_does_not: list[str]
     skipped: list[SkippedMeanwhile] | UnsetType = UNSET
+    queued: list[QueuedRuns] | UnsetType = UNSET
 
 
 class IncarnationAttested(Decided):
@@ -108,6 +111,7 @@ class IncarnationAttested(Decided):
 
     Attributes:
         attesting_does_not: caveats on the meaning of an attestation.
+        queued: the runs that were waiting, and can now start.
     """
 
     worker: str
@@ -115,6 +119,7 @@ class IncarnationAttested(Decided):
     attested: list[AttestedAttempt]
     attesting_does_not: list[str]
     skipped: list[SkippedMeanwhile] | UnsetType = UNSET
+    queued: list[QueuedRuns] | UnsetType = UNSET
 
 
 class RetiredIncarnation(Struct):
@@ -131,6 +136,7 @@ class HostAttested(Decided):
         at: when the attestation was committed.
         remaining: unconfirmed attempts on a host of this name that the attestation did not list.
         attesting_does_not: caveats on the meaning of an attestation.
+        queued: the runs that were waiting, and can now start.
     """
 
     host: str
@@ -140,6 +146,7 @@ class HostAttested(Decided):
     at: str
     attesting_does_not: list[str]
     skipped: list[SkippedMeanwhile] | UnsetType = UNSET
+    queued: list[QueuedRuns] | UnsetType = UNSET
 
 
 ATTEST: Final = Mutation("/v1/attest", AttestBody, Attested)

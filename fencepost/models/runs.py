@@ -168,6 +168,32 @@ class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from",
     fact: Fact | None = None
 
 
+class QueuedRun(Struct, frozen=True):
+    """A Pending run in its schedule's queue.
+
+    Attributes:
+        due: its scheduled time, or when it was triggered.
+        origin: `scheduled`, `triggered`, or `backfilled` for a backfill or rerun.
+    """
+
+    run_id: str
+    due: str
+    origin: str
+
+
+class QueuedRuns(Struct, frozen=True):
+    """The Pending runs that wait for an Unknown or Cancelling run. Its attestation lets them start, one at a time.
+
+    Attributes:
+        schedule: NAMESPACE/NAME.
+        runs: up to ten of them; backfills and reruns come last.
+    """
+
+    schedule: str
+    count: int
+    runs: list[QueuedRun]
+
+
 class UnknownForm(Struct, frozen=True, kw_only=True):
     """An attempt that recovery staff can attest.
 
@@ -184,6 +210,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         kind: of the target: `command`, `task`, `pod` or `remote`. The last two do not stop with their worker's host.
         restored: it predates a restore, so a later attempt of the run may be running on any host.
         engine: as `kind`, but a task whose start was reported is `in_process` or, if it is isolated, `command`.
+        queued: present if runs wait for it.
     """
 
     namespace: str
@@ -209,6 +236,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     kind: str | None = None
     restored: bool = False
     engine: str | None = None
+    queued: QueuedRuns | UnsetType = UNSET
 
 
 class WaitingForm(Struct, frozen=True):
@@ -248,6 +276,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         may_be_complete: present if the run is not Succeeded although its work reported success or was in flight, so that
             a rerun needs `succeeded`.
         definition_changed: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
+        queued: present if it is Unknown or Cancelling, and runs wait for it.
     """
 
     not_before: str
@@ -267,6 +296,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     log_url: str | UnsetType = UNSET
     may_be_complete: bool | UnsetType = UNSET
     has_older_events: bool | UnsetType = UNSET
+    queued: QueuedRuns | UnsetType = UNSET
     definition_changed: bool | UnsetType = UNSET
 
 

@@ -224,6 +224,7 @@ class Triggered(Decided):
         blocked_by: the unfinished run that blocked it.
         cancelled: runs that are being cancelled in its favor.
         displaced: queued runs that it replaced.
+        queued_behind: present if it cannot start yet, because this run of the schedule must finish first.
     """
 
     run_id: str
@@ -232,6 +233,7 @@ class Triggered(Decided):
     blocked_by: str | UnsetType = UNSET
     cancelled: list[str] | UnsetType = UNSET
     displaced: list[str] | UnsetType = UNSET
+    queued_behind: str | UnsetType = UNSET
 
 
 class EnableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

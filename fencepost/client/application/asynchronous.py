@@ -221,7 +221,10 @@ class AsyncClient(BaseClient[SessionPool]):
         allow_overlap: bool = False,
         key: str | None = None,
     ) -> TriggerResult:
-        """Run a schedule now. The result's state is Skipped if the schedule's overlap policy prevents the run."""
+        """Run a schedule now. The result's state is Skipped if the schedule's overlap policy prevents the run.
+
+        The result has `queued_behind` if the run waits for an earlier one, as it does during a backfill or rerun.
+        """
         return await self._run(self._operations.trigger(schedule, params=params, allow_overlap=allow_overlap, key=key))
 
     async def cancel(self, run_id: str, *, key: str | None = None) -> RunChange:
@@ -294,6 +297,7 @@ class AsyncClient(BaseClient[SessionPool]):
         ended_since: datetime | None = None,
         schedule: str | None = None,
         one_off: bool = False,
+        backfilled: bool = False,
         state: JobStateName | Sequence[JobStateName] | None = None,
         dry_run: bool = False,
         progress: Callable[[BulkResult], object] | None = None,
@@ -301,11 +305,12 @@ class AsyncClient(BaseClient[SessionPool]):
     ) -> BulkResult:
         """Cancel each Scheduled job and each Pending or Active run that matches. See `rerun_many` for the options.
 
+        `backfilled` selects only backfills and reruns, and leaves live and triggered runs.
         Only the result's `cancelled` items have stopped. Those in `cancelling` may still succeed.
         """
         filters = Filters(namespace, task, prefix, host, since, until, ended_since)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
-        return await self._run(self._operations.cancel_many(options))
+        return await self._run(self._operations.cancel_many(options, backfilled=backfilled))
 
     async def get_run(self, run_id: str) -> RunStatus:
         """Fetch a run with its attempts and audit events, or raise `NotFound`."""

@@ -366,8 +366,8 @@ class Operations:
             current=current,
         )
 
-    def cancel_many(self, options: BulkOptions) -> Steps[BulkResult]:
-        return bulk_steps(self.retrier, "cancel", options)
+    def cancel_many(self, options: BulkOptions, *, backfilled: bool) -> Steps[BulkResult]:
+        return bulk_steps(self.retrier, "cancel", options, backfilled=backfilled)
 
     def get_run(self, run_id: str) -> Steps[ShowForm]:
         return (yield from self.retrier.read(api.run(run_id))).value

@@ -1,11 +1,13 @@
 """Attestations: recovery staff state that one attempt, or those of a lost incarnation or host, have stopped."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from fencepost.models.common import MAX_ATTESTED
+from fencepost.runner.checkpoint.apply.overlap import queued_behind
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, AttestOp
@@ -41,6 +43,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
     if _is_too_long(op):
         return OpResult("refused", "attestation_too_long")
     run, history = found
+    queued = _queued_behind(commit, [run])
     settled = _quiesce(commit, run, history, op, op.row_revision, attempt)
     if isinstance(settled, Denied):
         detail: dict[str, object] = {"state": attempt.state.value, "row_revision": attempt.revision}
@@ -49,7 +52,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
         if settled.reason is commands.Reason.PERMIT_UNUSED:
             detail["after"] = format_timestamp(permit_expiry_ms(attempt))
         return OpResult("refused", settled.reason.value, detail=detail)
-    detail = {"run_id": op.run_id, "attempt": op.attempt, "state": "Quiesced"}
+    detail = {"run_id": op.run_id, "attempt": op.attempt, "state": "Quiesced", **queued}
     return OpResult("done", detail={**detail, "run_state": settled.value, **_skipped_while_open(commit, [run])})
 
 
@@ -102,6 +105,7 @@ def _listed_attempts(commit: Commit, op: _GroupOp) -> Iterator[Attempt]:
 def _quiesce_listed(commit: Commit, op: _GroupOp, incarnations: Sequence[tuple[str, str]]) -> dict[str, object]:
     """Quiesce the checked attempts of an attestation and retire incarnations; return the fields of the result."""
     attested, runs = [], []
+    queued = _queued_behind(commit, filter(None, (commit.cache.run(row.run_id) for row in op.attempts)))
     for row in op.attempts:
         found = run_with_history(commit, row.run_id)
         assert found is not None, "it was listed a moment ago"
@@ -115,7 +119,15 @@ def _quiesce_listed(commit: Commit, op: _GroupOp, incarnations: Sequence[tuple[s
         attested.append({"run_id": row.run_id, "attempt": row.attempt, "state": "Quiesced", "run_state": settled.value})
     for worker, incarnation in incarnations:
         _retire_incarnation(commit, worker, incarnation)
-    return {"attested": attested, **_skipped_while_open(commit, runs)}
+    return {"attested": attested, **queued, **_skipped_while_open(commit, runs)}
+
+
+def _queued_behind(commit: Commit, runs: Iterable[Run]) -> dict[str, object]:
+    """Return the reply's `queued` field: per schedule, the Pending runs that these hold up. Call it before attesting."""
+    if not commit.has(Feature.UNCERTAIN_HOLDERS):
+        return {}
+    by_schedule = {each.schedule: each for run in runs if (each := queued_behind(commit, run))}
+    return {"queued": [to_builtins(by_schedule[name]) for name in sorted(by_schedule)]} if by_schedule else {}
 
 
 def _skipped_while_open(commit: Commit, runs: Sequence[Run]) -> dict[str, object]:
@@ -128,11 +140,19 @@ def _skipped_while_open(commit: Commit, runs: Sequence[Run]) -> dict[str, object
     oldest = {run.schedule_id: run for run in sorted(runs, key=lambda run: run.run_id, reverse=True)}
     skipped = []
     for run in sorted(oldest.values(), key=lambda run: (run.namespace, run.schedule)):
-        first_ms, last_ms, count = coverage.skipped_since(commit.tables, commit.head, run)
+        first_ms, last_ms, count = coverage.skipped_since(commit.tables, commit.head, run, _open_since_ms(commit, run))
         if count:
             span = {"from": format_timestamp(first_ms), "to": format_timestamp(last_ms), "count": count}
             skipped.append({"schedule": f"{run.namespace}/{run.schedule}", **span})
     return {"skipped": skipped} if skipped else {}
+
+
+def _open_since_ms(commit: Commit, run: Run) -> int:
+    """Return when a run was created or, if it was rerun, claimed again. Skips in between were not its doing."""
+    if run.reopened_after and commit.has(Feature.UNCERTAIN_HOLDERS):
+        since_rerun = (each for each in commit.cache.attempts(run.run_id) if each.n > run.reopened_after)
+        return min((each.claimed_ms for each in since_rerun), default=run.created_ms)
+    return run.created_ms
 
 
 def _check_request(op: _GroupOp) -> OpResult | None:

@@ -10,9 +10,11 @@ from msgspec import Struct, structs
 
 from fencepost.models.common import Overlap
 from fencepost.models.facts import Fact
+from fencepost.models.runs import QueuedRuns
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.limits import MAX_WAITING
-from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, RunState, Schedule
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -25,6 +27,8 @@ CANCEL_PREVIOUS: Final = "cancel_previous"
 ALLOW: Final = "allow"
 DEFAULT_CONCURRENT: Final = 10
 """Default concurrency limit under `allow`."""
+MAX_NAMED_RUNS: Final = 10
+_UNCERTAIN: Final = (RunState.UNKNOWN, RunState.CANCELLING)
 
 
 class Placement(Struct, frozen=True, gc=False):
@@ -118,7 +122,12 @@ def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bo
     slot = SlotState(
         spec.overlap, queue_limit, concurrency_limit(spec), taken, held, queue.pending - is_next, queue.concurrent
     )
-    if delayed or ((queue.backfilled or queue.delayed) and _is_behind_backfill(commit, schedule, at_ms)):
+    may_be_delayed = delayed or queue.backfilled or queue.delayed
+    if may_be_delayed and _has_uncertain_holder(commit, schedule):
+        # The wait may now last until a person intervenes, who may meanwhile do the work by hand. Runs that were delayed
+        # earlier keep their turn, because the holder may only be out of contact for a moment.
+        slot.waiting = slot_queue.count_queued_runs(commit.tables, schedule.schedule_id)
+    elif delayed or ((queue.backfilled or queue.delayed) and _is_behind_backfill(commit, schedule, at_ms)):
         slot.backlog, slot.delayed = "delayed", queue.delayed
     elif queue.backfilled:
         slot.backlog, slot.waiting = "delayed", slot.waiting - queue.backfilled
@@ -136,6 +145,14 @@ def delay_live_runs(commit: Commit, schedule: Schedule) -> None:
             delayed = structs.replace(run, backlog="delayed", start_deadline_ms=MAX_TIMESTAMP_MS, expires_ms=expires_ms)
             commit.cache.put_run(structs.replace(delayed, revision=commit.revision))
             commit.mark_changed(f"run:{run_id}")
+
+
+def _has_uncertain_holder(commit: Commit, schedule: Schedule) -> bool:
+    """Return whether the slot's holder is Unknown or Cancelling, so that no backfill overrides the overlap policy."""
+    if schedule.slot_run_id is None or not commit.has(Feature.UNCERTAIN_HOLDERS):
+        return False
+    holder = commit.cache.run(schedule.slot_run_id)
+    return holder is not None and holder.state in _UNCERTAIN
 
 
 def _is_behind_backfill(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
@@ -161,6 +178,33 @@ def blocking_run(commit: Commit, schedule_id: str) -> str | None:
     if schedule is not None and schedule.slot_run_id is not None:
         return schedule.slot_run_id
     return next(iter(slot_queue.concurrent_runs(commit.tables, schedule_id)), None)
+
+
+def run_ahead_of(commit: Commit, run: Run) -> str | None:
+    """Return the run that must finish before a Pending run can start, or None if the overlap slot lets it start now."""
+    if run.concurrent:
+        return None
+    schedule = commit.cache.schedule_of(run)
+    if schedule.slot_run_id != run.run_id:
+        return schedule.slot_run_id
+    if commit.cache.queue_counts(run.schedule_id).concurrent < concurrency_limit(schedule.spec):
+        return None
+    return slot_queue.concurrent_runs(commit.tables, run.schedule_id)[0]
+
+
+def queued_behind(commit: Commit, run: Run) -> QueuedRuns | None:
+    """Return the Pending runs that an Unknown or Cancelling run holds up, and that its attestation lets start."""
+    is_released = run.ended_ms is not None
+    if run.state not in _UNCERTAIN or is_released or run.overlap_exempt:
+        return None
+    count, first = slot_queue.first_pending_runs(commit.tables, run.schedule_id, MAX_NAMED_RUNS)
+    if not count:
+        return None
+    if run.concurrent:
+        limit = concurrency_limit(commit.cache.schedule_of(run).spec)
+        if commit.cache.queue_counts(run.schedule_id).concurrent < limit:
+            return None  # the queue moves beside it
+    return QueuedRuns(f"{run.namespace}/{run.schedule}", count, first)
 
 
 def concurrency_limit(spec: ScheduleSpec) -> int:

@@ -29,7 +29,13 @@ from fencepost.runner.checkpoint.apply.deployment.plan import HAS_DEPENDANTS, De
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
-from fencepost.runner.checkpoint.apply.overlap import Placement, blocking_run, cancel_previous, slot_state_of
+from fencepost.runner.checkpoint.apply.overlap import (
+    Placement,
+    blocking_run,
+    cancel_previous,
+    run_ahead_of,
+    slot_state_of,
+)
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.apply.write_schedules import NO_DIGEST, Edit, tombstone_spec
 from fencepost.runner.checkpoint.limits import MAX_JITTER_MS, MAX_TARGET_BYTES, MAX_WAITING, MAX_WINDOW_S
@@ -264,6 +270,8 @@ def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: 
         fact = msgspec.structs.replace(fact or Fact("params"), params=values)
     insert_run(commit, run, Cause(op.operation.principal, "trigger", run.reason, fact=fact))
     detail: dict[str, Any] = {"run_id": run.run_id, "state": run.state.value, "reason": run.reason}
+    if commit.has(Feature.UNCERTAIN_HOLDERS) and not decision.skipped and (ahead := run_ahead_of(commit, run)):
+        detail["queued_behind"] = ahead
     return OpResult("done", detail=detail | affected | ({} if holder is None else {"blocked_by": holder}))
 
 

@@ -195,3 +195,5 @@ class Feature(Enum):
     """Each job's latest report counts for a restored attempt, also if it is a repeat or the attempt is Cancelling."""
     LASTING_EARLY_SPANS = 6
     """A clock rewind keeps the record of occurrences that ran early before an earlier rewind."""
+    UNCERTAIN_HOLDERS = 7
+    """The overlap policy applies behind an Unknown or Cancelling rerun, and triggers and attestations report queued runs."""

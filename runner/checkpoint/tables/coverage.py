@@ -182,13 +182,13 @@ def _first_run_of_digest(
     return min(found, key=itemgetter(0), default=None)
 
 
-def skipped_since(db: sqlite3.Connection, head: Head, run: Run) -> tuple[int, int, int]:
-    """Return the first time, last time and count of the replayable skips since a run was created; zeros if none.
+def skipped_since(db: sqlite3.Connection, head: Head, run: Run, since_ms: int) -> tuple[int, int, int]:
+    """Return the first time, last time and count of the replayable skips by a run or since a time; zeros if none.
 
     These are the skips of its schedule, after any restore, that `backfill --include-skipped` could run.
     """
     after_ms = max(run.scheduled_for_ms or run.created_ms, head.restored_ms or 0)
-    values = {"id": run.schedule_id, "run": run.run_id, "after": after_ms, "since": run.created_ms}
+    values = {"id": run.schedule_id, "run": run.run_id, "after": after_ms, "since": since_ms}
     found: tuple[int, int, int] = db.execute(_SKIPPED, values).fetchone()
     return found
 

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Final
 
 from fencepost.models.jobs import SCHEDULED
-from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.records import BACKFILLED, RunState
 from fencepost.runner.checkpoint.tables.cursors import DueCursor, RunCursor
 from fencepost.runner.checkpoint.tables.index_scan import IndexRange, Key, Scan, choose_scan, reading_keys
 from fencepost.runner.checkpoint.tables.schema import (
@@ -52,6 +52,8 @@ _FILTERS: Final[Mapping[str, str]] = {
     "host": "(SELECT host FROM attempts WHERE attempts.run_id = runs.run_id ORDER BY n DESC LIMIT 1) = :host",
     "worker": "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id"
     " AND :worker IN (worker, substr(worker, 1, instr(worker, '/') - 1)))",
+    # The rerun of a one-off job does not queue, but every rerun records its overrides.
+    "backfilled": f"(runs.backlog IN {BACKFILLED} OR runs.overrides IS NOT NULL)",
     "created_by": f"IFNULL(IIF({IS_JOB}, definition_revision, runs.created_revision) <= :created_by_revision,"
     " runs.revision <= :created_by_revision OR runs.created_ms <= :created_by_ms)",
     "ended_by": "runs.revision <= :ended_by",
@@ -84,6 +86,7 @@ class Selection:
         since_ms: with `until_ms`, bounds the due time.
         host: of the latest attempt. An earlier attempt's host says nothing about a run's result.
         worker: of any attempt; a credential's name stands for all its instances.
+        backfilled: the run was backfilled or rerun.
         created_by: the job was submitted, or the schedule's run created, by this revision. The time counts only for a
             run from before cluster version 5 that has changed since.
         ended_by: the run had its current result at this revision.
@@ -102,6 +105,7 @@ class Selection:
     ended_since_ms: int | None = None
     host: str | None = None
     worker: str | None = None
+    backfilled: bool | None = None
     created_by: tuple[int, int] | None = None
     ended_by: int | None = None
     changed_after: int | None = None

@@ -8,9 +8,11 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
+from fencepost.models.runs import QueuedRun
 from fencepost.runner.checkpoint.records import BACKFILLED, Run, RunState
 from fencepost.runner.checkpoint.states.run import UNRESOLVED
 from fencepost.runner.checkpoint.tables.schema import CONCURRENT, IN_SLOT_QUEUE
+from fencepost.runner.ids import format_timestamp
 
 _PENDING: Final = RunState.PENDING
 _UNFINISHED: Final = "FROM runs WHERE schedule_id = :id AND ended_ms IS NULL"
@@ -22,6 +24,9 @@ _NEWEST: Final = (
 _NEXT: Final = (
     f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_SLOT_QUEUE} ORDER BY state = 'Pending', run_id LIMIT 1"
 )
+_WAITING: Final = f"FROM runs WHERE schedule_id = ? AND {IN_SLOT_QUEUE} AND state = 'Pending'"
+_LIVE: Final = "IFNULL(backlog, 'delayed') = 'delayed'"
+_ORIGIN: Final = f"IIF({_LIVE}, IIF(scheduled_for_ms IS NULL, 'triggered', 'scheduled'), 'backfilled')"
 _UNCERTAIN: Final = (
     "SELECT schedule_id, run_id FROM json_each(?) wanted CROSS JOIN runs WHERE schedule_id = wanted.value"
     " AND state IN ('Unknown', 'Cancelling') AND apart = 0 AND ended_ms IS NULL"
@@ -89,9 +94,27 @@ def next_queued_run(db: sqlite3.Connection, schedule_id: str) -> str | None:
 
 def queued_runs(db: sqlite3.Connection, schedule_id: str) -> list[str]:
     """Return the Pending runs of a schedule that have its slot or wait for it, oldest first, except backfilled ones."""
-    live = "state = 'Pending' AND IFNULL(backlog, 'delayed') = 'delayed'"
-    pending = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_SLOT_QUEUE} AND {live} ORDER BY run_id"
-    return [row[0] for row in db.execute(pending, (schedule_id,))]
+    return [row[0] for row in db.execute(f"SELECT run_id {_WAITING} AND {_LIVE} ORDER BY run_id", (schedule_id,))]
+
+
+def count_queued_runs(db: sqlite3.Connection, schedule_id: str) -> int:
+    """Return how many runs `queued_runs` would list."""
+    count: int = db.execute(f"SELECT COUNT(*) {_WAITING} AND {_LIVE}", (schedule_id,)).fetchone()[0]
+    return count
+
+
+def first_pending_runs(db: sqlite3.Connection, schedule_id: str, limit: int) -> tuple[int, list[QueuedRun]]:
+    """Return how many Pending runs have a schedule's slot or wait for it, and up to `limit` of them.
+
+    Live and triggered runs come first, so that a long backfill cannot hide them.
+    """
+    query = (
+        f"SELECT run_id, IFNULL(scheduled_for_ms, triggered_ms), {_ORIGIN}, COUNT(*) OVER () {_WAITING}"
+        f" ORDER BY {_LIVE} DESC, run_id LIMIT ?"
+    )
+    rows = db.execute(query, (schedule_id, limit)).fetchall()
+    first = [QueuedRun(run_id, format_timestamp(due_ms), origin) for run_id, due_ms, origin, _ in rows]
+    return (rows[0][-1] if rows else 0), first
 
 
 def previous_duration_ms(db: sqlite3.Connection, run: Run) -> int:

@@ -11,7 +11,7 @@ from fencepost.models.schedules import (
 )
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
-from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.management.api.request_kinds import (
     DiagnoseTarget,
@@ -99,8 +99,7 @@ def describe_slot_holder(db: sqlite3.Connection, row: Schedule) -> str | None:
     holder = None if row.slot_run_id is None else queries.run(db, row.slot_run_id)
     if holder is None:
         return None
-    return (
-        f"skipped if {describe_blocker(holder)}"
-        if row.spec.overlap == "skip" and holder.backlog is None
-        else str(describe_blocker(holder))
-    )
+    policy_applies = holder.backlog is None or holder.state in {RunState.UNKNOWN, RunState.CANCELLING}
+    if row.spec.overlap == "skip" and policy_applies:
+        return f"skipped if {describe_blocker(holder)}"
+    return str(describe_blocker(holder))

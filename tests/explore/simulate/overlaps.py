@@ -89,13 +89,15 @@ class OverlapChecker:
         queue_limit = {"skip": 0, "queue_one": 1, "queue_all": spec.get("queue_limit", 0)}.get(spec["overlap"])
         if queue_limit is None or not self._earlier(schedule_id):
             return
+        if row.get("backlog") == "delayed":
+            self._check_holder_is_certain(row)
         if row.get("backlog") is not None:
             self._check_waits_for_rerun(row)
             return
         self._expect(queue_limit, f"{row['run_id']} is born Pending beside {self._earlier(schedule_id)[0]['run_id']}")
-        waiting = [each for each in self._open(schedule_id) if each["state"] == "Pending" and not each["beside"]]
+        waiting = [each for each in self._open(schedule_id) if _waits_under_policy(each)]
         before = [each for each in self._before.values() if each["schedule_id"] == schedule_id]
-        were = sum(each["state"] == "Pending" and not each["beside"] for each in before)
+        were = sum(map(_waits_under_policy, before))
         fits = len(waiting) <= max(queue_limit + 1, were)
         self._expect(fits, f"{len(waiting)} runs of {row['schedule']} wait in line, {queue_limit} may")
 
@@ -108,6 +110,15 @@ class OverlapChecker:
             for each in causes
         )
         self._expect(has_cause, f"{row['run_id']} is queued regardless of the policy, but follows no rerun")
+
+    def _check_holder_is_certain(self, row: Row) -> None:
+        """Check that from version 7 no run escapes the policy while an Unknown or Cancelling run has the slot."""
+        holder = self._rows.schedules[row["schedule_id"]]["slot_run_id"]
+        # A command may change the holder before or after it creates the run.
+        states = {each[holder]["state"] for each in (self._before, self._rows.runs) if holder in each}
+        is_uncertain = holder in self._before and states <= {"Unknown", "Cancelling"}
+        is_exempt = self._rows._world.checker.version < 7
+        self._expect(is_exempt or not is_uncertain, f"{row['run_id']} is queued behind the uncertain run {holder}")
 
     def _check_launch(self, row: Row) -> None:
         """Check that concurrent runs leave capacity for a run that launches in the schedule's slot."""
@@ -124,6 +135,11 @@ class OverlapChecker:
 
     def _expect(self, condition: object, message: str) -> None:
         self._rows._expect(condition, message)
+
+
+def _waits_under_policy(row: Row) -> bool:
+    """Return whether a run counts toward the policy's queue limit, which backfills and reruns do not."""
+    return row["state"] == "Pending" and not row["beside"] and row.get("backlog") not in {"backfill", "forced"}
 
 
 def limit_of(spec: Row) -> int:

@@ -67,6 +67,7 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
         require_access(request.principal, query.namespace)
     selection = replace(selection_of(query, request.principal), states=states, worker=query.worker)
     selection = replace(selection, prefix=query.prefix or "") if query.one_off else selection
+    selection = replace(selection, backfilled=query.backfilled or None)
     find = partial(list_matches, query=query, selection=selection, principal=request.principal)
     if query.action == "rerun":
         return Read(partial(_with_restore_wait, find=find), needs_commit=True, needs_fleet=True)
@@ -178,5 +179,8 @@ def _run_matches(
         refusal = refusal_form(predict_refusal(commit, op, principal, permanent=query.permanent))
         form = run_form(run, commit.cache.attempts(run.run_id), zones[run.schedule_id])
         is_outdated = is_rerun and not query.current and has_earlier_definition(commit, run)
-        matches.append(MatchForm(run=form, refusal=refusal, definition_changed=is_outdated or UNSET))
+        is_delayed = not is_rerun and run.backlog == "delayed"
+        matches.append(
+            MatchForm(run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET)
+        )
     return matches, following

@@ -5,6 +5,9 @@ from functools import partial
 from types import MappingProxyType
 from typing import Final
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.queries import LIST_UNKNOWN, UnknownQuery
@@ -17,6 +20,8 @@ from fencepost.models.recovery import (
     AttestIncarnationBody,
 )
 from fencepost.models.runs import UnknownForm
+from fencepost.runner.checkpoint.apply.overlap import queued_behind
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.management_ops import (
     AttestedRow,
     AttestHostOp,
@@ -28,6 +33,7 @@ from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.attestable import FIRST_CURSOR, Cursor
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
+from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.parameters import (
     bad_request,
     body_without_query,
@@ -103,14 +109,16 @@ def list_attestable(
     filters = {column: [value] for column, value in named.items() if value is not None}
     attempts = list(attestable.iter_attestable(db, after, limit, namespace=principal.namespaces, **filters))
     found: list[UnknownForm] = []
-    generation = queries.head(db).generation
+    commit = Commit.read_only(db, 0, VERSION)
+    generation = commit.head.generation
     for attempt in attempts:
         if (run := queries.run(db, attempt.run_id)) is None or not may_access(principal, run.namespace):
             continue
         (redacted,) = redact_output(principal, run, [attempt])
         zones = timezones(db, {run.schedule_id})
         since_ms = attestable.last_transition_ms(db, attempt)
-        found.append(unknown_form(run, redacted, since_ms, zones[run.schedule_id], generation))
+        form = unknown_form(run, redacted, since_ms, zones[run.schedule_id], generation)
+        found.append(replace(form, queued=queued_behind(commit, run) or UNSET))
     return Page(found, _format_cursor(attempts[-1]) if len(attempts) == limit else None)
 
 

@@ -34,7 +34,7 @@ from fencepost.models.runs import (
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.apply.freeze import current_freeze
 from fencepost.runner.checkpoint.apply.idempotency import key_time_ms, lost_result_reason
-from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
+from fencepost.runner.checkpoint.apply.overlap import concurrency_limit, queued_behind
 from fencepost.runner.checkpoint.apply.reopen import check_rerun
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -246,8 +246,10 @@ def show_run(
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
-    if has_earlier_definition(Commit.read_only(db, 0, version), run):
+    commit = Commit.read_only(db, 0, version)
+    if has_earlier_definition(commit, run):
         form = replace(form, definition_changed=True)
+    form = replace(form, queued=queued_behind(commit, run) or UNSET)
     return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form
 
 
