@@ -303,12 +303,12 @@ OPERATIONS: Final = {
     ("POST", "/v1/attest/incarnation"): _change(
         "attest_incarnation",
         "Attest that all work of a lost worker incarnation has stopped",
-        refusals="409 422",
+        refusals="404 409 422",
     ),
     ("POST", "/v1/attest/host"): _change(
         "attest_host",
         "Attest that the listed attempts stopped with their host",
-        refusals="409 422",
+        refusals="404 409 422",
     ),
     ("GET", "/v1/credentials"): Operation(
         "list_credentials",

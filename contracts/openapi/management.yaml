@@ -3510,7 +3510,6 @@ paths:
     post:
       operationId: attest_incarnation
       summary: Attest that all work of a lost worker incarnation has stopped
-      description: Requires a credential for all namespaces; otherwise returns 403.
       security:
       - bearer:
         - recovery
@@ -3540,6 +3539,8 @@ paths:
           $ref: '#/components/responses/Unauthorized'
         '403':
           $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
         '408':
           $ref: '#/components/responses/Timeout'
         '409':
@@ -3564,7 +3565,6 @@ paths:
     post:
       operationId: attest_host
       summary: Attest that the listed attempts stopped with their host
-      description: Requires a credential for all namespaces; otherwise returns 403.
       security:
       - bearer:
         - recovery
@@ -3594,6 +3594,8 @@ paths:
           $ref: '#/components/responses/Unauthorized'
         '403':
           $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
         '408':
           $ref: '#/components/responses/Timeout'
         '409':
@@ -4602,8 +4604,8 @@ components:
           maxLength: 1024
           minLength: 1
         attempts:
-          description: those to cover, as `GET /v1/unknown?host=…` listed them. Their incarnations on the host are
-            retired, and must be out of contact.
+          description: those to cover, as `GET /v1/unknown?host=…` listed them. Their incarnations on the host must
+            be out of contact. They are retired, unless the credential is limited to some namespaces.
           type: array
           items:
             $ref: '#/components/schemas/AttestedBody'
@@ -4618,7 +4620,8 @@ components:
           default: null
     AttestIncarnationBody:
       description: 'Body of POST /v1/attest/incarnation: one attestation for all unconfirmed attempts of a lost
-        worker process.'
+        worker process. A credential that is limited to some namespaces covers only their attempts, and does not
+        retire the incarnation.'
       type: object
       required:
       - worker
@@ -8789,6 +8792,9 @@ components:
         queued:
           description: present if it is Unknown or Cancelling, and runs wait for it.
           $ref: '#/components/schemas/QueuedRuns'
+        never_launched:
+          description: present if it is Unknown or Quiesced, but its worker's ledger shows that no attempt launched.
+          type: boolean
         definition_changed:
           description: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
           type: boolean
@@ -9459,6 +9465,7 @@ components:
       - user
       - endpoint
       - exception
+      - never_launched
       properties:
         name:
           type: string
@@ -9476,7 +9483,7 @@ components:
           - string
           - 'null'
         may_heal:
-          description: notifications wait, because it may soon succeed by itself.
+          description: notifications wait, because it may soon succeed by itself, or its run has just been attested.
           type: boolean
         schedule_id:
           type:
@@ -9529,6 +9536,9 @@ components:
           type:
           - string
           - 'null'
+        never_launched:
+          description: the ledger of its lost worker shows that the run never launched.
+          type: boolean
     UncalledForm:
       description: An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run,
         and the reason.
@@ -9652,6 +9662,9 @@ components:
         queued:
           description: present if runs wait for it.
           $ref: '#/components/schemas/QueuedRuns'
+        never_launched:
+          description: present if its worker's ledger shows that no attempt of the run launched.
+          type: boolean
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.
@@ -9734,6 +9747,8 @@ components:
       - has_more
       - last_success
       - exception
+      - never_launched
+      - is_under_review
       properties:
         namespace:
           type: string
@@ -9783,6 +9798,12 @@ components:
           type:
           - string
           - 'null'
+        never_launched:
+          description: the ledger of its lost worker shows that the latest never launched.
+          type: boolean
+        is_under_review:
+          description: the latest was attested in the last 15 minutes, so notifications wait for the attester.
+          type: boolean
     UpcomingForm:
       description: A schedule that is due soon, and its next occurrence.
       type: object

@@ -121,6 +121,10 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
         return page
     if queued := list(preview_queues(row.queued for row in rows)):
         page += ["", *queued]
+    if unlaunched := [row for row in rows if row.never_launched]:
+        page += ["", f"{plural(len(unlaunched), 'run')} never launched, and had no effect. Attest, then rerun:"]
+        page += list(_proved_commands(unlaunched, recovery_config))[:MAX_COMMANDS]
+    rows = [row for row in rows if not row.never_launched]
     if proved := list(filter(is_proved_stopped, rows)):
         page += [
             "",
@@ -237,7 +241,7 @@ def run(details: ShowForm, recovery_config: str | None = None) -> Page:
         page += ["", _attempts_table(details.attempts)]
     for attempt in details.attempts:
         if not is_attestable(attempt):  # otherwise the explanation above quotes it
-            page += _quoted_block(f"Evidence for attempt {attempt.n}", attempt.evidence)
+            page += _quoted_block(f"Evidence for attempt {attempt.n}", _evidence_text(attempt))
         page += _quoted_block(f"{'Result' if details.endpoint else 'Last output'} of attempt {attempt.n}", attempt.tail)
     if details.queued:
         page += ["", *preview_queues([details.queued])]
@@ -245,6 +249,12 @@ def run(details: ShowForm, recovery_config: str | None = None) -> Page:
         page += ["", f"After verifying that attempt {attempt.n} has stopped:"]
         page += [attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)]
     return [*page, "", f"History: `fencepost events --run {cell(details.run_id)}`"]
+
+
+def _evidence_text(attempt: AttemptInFull) -> str:
+    """Return one line for each report. A voter of the first release has only the text of `evidence`."""
+    lines = (f"{each.at} {each.text}{f': {each.message}' if each.message else ''}" for each in attempt.reports)
+    return "\n".join(" ".join(line.split()) for line in lines) or attempt.evidence
 
 
 def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:

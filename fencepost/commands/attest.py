@@ -135,12 +135,23 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
     try:
         return send_after_reports(shell, lambda: shell.change(arguments, attestation.call))
     except Forbidden as error:
-        config = shell.recovery_config() or "DIR/recovery.toml"
-        raise Forbidden(f"{error}; attest with a recovery credential, such as --config {config}") from error
+        raise Forbidden(f"{error}; {_forbidden_advice(shell)}") from error
     except Uncertain as lost:
         # If it was done, the rows have other revisions now, and the same key with another body would be refused.
         lost.retry_options = attestation.repeat_with
         raise
+
+
+def _forbidden_advice(shell: Shell) -> str:
+    """Return the next step after a 403, which depends on the role of the credential that was refused."""
+    try:
+        caller = shell.client.read(api.status()).value.caller
+    except Failure:
+        caller = None
+    if caller is not None and caller.role == "recovery":
+        # Voters before 0.7 refuse a restricted credential for a whole host or incarnation.
+        return "until the voters are upgraded, attest each attempt with the command that `fencepost show RUN` prints"
+    return f"attest with a recovery credential, such as --config {shell.recovery_config() or 'DIR/recovery.toml'}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from fencepost.models.conditions import ConditionKey, PausedForm, UnsuccessfulJo
 from fencepost.models.wording import plural
 
 _CHECK_EFFECTS: Final = "Nothing retries such work, and it may be partly or fully done: check its effects"
+_NEVER_LAUNCHED: Final = "Its worker stopped before the launch, and nothing retries it: rerun it if it is still needed"
 _RUNS: Final = {
     "failed": "failed",
     "interrupted": "was stopped before it had a result",
@@ -87,7 +88,7 @@ def _jobs_failed(status: StatusForm) -> Iterator[Finding]:
     "critical",
     subject="task",
     cause="In the last 24 hours, a one-off job was interrupted, or was attested, proved stopped or released without a"
-    " result. It was neither cancelled nor rerun.",
+    " result. It was neither cancelled nor rerun. After an attestation, its page waits 15 minutes.",
     next_step=f"{_CHECK_EFFECTS} before you rerun it.",
     notify_after_s=SOON_S,
     is_failed_work=True,
@@ -97,14 +98,16 @@ def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
         if each.outcome == "interrupted":
             selection = f"--namespace {each.namespace} --task {shlex.quote(each.task)} --state {each.state}"
             others = f", and list them with `fencepost jobs {selection}`" if each.count > 1 else ""
+            advice = _NEVER_LAUNCHED if each.never_launched and each.count == 1 else _CHECK_EFFECTS
             yield Finding(
                 f"{_count_jobs([each])} {'was' if each.count == 1 else 'were'} interrupted.",
                 each.task,
                 each.namespace,
-                next_step=f"{_CHECK_EFFECTS}. See `fencepost show {each.run_id}`{others}.",
+                next_step=f"{advice}. See `fencepost show {each.run_id}`{others}.",
                 count=each.count,
                 detail=_describe_latest(each),
                 run_id=each.run_id,
+                may_heal=each.is_under_review,
                 began=each.ended_at,
                 size=each.count,
             )
@@ -227,7 +230,7 @@ def _describe_schedule(each: TroubledForm) -> str:
     if each.run_id is None:
         return f"{success} `fencepost why {each.name}` explains each occurrence."
     what = f"A run of {each.name} {_RUNS.get(each.problem or '', 'did not succeed')}{_reason_suffix(each)}."
-    advice = f" {_CHECK_EFFECTS}." if each.problem == "interrupted" else ""
+    advice = f" {_NEVER_LAUNCHED if each.never_launched else _CHECK_EFFECTS}." if each.problem == "interrupted" else ""
     return f"{what} {success}{advice} Start with `fencepost show {each.run_id}`."
 
 

@@ -103,6 +103,8 @@ def _event_step(run: ShowForm, event: EventForm, attempt: AttemptInFull | None) 
     actor = f"by {actor_name(event)}" if op in {"attest", "cancel", "redeliver", "rerun"} else ""
     title = "Stop requested" if state == "Cancelling" else _TRANSITIONS.get(op, op.replace("_", " ").capitalize())
     detail = _comma_join(actor, "" if op == "attest" else event.why)
+    if op in {"adopt", "resume"} and event.fact and event.fact.worker:
+        detail = f"by {event.fact.worker}"  # `why` has the incarnation too
     return Step(event.at, title, detail, evidence, _icon_name(state) if state in _FINAL_STATES else "")
 
 
@@ -128,6 +130,8 @@ def _current_step(run: ShowForm, pool_problem: str | None) -> Iterator[Step]:
             yield Step(None, "Launch not confirmed", state="active", known=False, worker=worker)
         case "Cancelling" if not (attempt and attempt.unresolved):
             yield Step(None, "Stopping", "not confirmed yet", state="cancelling", known=False, worker=worker)
+        case "Cancelling" | "Unknown" if run.never_launched:
+            yield Step(None, "Never launched", "according to its worker’s ledger", state="unknown", known=False)
         case "Cancelling" | "Unknown":
             yield Step(None, "Unconfirmed", "whether it is still running, and its result", state="unknown", known=False)
         case _:

@@ -141,10 +141,11 @@ class TroubledForm(Struct, frozen=True):
         by: its problem since the last success: failed, unknown, missed or overdue.
         task: the Python task that it calls, if any.
         problem: as `by`, but up to date and more exact: also interrupted, blocked or behind.
-        may_heal: notifications wait, because it may soon succeed by itself.
+        may_heal: notifications wait, because it may soon succeed by itself, or its run has just been attested.
         run_id: the run that shows the problem, which the fields from `state` to `worker` describe.
         kind: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.
         exception: the class that the run's task raised, without its module.
+        never_launched: the ledger of its lost worker shows that the run never launched.
     """
 
     name: str
@@ -165,6 +166,7 @@ class TroubledForm(Struct, frozen=True):
     user: str | None = None
     endpoint: str | None = None
     exception: str | None = None
+    never_launched: bool = False
 
 
 class HeldUpForm(Struct, frozen=True):

@@ -87,6 +87,8 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         has_more: counting stopped at `count`.
         last_success: when a retained job of the task last succeeded.
         exception: the class that the latest raised, without its module.
+        never_launched: the ledger of its lost worker shows that the latest never launched.
+        is_under_review: the latest was attested in the last 15 minutes, so notifications wait for the attester.
     """
 
     namespace: str
@@ -103,6 +105,8 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     has_more: bool = False
     last_success: str | None = None
     exception: str | None = None
+    never_launched: bool = False
+    is_under_review: bool = False
 
 
 class PausedForm(Struct, frozen=True):

@@ -39,6 +39,8 @@ class AttestedBody(Struct, frozen=True, forbid_unknown_fields=True):
 class AttestIncarnationBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Body of POST /v1/attest/incarnation: one attestation for all unconfirmed attempts of a lost worker process.
 
+    A credential that is limited to some namespaces covers only their attempts, and does not retire the incarnation.
+
     Attributes:
         attempts: exactly what `GET /v1/unknown?worker=…&incarnation=…` listed, except pods and remote jobs, which do
             not stop with their worker. Anything else is refused.
@@ -58,8 +60,8 @@ class AttestHostBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     """Body of POST /v1/attest/host: one attestation for unconfirmed attempts that stopped with their host.
 
     Attributes:
-        attempts: those to cover, as `GET /v1/unknown?host=…` listed them. Their incarnations on the host are retired,
-            and must be out of contact.
+        attempts: those to cover, as `GET /v1/unknown?host=…` listed them. Their incarnations on the host must be out of
+            contact. They are retired, unless the credential is limited to some namespaces.
         despite_evidence: reason for overriding a last report that some of the work is still running.
     """
 

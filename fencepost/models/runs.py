@@ -211,6 +211,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         restored: it predates a restore, so a later attempt of the run may be running on any host.
         engine: as `kind`, but a task whose start was reported is `in_process` or, if it is isolated, `command`.
         queued: present if runs wait for it.
+        never_launched: present if its worker's ledger shows that no attempt of the run launched.
     """
 
     namespace: str
@@ -237,6 +238,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     restored: bool = False
     engine: str | None = None
     queued: QueuedRuns | UnsetType = UNSET
+    never_launched: bool | UnsetType = UNSET
 
 
 class WaitingForm(Struct, frozen=True):
@@ -270,6 +272,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         waiting: `waits_for` as a code and fields.
         uncertainty: `unknown_because` as paragraphs, without the attest command.
         restored: present if its result comes from a backup, so that a later rerun may be missing.
+        never_launched: present if it is Unknown or Quiesced, but its worker's ledger shows that no attempt launched.
         maybe_delivered: a webhook run is not Succeeded, but its receiver may have accepted it, because an attempt got no
             response or the run was unfinished during a restore.
         log_url: link to the run in an external log system; present if the voter has a `log_url` template.
@@ -297,6 +300,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     may_be_complete: bool | UnsetType = UNSET
     has_older_events: bool | UnsetType = UNSET
     queued: QueuedRuns | UnsetType = UNSET
+    never_launched: bool | UnsetType = UNSET
     definition_changed: bool | UnsetType = UNSET
 
 

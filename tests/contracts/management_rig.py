@@ -41,8 +41,13 @@ HOLDERS = {each.role: token for each, token in reversed(TOKENS.items())} | {"inv
 NAMED = {**TOKENS, Principal("worker7", "invited"): INVITED}
 
 
+RESTRICTED_RECOVERY = Principal("rolf", "recovery", frozenset({"elsewhere"})), b"recovery-token-0008"
+
+
 def bearer(method: str, path: str, role: str | None = None) -> bytes:
     """Return the header of somebody who may use a path."""
+    if role == "restricted recovery":
+        return b"Authorization: Bearer " + RESTRICTED_RECOVERY[1]
     roles = MANAGEMENT[method, path].roles
     return b"Authorization: Bearer " + HOLDERS[role or ("operator" if "operator" in roles else min(roles))]
 
@@ -152,7 +157,7 @@ async def serving(voter: Voter, routes: list[Route] | None = None, limits: Limit
         listener = Listener(
             name="management",
             socket=socket,
-            bearers=Authenticator(NAMED.items()),
+            bearers=Authenticator([*NAMED.items(), RESTRICTED_RECOVERY]),
             routes=routes or management_routes(voter.management),
             access=MANAGEMENT,
             max_body_bytes=MAX_BODY_BYTES,

@@ -241,6 +241,10 @@ async def attestations(at: Rig, incident: IncidentDriver) -> None:
                 incident.finish(run["run_id"])
     await at.ask(409, "POST /v1/attest/incarnation", life | {"attempts": []})
     await at.ask(409, "POST /v1/attest/host", {"host": "web-9", "attempts": rows, **STATEMENT})
+    await at.ask(404, "POST /v1/attest/incarnation", life, role="restricted recovery")
+    await at.ask(
+        404, "POST /v1/attest/host", {"host": "web-9", "attempts": rows, **STATEMENT}, role="restricted recovery"
+    )
     await at.ask(200, "POST /v1/attest/incarnation", life)
 
 

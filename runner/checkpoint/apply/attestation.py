@@ -1,9 +1,13 @@
-"""Attestations: recovery staff state that one attempt, or those of a lost incarnation or host, have stopped."""
+"""Attestations: recovery staff state that one attempt, or those of a lost incarnation or host, have stopped.
+
+A restricted attester vouches only for some namespaces. The attempts of other namespaces neither block that attestation nor
+appear in its result, and it retires no incarnation, because they may share the worker.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from msgspec import to_builtins
+from msgspec import UNSET, to_builtins
 from msgspec.structs import replace
 
 from fencepost.models.common import MAX_ATTESTED
@@ -65,7 +69,8 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
     refusal = _check_request(op) or _incarnation_refusal(commit, op)
     if refusal is not None:
         return refusal
-    detail = _quiesce_listed(commit, op, [(op.worker, op.incarnation)])
+    detail = _quiesce_listed(commit, op)
+    _retire_incarnations(commit, op, [(op.worker, op.incarnation)])
     return OpResult("done", detail={"worker": op.worker, "incarnation": op.incarnation, **detail})
 
 
@@ -79,10 +84,10 @@ def attest_host(commit: Commit, op: AttestHostOp) -> OpResult:
     attempts = list(filter(attempt_states.is_attestable, _listed_attempts(commit, op)))
     if (refusal := _host_refusal(commit, op, attempts)) is not None:
         return refusal
-    incarnations = attestable.incarnations_on_host(attempts)
-    detail = _quiesce_listed(commit, op, incarnations)
+    detail = _quiesce_listed(commit, op)
+    incarnations = _retire_incarnations(commit, op, attestable.incarnations_on_host(attempts))
     retired = [{"worker": worker, "incarnation": incarnation} for worker, incarnation in incarnations]
-    remaining = attestable.count_on_host(commit.tables, op.host)
+    remaining = attestable.count_on_host(commit.tables, op.host, _namespaces(op))
     return OpResult(
         "done",
         detail={
@@ -95,15 +100,22 @@ def attest_host(commit: Commit, op: AttestHostOp) -> OpResult:
     )
 
 
+def _namespaces(op: _GroupOp) -> attestable.Namespaces:
+    return None if op.namespaces is UNSET else op.namespaces
+
+
 def _listed_attempts(commit: Commit, op: _GroupOp) -> Iterator[Attempt]:
-    """Yield those of an attestation's attempts that exist."""
+    """Yield those of an attestation's attempts that exist in the attester's namespaces."""
     for row in op.attempts:
-        if commit.cache.run(row.run_id) and (attempt := find_attempt(commit.cache.attempts(row.run_id), row.attempt)):
+        run = commit.cache.run(row.run_id)
+        if run is None or (op.namespaces is not UNSET and run.namespace not in op.namespaces):
+            continue
+        if attempt := find_attempt(commit.cache.attempts(row.run_id), row.attempt):
             yield attempt
 
 
-def _quiesce_listed(commit: Commit, op: _GroupOp, incarnations: Sequence[tuple[str, str]]) -> dict[str, object]:
-    """Quiesce the checked attempts of an attestation and retire incarnations; return the fields of the result."""
+def _quiesce_listed(commit: Commit, op: _GroupOp) -> dict[str, object]:
+    """Quiesce the checked attempts of an attestation; return the fields of the result."""
     attested, runs = [], []
     queued = _queued_behind(commit, filter(None, (commit.cache.run(row.run_id) for row in op.attempts)))
     for row in op.attempts:
@@ -117,8 +129,6 @@ def _quiesce_listed(commit: Commit, op: _GroupOp, incarnations: Sequence[tuple[s
         assert isinstance(settled, RunState), settled
         runs.append(run)
         attested.append({"run_id": row.run_id, "attempt": row.attempt, "state": "Quiesced", "run_state": settled.value})
-    for worker, incarnation in incarnations:
-        _retire_incarnation(commit, worker, incarnation)
     return {"attested": attested, **queued, **_skipped_while_open(commit, runs)}
 
 
@@ -169,9 +179,11 @@ def _incarnation_refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | 
     local = commit.has(Feature.LOCAL_INCARNATIONS)
     if local and (refusal := _check_none_runs_elsewhere(commit, op)):
         return refusal
-    if refusal := _check_none_in_flight(commit, [(op.worker, op.incarnation)], local=local):
+    if refusal := _check_none_in_flight(commit, op, [(op.worker, op.incarnation)], local=local):
         return refusal
-    attempts = attestable.of_incarnation(commit.tables, op.worker, op.incarnation, MAX_ATTESTED + 1, local=local)
+    attempts = attestable.of_incarnation(
+        commit.tables, op.worker, op.incarnation, MAX_ATTESTED + 1, local=local, namespaces=_namespaces(op)
+    )
     if not op.incarnation or not attempts:
         return OpResult("refused", "nothing_to_attest")
     return _check_rows_match(op, attempts) or _check_have_stopped(commit, op, attempts)
@@ -190,7 +202,7 @@ def _host_refusal(commit: Commit, op: AttestHostOp, attempts: Sequence[Attempt])
         return OpResult("refused", "in_contact", detail={"heard": op.contact})
     return (
         _check_rows_match(op, attempts)
-        or _check_none_in_flight(commit, attestable.incarnations_on_host(attempts), local=True)
+        or _check_none_in_flight(commit, op, attestable.incarnations_on_host(attempts), local=True)
         or _check_have_stopped(commit, op, attempts)
     )
 
@@ -203,9 +215,14 @@ def _check_none_runs_elsewhere(commit: Commit, op: AttestIncarnationOp) -> OpRes
     return None
 
 
-def _check_none_in_flight(commit: Commit, incarnations: Sequence[tuple[str, str]], *, local: bool) -> OpResult | None:
+def _check_none_in_flight(
+    commit: Commit, op: _GroupOp, incarnations: Sequence[tuple[str, str]], *, local: bool
+) -> OpResult | None:
     """Return a refusal while one of the incarnations may still report an attempt, else None."""
-    in_flight = sum(attestable.count_in_flight(commit.tables, *each, local=local) for each in incarnations)
+    in_flight = sum(
+        attestable.count_in_flight(commit.tables, *each, local=local, namespaces=_namespaces(op))
+        for each in incarnations
+    )
     return OpResult("refused", "still_open", detail={"open": in_flight}) if in_flight else None
 
 
@@ -246,7 +263,8 @@ def _quiesce(
     assert attested is not None
     after, status = run_states.step(history, run_states.Settle(attested), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
-    fact = attestation_fact(command, op.incarnation if isinstance(op, AttestIncarnationOp) else None)
+    covers_incarnation = isinstance(op, AttestIncarnationOp) and op.namespaces is UNSET
+    fact = attestation_fact(command, attempt.incarnation if covers_incarnation else None)
     if isinstance(op, AttestHostOp):
         fact = replace(fact, host=op.host)
     write_transition(commit, run, history, after, Cause(op.operation.principal, "attest", fact=fact))
@@ -261,6 +279,17 @@ def _is_too_long(op: _Op) -> bool:
 def _row_revisions(attempts: Sequence[Attempt]) -> list[dict[str, object]]:
     """Return the run ID, number and row revision of each attempt, for a refusal's detail."""
     return [{"run_id": each.run_id, "attempt": each.n, "row_revision": each.revision} for each in attempts]
+
+
+def _retire_incarnations(
+    commit: Commit, op: _GroupOp, incarnations: Sequence[tuple[str, str]]
+) -> Sequence[tuple[str, str]]:
+    """Retire the incarnations, unless the attester is restricted; return those that were retired."""
+    if op.namespaces is not UNSET:
+        return ()
+    for worker, incarnation in incarnations:
+        _retire_incarnation(commit, worker, incarnation)
+    return incarnations
 
 
 def _retire_incarnation(commit: Commit, worker: str, incarnation: str) -> None:

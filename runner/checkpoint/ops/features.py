@@ -197,3 +197,5 @@ class Feature(Enum):
     """A clock rewind keeps the record of occurrences that ran early before an earlier rewind."""
     UNCERTAIN_HOLDERS = 7
     """The overlap policy applies behind an Unknown or Cancelling rerun, and triggers and attestations report queued runs."""
+    RESTRICTED_ATTESTATIONS = 7
+    """A credential that is limited to some namespaces can attest their attempts on a host or incarnation at once."""

@@ -89,6 +89,7 @@ class AttestIncarnationOp(Struct, frozen=True, tag="attest_incarnation"):
             version 4, that excludes pods and remote jobs.
         despite: the reason for overriding a report that the job is alive.
         sign_of_life: a sign of life from the incarnation, added by the owner.
+        namespaces: those of a restricted attester. Only their attempts count, and the incarnation is not retired.
     """
 
     operation: Operation
@@ -100,6 +101,7 @@ class AttestIncarnationOp(Struct, frozen=True, tag="attest_incarnation"):
     attempts: tuple[AttestedRow, ...]
     despite: str | None = None
     sign_of_life: str | None = field(default=None, name="heard")
+    namespaces: tuple[str, ...] | UnsetType = UNSET
 
 
 class AttestHostOp(Struct, frozen=True, tag="attest_host"):
@@ -110,6 +112,7 @@ class AttestHostOp(Struct, frozen=True, tag="attest_host"):
         despite: the reason for overriding a report that a job is alive.
         sign_of_life: a sign of life of a job from recent polls, added by the owner.
         contact: a sign of life of a worker on the host, added by the owner. `despite` does not override it.
+        namespaces: those of a restricted attester. Only their attempts count, and no incarnation is retired.
     """
 
     operation: Operation
@@ -121,6 +124,7 @@ class AttestHostOp(Struct, frozen=True, tag="attest_host"):
     despite: str | None = None
     sign_of_life: str | None = field(default=None, name="heard")
     contact: str | None = None
+    namespaces: tuple[str, ...] | UnsetType = UNSET
 
 
 class SetFrozen(Struct, frozen=True, tag="set_frozen"):

@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, JobQuota, PruneJobs, RescheduleJob, StartJobs, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import (
     AttestHostOp,
+    AttestIncarnationOp,
     CancelOp,
     ForgetOperations,
     Line,
@@ -126,6 +127,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     FollowEdit: Feature.STRANDED_RUNS_FOLLOW,
     AdoptOp: Feature.ADOPTION,
     AttestHostOp: Feature.HOSTS,
+    (AttestHostOp, "namespaces"): Feature.RESTRICTED_ATTESTATIONS,
+    (AttestIncarnationOp, "namespaces"): Feature.RESTRICTED_ATTESTATIONS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}

@@ -13,14 +13,19 @@ from fencepost.worker.protocol.kinds import TARGET_KINDS
 
 _ELSEWHERE: Final = ", ".join(f"'{kind}'" for kind, row in TARGET_KINDS.items() if row.runs_elsewhere)
 _KIND_WANTED: Final = f"NOT (? AND kind IN ({_ELSEWHERE}))"
+_IN_NAMESPACES: Final = "(? OR +namespace IN (SELECT value FROM json_each(?)))"
 _BY_INCARNATION: Final = (
-    f"{ATTESTABLE} AND worker = ? AND incarnation = ? AND {_KIND_WANTED} ORDER BY run_id, n LIMIT ?"
+    f"{ATTESTABLE} AND worker = ? AND incarnation = ? AND {_KIND_WANTED} AND {_IN_NAMESPACES}"
+    " ORDER BY run_id, n LIMIT ?"
 )
-_ON_HOST: Final = f"SELECT COUNT(*) FROM attempts INDEXED BY attempts_attestable WHERE {ATTESTABLE} AND host = ?"  # noqa: S608 -- constants of this package
+_ON_HOST: Final = (
+    "SELECT COUNT(*) FROM attempts INDEXED BY attempts_attestable"  # noqa: S608 -- constants of this package
+    f" WHERE {ATTESTABLE} AND host = ? AND {_IN_NAMESPACES}"
+)
 _AFTER: Final = f"{ATTESTABLE} AND (worker, incarnation, run_id, n) > (?, ?, ?, ?)"
 _AWAITED: Final = (
     f"SELECT COUNT(*) FROM attempts WHERE {OPEN} AND worker = ? AND incarnation = ?"  # noqa: S608 -- constants of this package
-    f" AND state != 'Claimed' AND unresolved = 0 AND {_KIND_WANTED}"
+    f" AND state != 'Claimed' AND unresolved = 0 AND {_KIND_WANTED} AND {_IN_NAMESPACES}"
 )
 _UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0"  # noqa: S608 -- the same
 _BY_POOL: Final = (
@@ -31,21 +36,34 @@ _BY_POOL: Final = (
 Cursor = tuple[str, str, str, int]
 """A pagination cursor: worker, incarnation, run and attempt."""
 FIRST_CURSOR: Final[Cursor] = ("", "", "", 0)
+Namespaces = Collection[str] | None
+"""The namespaces whose attempts count; None for all."""
+
+
+def _namespace_parameters(namespaces: Namespaces) -> tuple[bool, str]:
+    return namespaces is None, json.dumps(list(namespaces or ()))
 
 
 def of_incarnation(
-    db: sqlite3.Connection, worker: str, incarnation: str, limit: int, *, local: bool = False
+    db: sqlite3.Connection,
+    worker: str,
+    incarnation: str,
+    limit: int,
+    *,
+    local: bool = False,
+    namespaces: Namespaces = None,
 ) -> list[Attempt]:
     """Return up to `limit` of an incarnation's Unknown attempts and unresolved stops, ordered by run and number.
 
     `local` leaves out pods and remote jobs.
     """
-    return list(queries.attempts_where(db, _BY_INCARNATION, (worker, incarnation, local, limit)))
+    parameters = (worker, incarnation, local, *_namespace_parameters(namespaces), limit)
+    return list(queries.attempts_where(db, _BY_INCARNATION, parameters))
 
 
-def count_on_host(db: sqlite3.Connection, host: str) -> int:
+def count_on_host(db: sqlite3.Connection, host: str, namespaces: Namespaces = None) -> int:
     """Count the Unknown attempts and unresolved stops whose work ran on a host of this name."""
-    count: int = db.execute(_ON_HOST, (host,)).fetchone()[0]
+    count: int = db.execute(_ON_HOST, (host, *_namespace_parameters(namespaces))).fetchone()[0]
     return count
 
 
@@ -84,9 +102,11 @@ def unresolved_by_pool(db: sqlite3.Connection) -> dict[str, int]:
     return dict(db.execute(_BY_POOL).fetchall())
 
 
-def count_in_flight(db: sqlite3.Connection, worker: str, incarnation: str, *, local: bool = False) -> int:
+def count_in_flight(
+    db: sqlite3.Connection, worker: str, incarnation: str, *, local: bool = False, namespaces: Namespaces = None
+) -> int:
     """Count an incarnation's permitted attempts that are neither finished nor lost; `local` as in `of_incarnation`."""
-    count: int = db.execute(_AWAITED, (worker, incarnation, local)).fetchone()[0]
+    count: int = db.execute(_AWAITED, (worker, incarnation, local, *_namespace_parameters(namespaces))).fetchone()[0]
     return count
 
 

@@ -26,6 +26,7 @@ from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_error
+from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.owner.stranded import Survey
 
 REUSE_S_PER_ROW: Final = 0.000_3
@@ -90,12 +91,13 @@ def failing_task_forms(db: sqlite3.Connection, found: Failures, principal: Princ
 
 
 def unsuccessful_job_forms(
-    db: sqlite3.Connection, found: Failures, principal: Principal
+    db: sqlite3.Connection, found: Failures, principal: Principal, now_ms: int
 ) -> Iterator[UnsuccessfulJobsForm]:
     for each in found.jobs:
         namespace, _, task = each.key.partition("/")
         if may_access(principal, namespace):
-            last = next(reversed(queries.attempts(db, each.run_id)), None)
+            attempts = queries.attempts(db, each.run_id)
+            last = next(reversed(attempts), None)
             success_ms = each.last_success_ms
             yield UnsuccessfulJobsForm(
                 namespace=namespace,
@@ -110,6 +112,8 @@ def unsuccessful_job_forms(
                 http_status=last.http_status if last else None,
                 worker=last.worker if last else None,
                 exception=exception_class(last) if last else None,
+                never_launched=never_launched(queries.head(db), attempts),
+                is_under_review=is_under_review(attempts, now_ms),
                 has_more=each.has_more,
                 last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             )

@@ -11,7 +11,14 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.wording import failure_line
 from fencepost.runner.authorization import READ_ONLY_ROLES, VIEWER
 from fencepost.runner.checkpoint.apply.target_scope import allows_run, allows_spec
-from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Redeliver, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import (
+    AttestHostOp,
+    AttestIncarnationOp,
+    AttestOp,
+    CancelOp,
+    Redeliver,
+    Rerun,
+)
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables import queries
@@ -23,6 +30,8 @@ from fencepost.runner.schedule_spec import ScheduleSpec
 MAX_ERROR_CHARS: Final = 200
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """The principal of a runner's standard input. No credential can have this name or role."""
+
+_RunOp = CancelOp | AttestOp | AttestHostOp | AttestIncarnationOp | Rerun | Redeliver
 
 
 def may_access(principal: Principal, namespace: str) -> bool:
@@ -108,14 +117,18 @@ def live_schedule(db: sqlite3.Connection, principal: Principal, full_name: tuple
     return row
 
 
-def require_visible_runs(
-    db: sqlite3.Connection, _: Voter, principal: Principal, op: CancelOp | AttestOp | Rerun | Redeliver
-) -> None:
+def require_visible_runs(db: sqlite3.Connection, _: Voter, principal: Principal, op: _RunOp) -> None:
     """Raise a 404 for a run outside the principal's namespaces. A retry for a pruned run still gets its stored result."""
     if principal.namespaces is not None:
-        for run_id in op.run_ids if isinstance(op, Redeliver) else (op.run_id,):
+        for run_id in _named_runs(op):
             if queries.run(db, run_id) is not None or queries.stored_result(db, op.operation.key) is None:
                 visible_run(db, principal, run_id)
+
+
+def _named_runs(op: _RunOp) -> Sequence[str]:
+    if isinstance(op, AttestHostOp | AttestIncarnationOp):
+        return [row.run_id for row in op.attempts]
+    return op.run_ids if isinstance(op, Redeliver) else (op.run_id,)
 
 
 def protect_global_rules(

@@ -58,7 +58,7 @@ def require_reported(
 
 
 def require_visible_and_reported(
-    db: sqlite3.Connection, voter: Voter, principal: Principal, op: AttestOp | Rerun
+    db: sqlite3.Connection, voter: Voter, principal: Principal, op: AttestOp | AttestIncarnationOp | Rerun
 ) -> None:
     require_visible_runs(db, voter, principal, op)
     require_reported(db, voter, principal, op)

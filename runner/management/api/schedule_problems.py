@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.dependency_chains import DependencyChains
+from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
 from fencepost.runner.schedule_spec import After, Manual, OnEvents
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.kinds import kind_of, user_of
@@ -116,13 +117,14 @@ class _Review:
             may_heal &= stall.may_heal or (spec.expect_s is not None and self._soon_after(self.now_ms) is not None)
         elif run is None and row.slot_run_id is not None:
             run = queries.run(db, row.slot_run_id)
-        last = next(reversed(queries.attempts(db, run.run_id)), None) if run else None
+        attempts = queries.attempts(db, run.run_id) if run else []
+        last = next(reversed(attempts), None)
         return TroubledForm(
             name="/".join(spec.full_name),
             by=by or "missed",
             task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
             problem=problem,
-            may_heal=may_heal,
+            may_heal=may_heal or (not is_overdue and is_under_review(attempts, self.now_ms)),
             schedule_id=row.schedule_id,
             run_id=run.run_id if run else None,
             state=run.state.value if run else None,
@@ -130,6 +132,7 @@ class _Review:
             exit_code=last.exit_code if last else None,
             http_status=last.http_status if last else None,
             exception=exception_class(last) if last else None,
+            never_launched=never_launched(queries.head(db), attempts),
             worker=last.worker if last else None,
             last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             pool=run.pool if run else spec.pool,

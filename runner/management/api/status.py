@@ -323,17 +323,18 @@ def with_conditions(
     wall_ms: int,
 ) -> StatusForm:
     """Add the measurements that only conditions need, and the conditions. Quotas apply to the `limited` namespaces."""
+    now_ms = max(wall_ms, queries.head(db).now_ms)
     can_subscribe = principal.namespaces is None and Feature.CONDITIONS.is_in(form.cluster_version)
     form = replace(
         form,
         unresolved_hosts=measurements.unresolved_forms(db, principal),
         past_timeout=list(measurements.past_timeout_forms(db, principal)),
         failing_tasks=list(measurements.failing_task_forms(db, failures, principal)),
-        unsuccessful_jobs=list(measurements.unsuccessful_job_forms(db, failures, principal)),
+        unsuccessful_jobs=list(measurements.unsuccessful_job_forms(db, failures, principal, now_ms)),
         failing_workers=list(measurements.failing_worker_forms(failures, principal)),
         quotas=list(measurements.quota_forms(db, limited, principal)),
         notifies_conditions=alerts.has_global_subscriber(db) if can_subscribe else None,
-        checked_at=format_timestamp(max(wall_ms, queries.head(db).now_ms)),
+        checked_at=format_timestamp(now_ms),
     )
     return replace(form, conditions=[each.form() for each in find_conditions(form)])
 

@@ -17,6 +17,7 @@ from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.blocked import pause_end
 from fencepost.runner.management.forms.fact_text import loss_reason, report_sentence
+from fencepost.runner.management.forms.lost_work import is_reported_unlaunched
 from fencepost.runner.workers.task_fit import TargetProblem
 from fencepost.worker.protocol import INTERRUPTED
 from fencepost.worker.protocol.kinds import TARGET_KINDS
@@ -28,6 +29,7 @@ _REQUIREMENTS: Final = {
     "remote": "reaches remote engines, and ",
     "pod": "has a [kubernetes] table in its configuration, and ",
 }
+_NEVER_LAUNCHED: Final = "Its worker's ledger shows that it never launched."
 
 
 def explain_uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
@@ -68,6 +70,8 @@ def unknown_because(run: Run, attempts: Sequence[Attempt]) -> str | None:
 
 def why_uncertain(run: Run, attempt: Attempt) -> str:
     """Return why the outcome of an attempt cannot be confirmed, as a part of a sentence."""
+    if is_reported_unlaunched(attempt):
+        return "its worker stopped before it launched the job"
     if _ended_with_its_process(run, attempt):
         proof = " or, outside a container, a reboot of its host" if run.on_unknown == "prove" else ""
         resolved = "" if attempt.released else f": it needs an attestation{proof}"
@@ -155,6 +159,8 @@ def _describe_quiesced(attempt: Attempt) -> list[str]:
             "It has stopped and is not retried automatically. Check its effects, and rerun it if it was incomplete.",
         ]
     proof = "its host proved this" if attempt.reason == PROVED_STOPPED else "recovery staff attested to this"
+    if is_reported_unlaunched(attempt):
+        return [f"Attempt {attempt.n} has stopped: {proof}.", _NEVER_LAUNCHED]
     return [
         f"Attempt {attempt.n} has stopped: {proof}.",
         _describe_permit(attempt),
@@ -166,6 +172,10 @@ def _describe_quiesced(attempt: Attempt) -> list[str]:
 
 def _describe_next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
     """Explain what can still resolve these attempts, and what to verify before attesting."""
+    if all(map(is_reported_unlaunched, uncertain)):
+        return (
+            "A granted permit is never taken back, so it still needs an attestation. Verify that the worker restarted."
+        )
     if all(_ended_with_its_process(run, attempt) for attempt in uncertain):
         later = (
             f"Set `on_unknown` in {'new jobs' if run.is_job else 'the schedule'} to release future runs automatically."
@@ -233,7 +243,7 @@ def _describe_attempt(run: Run, attempt: Attempt) -> list[str]:
     status = (
         "was cancelled, and its stop is not confirmed" if attempt.state is AttemptState.CANCELLING else "is unknown"
     )
-    where = f" on worker {attempt.worker} (incarnation {attempt.incarnation})" if attempt.incarnation else ""
+    where = f" on worker {attempt.worker}" if attempt.incarnation else ""
     if attempt.host is not None:
         where += f", {'node' if attempt.kind == 'pod' else 'host'} {attempt.host},"
     return [
@@ -265,6 +275,8 @@ def _describe_permit(attempt: Attempt) -> str:
 
 def _describe_launch(attempt: Attempt, *, has_ended: bool) -> list[str]:
     """Return sentences on whether the engine accepted an uncertain attempt, and on what remains unknown."""
+    if is_reported_unlaunched(attempt):
+        return [_NEVER_LAUNCHED]
     is_stopped = _is_proved_stopped(attempt)
     if attempt.execution_id is None:
         if is_stopped:

@@ -1,5 +1,6 @@
 """Renders stored facts as text for responses. Nothing here is replicated, so the wording can change freely."""
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
@@ -89,6 +90,15 @@ _REPORTS: Final = {
     "stopped": "the worker confirmed that the job stopped",
     "succeeded": "the worker reported success",
 }
+_PHASES: Final = {
+    "reserved": "had not launched the job yet",
+    "consumed": "was launching the job",
+    "accepted": "had started the job",
+    "ended": "had seen the job stop",
+}
+"""What the worker was doing, by the phase of the attempt in its last poll."""
+_LEDGER_CODES: Final = re.compile(r"(^|; before that: )(?:reserved_only|observer_lost|consumed_without_receipt)[:;] ")
+"""A restarted worker begins its message with one of these. The words that follow say the same."""
 _PUBLIC: Final = (
     *("code", "reason", "namespace", "name", "keys", "role", "pools", "namespaces", "run_id", "key", "scheduled_for"),
     *("until", "count", "voter", "disk_id", "epoch", "generation", "index", "token", "worker", "incarnation"),
@@ -105,12 +115,12 @@ def describe_event(event: Event, *, with_evidence: bool = True) -> tuple[Fact | 
     """
     fact, why, evidence = fact_of(event), event.why, event.evidence
     if fact is not None and event.fact is not None:
-        fact = _with_poll_message(replace(fact, keys=fact.keys and describe_keys(fact.keys), changes=None))
+        fact = _with_plain_message(replace(fact, keys=fact.keys and describe_keys(fact.keys), changes=None))
         why = legacy_text.event_text(_WHY, fact) or why
         values = describe_values(fact.params) if fact.params else None
         evidence = "; ".join(filter(None, (evidence, legacy_text.event_text(_EVIDENCE, fact), values))) or None
     if with_evidence:
-        return fact and _without_prefix(fact), why, evidence
+        return fact and _with_plain_message(fact), why, evidence
     return fact and Fact(**{name: getattr(fact, name) for name in _PUBLIC}), why, None
 
 
@@ -134,8 +144,8 @@ def describe_report(report: Fact) -> Fact:
     if report.attempt is not None and report.run_id is None:
         text += f" in attempt {report.attempt}, which the backup lacks"
     if report.same_ledger is not None:
-        text += f" (from {report.worker}/{report.incarnation}{'' if report.same_ledger else ', with another ledger'})"
-    return replace(_without_prefix(_with_poll_message(report)), text=text)
+        text += f" (from {report.worker}, {'after a restart' if report.same_ledger else 'with another ledger'})"
+    return replace(_with_plain_message(report), text=text)
 
 
 def report_sentence(report: Fact) -> str:
@@ -159,18 +169,24 @@ def evidence_lines(attempt: Attempt) -> str:
     return "\n".join(convert(line) if is_structured(line) else line for line in attempt.evidence.split("\n"))
 
 
+def _with_plain_message(fact: Fact) -> Fact:
+    """Return the fact with a message for an operator, without poll numbers, incarnations or a ledger's codes."""
+    if fact.polled is None:
+        if fact.message is None or fact.code not in {"lost", "quiet"}:
+            return fact
+        message = fact.message.removeprefix(legacy_text.UNKNOWN_PREFIX)
+        return replace(fact, message=_LEDGER_CODES.sub(r"\1", message))
+    if not fact.polled:
+        return replace(fact, message=f"worker {fact.worker} has not been seen since this owner took over")
+    progress = _PHASES.get(fact.phase or "", "had no record of the job")
+    return replace(fact, message=f"when last seen, {fact.worker} {progress}")
+
+
 def _with_poll_message(fact: Fact) -> Fact:
-    """Return the fact with a message on the worker's last poll, or unchanged if it has no poll data."""
+    """Return the fact with the version 1 message on the worker's last poll, or unchanged if it has no poll data."""
     if fact.polled is None:
         return fact
     if not fact.polled:
         return replace(fact, message=f"worker {fact.worker} has not polled since this owner took over")
     listed = "does not list it" if fact.phase is None else f"lists it as {fact.phase}"
     return replace(fact, message=f"the last poll, number {fact.poll} of incarnation {fact.incarnation}, {listed}")
-
-
-def _without_prefix(fact: Fact) -> Fact:
-    """Return the fact with the legacy `UNKNOWN_PREFIX` removed from a "lost" message."""
-    if fact.code != "lost" or fact.message is None:
-        return fact
-    return replace(fact, message=fact.message.removeprefix(legacy_text.UNKNOWN_PREFIX))

@@ -66,8 +66,8 @@ def test_unknown_names_the_hosts_and_suggests_one_command_for_the_lost_one():
 def test_every_view_of_an_unknown_run_names_its_host():
     desk = Desk()
     assert "host web-2" in desk.run("runs --schedule demo/neighbour")
-    assert "(incarnation c), host web-2, is unknown" in desk.run(f"show {desk.runs['neighbour']}")
-    assert "(incarnation a), node node-7, is unknown" in desk.run(f"show {desk.runs['pod-away']}")
+    assert "on worker other, host web-2, is unknown" in desk.run(f"show {desk.runs['neighbour']}")
+    assert "on worker fleet, node node-7, is unknown" in desk.run(f"show {desk.runs['pod-away']}")
     assert "verify with the service" in desk.run(f"show {desk.runs['remote']}")
 
 

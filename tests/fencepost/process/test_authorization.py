@@ -38,6 +38,7 @@ HOLDERS = (*ROLES[:5], *(f"{each}-{BOUND}" for each in ROLES[:5]), "worker-of-x"
 
 MARK = b"kX7markMARKmark0123456789abcdef"
 STATEMENT = {"attester": "Rita", "statement": "it is quiet", "evidence": "seen"}
+ATTEMPT = {"run_id": "RUN", "attempt": 1, "row_revision": 1}
 CHANGES: Final[dict[str, Any]] = {
     "/v1/apply": {"schedules": [{"namespace": "NS", "name": "new", "every_s": 60, "command": {"argv": ["true"]}}]},
     "/v1/backfill": {
@@ -66,8 +67,8 @@ CHANGES: Final[dict[str, Any]] = {
     "/v1/backup": {"voter": "node1", "applied_index": 1},
     "/v1/voters/replace": {"voter": "node1"},
     "/v1/attest": {"run_id": "RUN", "attempt": 1, "row_revision": 1, **STATEMENT},
-    "/v1/attest/host": {"host": "web-1", "rows": [], **STATEMENT},
-    "/v1/attest/incarnation": {"worker": "w1", "incarnation": "i1", "rows": [], **STATEMENT},
+    "/v1/attest/host": {"host": "web-1", "attempts": [ATTEMPT], **STATEMENT},
+    "/v1/attest/incarnation": {"worker": "w1", "incarnation": "i1", "attempts": [ATTEMPT], **STATEMENT},
 }
 """What each change is told; any other one names a schedule or an endpoint."""
 

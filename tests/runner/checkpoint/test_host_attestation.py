@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept, CannotTell
-from tests.support.checkpoint import rendered_events
+from tests.support.checkpoint import rendered_events, spec
 from tests.support.lost_hosts import ON_WEB_1, lost_host, quiesced, rows_of
 
 WORDS = ("Rita", "the host burnt", "ticket 7")
@@ -96,8 +97,8 @@ def test_a_run_from_before_a_restore_may_have_continued_on_another_host():
     assert attest(driver, rows_of(driver, runs, ("close",))).reason == "before_restore"
 
 
-def attest_incarnation(driver, rows):
-    return driver.do(AttestIncarnationOp(driver.operation(principal="rita"), "fleet", "a", *WORDS, rows))
+def attest_incarnation(driver, rows, **fields):
+    return driver.do(AttestIncarnationOp(driver.operation(principal="rita"), "fleet", "a", *WORDS, rows, **fields))
 
 
 @pytest.mark.parametrize("still_running", [(), ("pod-away", "remote")])
@@ -115,3 +116,34 @@ def test_an_earlier_version_of_that_command_is_replayed_with_its_pods():
     rows = rows_of(driver, runs, ("close", "report", "pod-away", "remote"))
     with patch.object(ops, "VERSION", 3):
         assert attest_incarnation(driver, rows).kind == "done"
+
+
+def shared_worker(*, is_other_lost):
+    """Return a lost host whose worker `fleet/a` also has an attempt in the namespace `other`, as the run `foreign`."""
+    driver, runs = lost_host()
+    assert driver.apply(spec("foreign", schedule_id="foreign", namespace="other")).kind == "done"
+    runs["foreign"] = driver.do(Trigger(driver.operation(), "other", "foreign")).detail["run_id"]
+    assert driver.claim(runs["foreign"], worker="fleet/a", host="web-1").kind == "claimed"
+    assert driver.admit(runs["foreign"], worker="fleet").kind == "granted"
+    if is_other_lost:
+        driver.lose(runs["foreign"])
+    driver.now_ms = 160_000
+    return driver, runs
+
+
+@pytest.mark.parametrize("is_other_lost", [True, False])
+@pytest.mark.parametrize("send", [attest, attest_incarnation])
+def test_a_restricted_attester_covers_only_their_namespaces_and_retires_nothing(send, is_other_lost):
+    driver, runs = shared_worker(is_other_lost=is_other_lost)
+    done = send(driver, rows_of(driver, runs, ("close", "report")), namespaces=("demo",))
+    assert (done.kind, quiesced(driver, runs), retired(driver)) == ("done", {"close", "report"}, set())
+    if send is attest:
+        assert (done.detail["retired"], done.detail["remaining"]) == ([], 2), "sync and pod-here"
+
+
+@pytest.mark.parametrize("send", [attest, attest_incarnation])
+def test_a_restricted_attester_cannot_list_another_namespaces_attempt(send):
+    driver, runs = shared_worker(is_other_lost=True)
+    refused = send(driver, rows_of(driver, runs, ("close", "report", "foreign")), namespaces=("demo",))
+    assert (refused.reason, quiesced(driver, runs)) == ("list_changed", set())
+    assert runs["foreign"] not in str(refused.detail)

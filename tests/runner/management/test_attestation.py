@@ -1,6 +1,7 @@
 """Listing and attesting Unknown attempts, on the real state machine."""
 
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -80,14 +81,33 @@ async def test_a_long_list_comes_in_pages() -> None:
         assert (await owner.ask("GET", "/v1/unknown", principal=RECOVERY, after=bad)).status == 400
 
 
-async def test_a_scoped_credential_sees_only_its_namespaces_and_cannot_bulk_attest() -> None:
+@pytest.fixture
+def restricted():
+    """Yield recovery staff who are limited to the namespace `demo`, which has the runs of `lost`."""
+    principal = Principal("rolf", "recovery", frozenset({"demo"}))
+    with patch.dict(TOKENS, {principal: b"recovery-token-0004"}):
+        yield principal
+
+
+async def test_a_restricted_credential_attests_its_attempts_of_an_incarnation(restricted) -> None:
+    owner, _, _ = await lost()
+    rows = rows_of(await unknown(owner, restricted))
+    done = await change(owner, WHOLE, LOST | {"attempts": rows}, 9, principal=restricted)
+    assert (done.status, len(decoded(done)["attested"]), await unknown(owner)) == (200, 2, [])
+    assert not queries.is_retired(owner.db, "w1", "a4")
+
+
+@pytest.mark.parametrize(("path", "body"), [(WHOLE, LOST), ("/v1/attest/host", {"host": "web-1", **STATEMENT})])
+async def test_a_restricted_credential_neither_sees_nor_attests_other_namespaces(path, body) -> None:
     owner, _, _ = await lost()
     other = Principal("rolf", "recovery", frozenset({"other"}))
-    TOKENS[other] = b"recovery-token-0004"
-    assert await unknown(owner, other) == []
-    refused = await change(owner, WHOLE, LOST | {"attempts": []}, 9, principal=other)
-    assert (refused.status, decoded(refused)["certainty"]) == (403, "not_done")
-    del TOKENS[other]
+    rows = rows_of(await unknown(owner))
+    with patch.dict(TOKENS, {other: b"recovery-token-0004"}):
+        assert await unknown(owner, other) == []
+        assert (await change(owner, path, body | {"attempts": rows}, 9, principal=other)).status == 404
+        refused = decoded(await change(owner, path, body | {"attempts": []}, 10, principal=other))
+    assert (refused["reason"], "attempts" in refused) == ("nothing_to_attest", False)
+    assert len(await unknown(owner)) == 2
 
 
 async def test_one_attestation_resolves_a_lost_incarnation_and_states_its_limits() -> None:

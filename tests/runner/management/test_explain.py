@@ -108,7 +108,7 @@ def test_no_report_is_awaited_from_a_task_whose_process_died() -> None:
     call = replace(run, needs="billing.close")
     explanation = unknown_because(call, [dead]) or ""
     assert (
-        "(incarnation a4) is unknown: its process is dead, and no report will come: it needs an attestation. "
+        "on worker w1 is unknown: its process is dead, and no report will come: it needs an attestation. "
         in explanation
     )
     assert "Not known: how far it got" in explanation

@@ -5,7 +5,7 @@ from functools import partial
 from types import MappingProxyType
 from typing import Final
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
@@ -39,10 +39,11 @@ from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
 )
-from fencepost.runner.management.api.permissions import may_access, redact_output
+from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
 from fencepost.runner.management.api.request_kinds import Change, Page, ParsedRequest, Read
-from fencepost.runner.management.api.restore_wait import require_reported, require_visible_and_reported
+from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.forms.lost_work import is_reported_unlaunched, never_launched
 from fencepost.runner.management.forms.runs import unknown_form
 
 ATTESTING_DOES_NOT: Final = (
@@ -79,18 +80,18 @@ def post_attest(request: Request) -> ParsedRequest:
     return Change(lambda operation, _: attest_op(body, operation), ATTESTING)
 
 
-@router.post(ATTEST_INCARNATION, precondition=require_reported)
+@router.post(ATTEST_INCARNATION, precondition=require_visible_and_reported)
 def post_attest_incarnation(request: Request) -> ParsedRequest:
     body = body_without_query(request, AttestIncarnationBody)
     check_statement(body)
-    return Change(lambda operation, _: attest_incarnation_op(body, operation), ATTESTING)
+    return Change(lambda operation, _: attest_incarnation_op(body, operation, request.principal), ATTESTING)
 
 
-@router.post(ATTEST_HOST)
+@router.post(ATTEST_HOST, precondition=require_visible_runs)
 def post_attest_host(request: Request) -> ParsedRequest:
     body = body_without_query(request, AttestHostBody)
     check_statement(body)
-    return Change(lambda operation, _: attest_host_op(body, operation), ATTESTING)
+    return Change(lambda operation, _: attest_host_op(body, operation, request.principal), ATTESTING)
 
 
 def list_attestable(
@@ -118,6 +119,8 @@ def list_attestable(
         zones = timezones(db, {run.schedule_id})
         since_ms = attestable.last_transition_ms(db, attempt)
         form = unknown_form(run, redacted, since_ms, zones[run.schedule_id], generation)
+        if is_reported_unlaunched(attempt) and never_launched(commit.head, queries.attempts(db, run.run_id)):
+            form = replace(form, never_launched=True)
         found.append(replace(form, queued=queued_behind(commit, run) or UNSET))
     return Page(found, _format_cursor(attempts[-1]) if len(attempts) == limit else None)
 
@@ -151,7 +154,9 @@ def attest_op(body: AttestBody, operation: Operation) -> AttestOp:
     )
 
 
-def attest_incarnation_op(body: AttestIncarnationBody, operation: Operation) -> AttestIncarnationOp:
+def attest_incarnation_op(
+    body: AttestIncarnationBody, operation: Operation, principal: Principal
+) -> AttestIncarnationOp:
     """Convert a request body to the operation which attests that an incarnation's listed attempts have stopped."""
     return AttestIncarnationOp(
         operation=operation,
@@ -162,10 +167,11 @@ def attest_incarnation_op(body: AttestIncarnationBody, operation: Operation) -> 
         evidence=body.evidence,
         attempts=tuple(AttestedRow(each.run_id, each.attempt, each.row_revision) for each in body.attempts),
         despite=body.despite_evidence,
+        namespaces=_restriction(principal),
     )
 
 
-def attest_host_op(body: AttestHostBody, operation: Operation) -> AttestHostOp:
+def attest_host_op(body: AttestHostBody, operation: Operation, principal: Principal) -> AttestHostOp:
     return AttestHostOp(
         operation=operation,
         host=body.host,
@@ -174,4 +180,9 @@ def attest_host_op(body: AttestHostBody, operation: Operation) -> AttestHostOp:
         evidence=body.evidence,
         attempts=tuple(AttestedRow(each.run_id, each.attempt, each.row_revision) for each in body.attempts),
         despite=body.despite_evidence,
+        namespaces=_restriction(principal),
     )
+
+
+def _restriction(principal: Principal) -> tuple[str, ...] | UnsetType:
+    return UNSET if principal.namespaces is None else tuple(sorted(principal.namespaces))

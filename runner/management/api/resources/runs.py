@@ -88,6 +88,7 @@ from fencepost.runner.management.api.run_reference import resolve_name, resolve_
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
+from fencepost.runner.management.forms.lost_work import never_launched
 from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form
 from fencepost.runner.workers.attempt_history import retried_failures
 
@@ -246,6 +247,8 @@ def show_run(
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
+    if never_launched(queries.head(db), queries.attempts(db, run_id)):
+        form = replace(form, never_launched=True)
     commit = Commit.read_only(db, 0, version)
     if has_earlier_definition(commit, run):
         form = replace(form, definition_changed=True)
