@@ -161,6 +161,7 @@ class RuleAlerts:
         """Record how an alert's members changed. Close the alert if none remains, or else send any reminder that is due."""
         is_old = self.rule != LOG and self.check.now_ms - alert.sent_ms >= REMIND_AFTER_MS
         is_resend_due = alert.may_be_lost and self.check.now_ms - alert.sent_ms >= RESEND_AFTER_MS
+        is_resend_due |= alert.needs_resend
         changed, remaining, endings = list[AlertMember](), list[str](), Counter[Ending]()
         for before in alert.members:
             if (member := self._updated(before, is_old=is_old)) != before:

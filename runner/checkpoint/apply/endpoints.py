@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notifications, value_changes
+from fencepost.runner.checkpoint.apply import notifications, rule_edits, value_changes
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, DeleteEndpoint, EnableEndpoint
@@ -73,6 +73,8 @@ def store(commit: Commit, spec: EndpointSpec, stored: Endpoint | None, principal
     name = f"{spec.namespace}/{spec.name}"
     commit.db.execute(_PUT, (spec.namespace, spec.name, _encoder.encode(spec.spec), spec.places, commit.revision))
     commit.mark_changed(f"endpoint:{name}")
+    if stored is not None and stored.spec.url != spec.spec.url:
+        rule_edits.on_endpoint_moved(commit, spec.namespace, spec.name)
     fact = _endpoint_fact(spec)
     if stored is not None and commit.has(Feature.VALUE_CHANGES):
         fact = msgspec.structs.replace(fact, changes=value_changes.of_endpoint(stored, spec))

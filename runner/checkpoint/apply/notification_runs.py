@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notification_run
+from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notification_run, redefine_run
 from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
@@ -131,6 +131,12 @@ def _open_batch(commit: Commit, rule: Schedule, first: NotificationEvent, start_
     commit.tables.execute(_WRITE, (rule.schedule_id, run.run_id, waiting, b"", start_ms))
 
 
+def reopen_batch(commit: Commit, rule: Schedule) -> None:
+    """Pass a rule's queued events to a new notification, which has the rule's present definition and is due now."""
+    if waiting := event_queue.first_entries(commit.tables, rule.schedule_id):
+        _open_batch(commit, rule, waiting[0].event, commit.now_ms)
+
+
 def _close_batch(commit: Commit, rule: Schedule) -> None:
     """Start a rule's quiet interval, and carry what is still queued to a new notification."""
     commit.tables.execute(_WRITE, (rule.schedule_id, None, 0, b"", commit.now_ms + MIN_INTERVAL_MS))
@@ -152,6 +158,31 @@ def on_notification_ended(commit: Commit, run: Run) -> None:
     if any(each.event.kind == CONDITION for each in event_queue.first_entries(commit.tables, run.schedule_id)):
         event_queue.discard(commit.tables, run.schedule_id, keeps_conditions=True)
         _close_batch(commit, commit.cache.schedule_of(run))
+
+
+def redirect(commit: Commit, rule: Schedule, run: Run) -> None:
+    """Make a Pending webhook notification due now, with its own body and its rule's present endpoint and pool."""
+    old = queries.target(commit.tables, run.digest)
+    assert isinstance(old, WebhookTarget)
+    assert isinstance(rule.spec.target, WebhookTarget)
+    encoded = target_bytes(replace(rule.spec.target, body=old.body))
+    payloads.store(commit.tables, digest_of(encoded), encoded)
+    # An alert that has had no attempt keeps its place in a flood, which is spread out for the receiver's rate limit.
+    due_ms = min(run.not_before_ms, commit.now_ms) if commit.cache.attempts(run.run_id) else run.not_before_ms
+    commit.cache.put_run(replace(run, not_before_ms=due_ms, revision=commit.revision))
+    redefine_run(commit, run, rule, digest_of(encoded))
+    commit.mark_changed(f"run:{run.run_id}")
+
+
+def on_notification_retried(commit: Commit, run: Run) -> None:
+    """Redirect a PagerDuty alert that was in flight when its rule was edited. Later ones of its subject wait for it."""
+    if not (is_alert(run) and commit.has(Feature.REPAIRED_RULES)):
+        return
+    rule = commit.cache.schedule_of(run)
+    is_pagerduty = isinstance(rule.spec.trigger, OnEvents) and rule.spec.trigger.service == "pagerduty"
+    has_moved = (run.endpoint, run.pool) != (rule.spec.endpoint, rule.spec.pool)
+    if is_pagerduty and has_moved and rule.deleted_ms is None:
+        redirect(commit, rule, run)
 
 
 def has_lost_its_events(commit: Commit, run: Run) -> bool:

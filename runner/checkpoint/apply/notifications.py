@@ -13,7 +13,12 @@ from msgspec.structs import astuple, replace
 from fencepost.models.common import EventType
 from fencepost.models.conditions import ConditionKey
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freeze
-from fencepost.runner.checkpoint.apply.notification_runs import end_waits, notify_rule, on_notification_ended
+from fencepost.runner.checkpoint.apply.notification_runs import (
+    end_waits,
+    notify_rule,
+    on_notification_ended,
+    on_notification_retried,
+)
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import ConditionDetail, NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import (
@@ -26,7 +31,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
-from fencepost.runner.checkpoint.tables.alerts import LOG, MEMBER_COLUMNS, paged_names, stored_key
+from fencepost.runner.checkpoint.tables.alerts import LOG, MEMBER_COLUMNS, event_subject, paged_names, stored_key
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import CONDITION, STRANDED, OnEvents, ScheduleSpec
 from fencepost.worker.protocol import INTERRUPTED, TaskTarget
@@ -58,6 +63,8 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt], before
     """
     if run.is_notification and run.ended_ms is not None:
         on_notification_ended(commit, run)
+    if run.is_notification and (before, run.state) == (RunState.ACTIVE, RunState.PENDING):
+        on_notification_retried(commit, run)
     is_proved = (before, run.state) == (RunState.ACTIVE, RunState.QUIESCED) and not run.cancelled
     if is_proved and commit.has(Feature.PROVED_STOPS_FAIL):  # it was never Unknown, so nothing else reports it
         run = replace(run, reason=INTERRUPTED)
@@ -201,7 +208,7 @@ def _record_alert(commit: Commit, key: tuple[str, str], op: ConditionChanged) ->
 
 
 def _condition_event(op: ConditionChanged, now_ms: int, names: str | None) -> NotificationEvent:
-    update, of = op.update or AlertUpdate(), f"{op.name}/{op.subject}" if op.subject else op.name
+    update, of = op.update or AlertUpdate(), event_subject(ConditionKey(op.name, op.namespace, op.subject))
     detail = ConditionDetail(op.severity, op.text, update.link, update.ending, names)
     event = NotificationEvent(CONDITION, op.namespace, of, now_ms, update.run_id, count=op.count, reason=op.name)
     return replace(event, is_over=op.is_over, detail=None if op.is_over and update.ending is None else detail)

@@ -255,11 +255,11 @@ def cancel_previous(commit: Commit, schedule: Schedule, actor: str, fact: Fact) 
     cost_per_run = 1 + len(commit.cache.dependants(schedule.spec.namespace, schedule.spec.name))
     limit = max(0, commit.displace_budget) // cost_per_run
     queue = queue[:limit]
-    displaced = [run_id for run_id in queue if _skip_if_pending(commit, run_id, Cause(actor, "displace", fact=fact))]
+    displaced = [run_id for run_id in queue if skip_if_pending(commit, run_id, Cause(actor, "displace", fact=fact))]
     cancelled: list[str] = []
     concurrent = slot_queue.cancellable_concurrent_runs(commit.tables, schedule.schedule_id)[: limit - len(queue)]
     for open_run in (*concurrent, *(() if holder is None else (holder,))):
-        if _skip_if_pending(commit, open_run, Cause(actor, "displace", fact=fact)):
+        if skip_if_pending(commit, open_run, Cause(actor, "displace", fact=fact)):
             displaced.append(open_run)
         elif _cancel_if_open(commit, open_run, Cause(actor, "cancel", fact=fact)):
             cancelled.append(open_run)
@@ -268,7 +268,7 @@ def cancel_previous(commit: Commit, schedule: Schedule, actor: str, fact: Fact) 
     return Displaced(slot_run_id, tuple(cancelled), tuple(displaced))
 
 
-def _skip_if_pending(commit: Commit, run_id: str, cause: Cause) -> bool:
+def skip_if_pending(commit: Commit, run_id: str, cause: Cause) -> bool:
     """Store and audit a Pending run as superseded; return False if not Pending or an attempt is unconfirmed."""
     found = run_with_history(commit, run_id)
     assert found is not None, "a queued run has a row"

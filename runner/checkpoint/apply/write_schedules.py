@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notifications, overlap, value_changes
+from fencepost.runner.checkpoint.apply import notifications, overlap, rule_edits, value_changes
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_waiting_occurrences
 from fencepost.runner.checkpoint.apply.restraints import is_paused
@@ -144,6 +144,9 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
     _write_in_batches(commit, _RELABEL, relabelled)
     payloads.replace_all(commit.tables, targets, replaced)
     _notify_again(commit, rules)
+    for edit in edits:
+        if edit.spec.is_rule and edit.stored is not None and edit.stored.spec.is_rule and edit.outcome != "unchanged":
+            rule_edits.on_rule_edited(commit, edit.stored, principal)
     return outcomes
 
 

@@ -1,4 +1,4 @@
-"""Reads the open alerts: lasting problems whose start was notified and whose end was not."""
+"""The open alerts: lasting problems whose start was notified and whose end was not."""
 
 import sqlite3
 from collections.abc import Collection, Mapping
@@ -6,8 +6,10 @@ from functools import cache, partial
 from typing import Final, NamedTuple
 
 from fencepost.models.conditions import ConditionKey
+from fencepost.runner.checkpoint.ops.results import NotificationEvent
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember
-from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE
+from fencepost.runner.checkpoint.tables import event_queue
+from fencepost.runner.checkpoint.tables.schema import IS_GLOBAL_RULE, IS_RULE, TARGET_ENDPOINT
 from fencepost.runner.schedule_spec import CONDITION
 
 LOG: Final = ""
@@ -25,6 +27,11 @@ _SUBSCRIBERS: Final = (
     " FROM schedules INDEXED BY schedules_listening, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
     f" WHERE {IS_RULE} AND deleted_ms IS NULL AND value = '{CONDITION}' ORDER BY schedule_id"
 )
+_OPEN: Final = "SELECT kind, of, since_ms, names, needs_resend FROM troubles ORDER BY kind, of"
+_RULES_OF_ENDPOINT: Final = (
+    "SELECT schedule_id FROM schedules INDEXED BY schedules_listening"  # noqa: S608 -- constants only
+    f" WHERE {IS_RULE} AND deleted_ms IS NULL AND namespace = ? AND {TARGET_ENDPOINT} = ? ORDER BY schedule_id"
+)
 _UNDELIVERED_STATES: Final = ("Failed", "Unknown", "Quiesced")
 _FIRST_CLAIM_OF_LATEST: Final = (
     "SELECT IFNULL(MIN(claimed_ms), -1) FROM attempts"
@@ -37,12 +44,14 @@ class OpenAlert(NamedTuple):
 
     Attributes:
         may_be_lost: a notification that may have held the page did not succeed, and is not retried.
+        needs_resend: its rule's destination has changed since the page.
     """
 
     sent_ms: int
     members: list[AlertMember]
     names: str | None = None
     may_be_lost: bool = False
+    needs_resend: bool = False
 
 
 class OpenAlerts(NamedTuple):
@@ -79,10 +88,11 @@ def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
     rules = db.execute(_SUBSCRIBERS).fetchall()
     last_lost_ms = cache(partial(_last_lost_ms, db))
     events, conditions = set(), dict[str, dict[ConditionKey, OpenAlert]]()
-    for kind, of, sent_ms, names in db.execute("SELECT kind, of, since_ms, names FROM troubles ORDER BY kind, of"):
+    for kind, of, sent_ms, names, needs_resend in db.execute(_OPEN):
         if kind.startswith(f"{CONDITION}:"):
             rule = kind.partition(":")[2]
-            alert = OpenAlert(sent_ms, members.get((kind, of), []), names, may_be_lost=last_lost_ms(rule) >= sent_ms)
+            may_be_lost = last_lost_ms(rule) >= sent_ms
+            alert = OpenAlert(sent_ms, members.get((kind, of), []), names, may_be_lost, bool(needs_resend))
             conditions.setdefault(rule, {})[ConditionKey(*of.split("/", 2))] = alert
         else:
             events.add((kind, of))
@@ -93,6 +103,25 @@ def open_alerts(db: sqlite3.Connection, members: Members) -> OpenAlerts:
 def _last_lost_ms(db: sqlite3.Connection, rule: str) -> int:
     """Return when the text of a rule's latest undelivered notification was fixed; -1 if it has none."""
     return max(int(db.execute(_FIRST_CLAIM_OF_LATEST, (rule, state)).fetchone()[0]) for state in _UNDELIVERED_STATES)
+
+
+def event_subject(key: ConditionKey) -> str:
+    """Return the `of` of a condition's events."""
+    return f"{key.name}/{key.subject}" if key.subject else key.name
+
+
+def mark_for_resend(db: sqlite3.Connection, rule: str) -> None:
+    """Have the owner send a rule's open alerts again, except those whose page is still in the rule's queue."""
+    kind = f"{CONDITION}:{rule}"
+    for (of,) in db.execute("SELECT of FROM troubles WHERE kind = ?", (kind,)).fetchall():
+        key = ConditionKey(*of.split("/", 2))
+        if not event_queue.has_topic(db, rule, NotificationEvent(CONDITION, key.namespace, event_subject(key), 0)):
+            db.execute("UPDATE troubles SET needs_resend = 1 WHERE kind = ? AND of = ?", (kind, of))
+
+
+def rules_of_endpoint(db: sqlite3.Connection, namespace: str, name: str) -> list[str]:
+    """Return the IDs of the notification rules that send to an endpoint."""
+    return [rule for (rule,) in db.execute(_RULES_OF_ENDPOINT, (namespace, name))]
 
 
 def paged_names(db: sqlite3.Connection, key: tuple[str, str]) -> str | None:

@@ -109,6 +109,11 @@ def _variant(event: NotificationEvent) -> tuple[str, bool, bool]:
     return event.kind, event.is_over, event.reason == INTERRUPTED
 
 
+def has_topic(db: sqlite3.Connection, rule_id: str, event: NotificationEvent) -> bool:
+    """Return whether an event about the same subject is queued."""
+    return db.execute(_TOPIC, (rule_id, subject_key(event))).fetchone() is not None
+
+
 def first_entries(db: sqlite3.Connection, rule_id: str) -> list[Entry]:
     """Return the entries that the rule's next notification may list, in order."""
     topics = db.execute(_FIRST_TOPICS, (rule_id, MAX_LISTED))

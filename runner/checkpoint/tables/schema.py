@@ -69,7 +69,10 @@ CREATE TABLE queued_events (
 
 # Open alerts, stored so that a new owner does not notify them again. See `alerts.py`.
 _TROUBLES: Final = """
-CREATE TABLE troubles (kind TEXT NOT NULL, of TEXT NOT NULL, since_ms INTEGER NOT NULL, names TEXT, PRIMARY KEY (kind, of)) STRICT, WITHOUT ROWID"""
+CREATE TABLE troubles (
+    kind TEXT NOT NULL, of TEXT NOT NULL, since_ms INTEGER NOT NULL, names TEXT, needs_resend INTEGER,
+    PRIMARY KEY (kind, of)
+) STRICT, WITHOUT ROWID"""
 _ALERT_MEMBERS: Final = """
 CREATE TABLE alert_members (
     kind TEXT NOT NULL, of TEXT NOT NULL, problem TEXT NOT NULL, seen_ms INTEGER NOT NULL, size INTEGER NOT NULL,

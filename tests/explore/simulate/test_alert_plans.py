@@ -6,6 +6,7 @@ import pytest
 
 from tests.explore.simulate.alerts.bodies import BODIES, SUBSCRIPTIONS
 from tests.explore.simulate.alerts.plans import PROBLEMS, ROUTINE, plan_of
+from tests.explore.simulate.plan import Action
 from tests.explore.simulate.quiet import logs_silenced
 from tests.explore.simulate.scenario import run_plan
 
@@ -41,6 +42,13 @@ def test_a_namespace_is_paged_for_a_run_on_a_lost_host():
     result = run("lost", "lost", "lost")
     assert result.violations == []
     assert "(unknown)" in result.oracle.alerts["shop"][0].text
+
+
+def test_open_alerts_follow_their_rules_to_a_new_address():
+    plan = plan_of(0, ["shared_task"], rules=[("*", body, ("condition",)) for body in ("text", "email", "pagerduty")])
+    move = Action(plan.actions[-1].at_s + 120, "move_rules")
+    with logs_silenced():
+        assert run_plan(replace(plan, actions=(*plan.actions, move))).violations == []
 
 
 def test_routine_events_page_nobody():

@@ -9,13 +9,18 @@ SUBSCRIPTIONS = (("condition",), ("condition", "failed"))
 """What the guides advise, and what those of 0.5 advised."""
 
 
-def rule(name, scope, body, kinds):
-    """Return a rule that is stored in the namespace `shop`, and uses the endpoint of its own name."""
+def rule(name, scope, body, kinds, address=None):
+    """Return a rule that is stored in the namespace `shop`. Its endpoint or mailbox is `address`, or its own name."""
+    address = address or name
     common = {"name": name, "namespace": scope, "on": list(kinds)}
     if body == "email":
-        return common | {"command": {"argv": ["msmtp"]}} | ({"run_in": "shop"} if scope == "*" else {})
+        return common | {"command": {"argv": ["msmtp", address]}} | ({"run_in": "shop"} if scope == "*" else {})
     key = {"routing_key": {"secret": "key"}} if body == "pagerduty" else {}
-    return common | key | {"body": body, "endpoint": f"shop/{name}" if scope == "*" else name}
+    return common | key | {"body": body, "endpoint": f"shop/{address}" if scope == "*" else address}
+
+
+def address_of(target):
+    return target.endpoint if hasattr(target, "endpoint") else target.argv[-1]
 
 
 def read_lines(body, target):

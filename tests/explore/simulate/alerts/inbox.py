@@ -22,11 +22,19 @@ class Inbox:
     pages: list[Alert] = field(default_factory=list)
     endings: list[str] = field(default_factory=list)
     failures: list[tuple[str, float]] = field(default_factory=list)
+    address: str | None = None
+    moved_s: float = 0
+    pages_since_move: list[Alert] = field(default_factory=list)
 
-    def received(self, lines, now_s):
+    def moved(self, address, now_s):
+        self.address, self.moved_s, self.pages_since_move = address, now_s, []
+
+    def received(self, lines, now_s, address):
         for line in lines:
             if _PAGE.match(line):
                 self.pages.append(Alert(line, now_s))
+                if address == self.address:
+                    self.pages_since_move.append(Alert(line, now_s))
             elif ending := _ENDING.match(line):
                 self.endings.append(ending[1])
             elif failure := _FAILURE.search(line):
@@ -36,6 +44,8 @@ class Inbox:
         """`works` has the plan's name for each schedule and job."""
         rule = f"{self.body} for {self.scope} on {', '.join(self.kinds)}"
         oracle.check_pages(self.scope, self.pages, rule)
+        if self.address is not None:
+            oracle.check_pages(self.scope, self.pages_since_move, f"{rule}, at its new address", self.moved_s)
         for names in self.endings:
             named = _words(re.sub(r" and \d+ more|; run\b", "", names))
             if not any(named <= _words(page.text) for page in self.pages):

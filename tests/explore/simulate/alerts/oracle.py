@@ -5,7 +5,7 @@ Like PagerDuty, the pager wakes nobody for a trigger whose key is already open.
 
 import re
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 
 PAGE_WITHIN_S = 240
@@ -146,9 +146,11 @@ class Oracle:
             self._check_alert(alert, problems)
         self._check_paged(problems, alerts, namespace)
 
-    def check_pages(self, namespace, alerts, rule):
-        """Check pages that have no key, and so cannot be paired with their endings."""
-        problems = self._problems_in(namespace)
+    def check_pages(self, namespace, alerts, rule, since_s=0):
+        """Check pages that have no key, and so cannot be paired with their endings. None is due before `since_s`."""
+        problems = [
+            replace(each, due_s=max(each.due_s, since_s + PAGE_WITHIN_S)) for each in self._problems_in(namespace)
+        ]
         for alert in alerts:
             self._match(alert, problems, alerts)
         self._check_paged(problems, alerts, rule)

@@ -149,4 +149,5 @@ def draw_alerts(seed):
     disturbances = random.choices(("failover", "receiver_outage"), k=random.randrange(3))
     routine = random.sample(list(ROUTINE), 2)
     rules = [(random.choice(("*", "shop")), random.choice(BODIES), kinds) for kinds in SUBSCRIPTIONS]
+    disturbances += ["move_rules"] * random.randrange(2)
     return plan_of(seed, problems + routine, disturbances, rules)

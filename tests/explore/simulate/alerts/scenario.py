@@ -88,7 +88,7 @@ class ScriptedWorker(Worker):
             return self._client.http_result(claim, 503)
         self._note(f"page to {claim.schedule}: {claim.target.body if is_webhook else claim.target.env}")
         if inbox := self.inboxes.get(claim.schedule):
-            inbox.received(bodies.read_lines(inbox.body, claim.target), now_s)
+            inbox.received(bodies.read_lines(inbox.body, claim.target), now_s, bodies.address_of(claim.target))
         else:
             self._oracle.received(RULES[claim.schedule], json.loads(claim.target.body), now_s)
         return self._client.http_result(claim, 202) if is_webhook else self._client.finish(claim)
@@ -153,6 +153,16 @@ class AlertScenario(Deployment):
         self._worker.inboxes[name] = Inbox(scope, body, kinds)
         rule = bodies.rule(name, scope, body, kinds)
         await self._require("apply", {"endpoints": [endpoint(name, "shop")], "notify": [rule]})
+
+    async def do_move_rules(self):
+        """Give each rule with an inbox another endpoint or mailbox, whose reader has seen no earlier page."""
+        if self.cluster.version < 7:
+            return
+        for name, inbox in self._worker.inboxes.items():
+            address = f"{name}to{next(self._ids)}"
+            rule = bodies.rule(name, inbox.scope, inbox.body, inbox.kinds, address)
+            inbox.moved(address, self.cluster.now_s())
+            await self._require("apply", {"endpoints": [endpoint(address, "shop")], "notify": [rule]})
 
     def _name(self, work):
         return {key: self._definitions[work][key] for key in ("namespace", "name")}
