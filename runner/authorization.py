@@ -35,6 +35,8 @@ _INVITED: Final = Access(frozenset({INVITED}), NamespaceScope.UNRESTRICTED)
 _MANAGE_CREDENTIALS: Final = Access(frozenset(GRANTABLE_ROLES), NamespaceScope.CLUSTER_WIDE)
 _CHANGE_NAMED: Final = Access(_OPERATOR, NamespaceScope.NAMED, stdin=True, remote=True)
 _CHANGE_FOUND: Final = Access(_OPERATOR, NamespaceScope.OWN, stdin=True, remote=True)
+_RESOLVE_RUNS: Final = Access(_OPERATOR | _RECOVERY, NamespaceScope.OWN, stdin=True, remote=True)
+"""Recovery staff may resolve only Quiesced runs, which the operation checks."""
 _CHANGE_ALL: Final = Access(_OPERATOR, NamespaceScope.CLUSTER_WIDE, stdin=True)
 
 RoutePermissions = Mapping[tuple[str, str], Access]
@@ -127,6 +129,9 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/cancel/batch"): _CHANGE_FOUND,
         ("POST", "/v1/rerun/batch"): _CHANGE_FOUND,
         ("POST", "/v1/redeliver"): _CHANGE_FOUND,
+        ("POST", "/v1/resolve"): _RESOLVE_RUNS,
+        ("POST", "/v1/resolve/batch"): _RESOLVE_RUNS,
+        ("POST", "/v1/resolve/range"): _CHANGE_NAMED,
         ("POST", "/v1/freeze"): _CHANGE_ALL,
         ("POST", "/v1/unfreeze"): _CHANGE_ALL,
         ("POST", "/v1/drain"): _CHANGE_ALL,

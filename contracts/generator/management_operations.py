@@ -240,13 +240,26 @@ OPERATIONS: Final = {
     ),
     ("GET", "/v1/matches"): _read(
         "list_matches",
-        "Select the runs and Scheduled jobs to rerun or cancel",
+        "Select the runs and Scheduled jobs to rerun, cancel or resolve",
         description="This is also the dry run. A run whose state changes between pages may appear twice.",
         refusals=(404,),
     ),
     ("POST", "/v1/rerun/batch"): _change("rerun_batch", "Rerun up to 200 runs", "409", description=_BATCH),
     ("POST", "/v1/cancel/batch"): _change(
         "cancel_batch", "Cancel up to 200 runs and 200 jobs", "409", description=_BATCH
+    ),
+    ("POST", "/v1/resolve"): _change(
+        "resolve",
+        "Record that a finished run's work was done, or is not needed",
+        description="Requires `because`. It launches nothing and changes no state. Recovery staff may resolve only"
+        " Quiesced runs.",
+    ),
+    ("POST", "/v1/resolve/batch"): _change("resolve_batch", "Resolve up to 200 runs", "409", description=_BATCH),
+    ("POST", "/v1/resolve/range"): _change(
+        "resolve_range",
+        "Resolve a schedule's past occurrences that have no run",
+        description="Requires `because`, except in a dry run. Returns 422 if the range ends in the future.",
+        stale=True,
     ),
     ("POST", "/v1/redeliver"): _change(
         "redeliver",

@@ -27,6 +27,7 @@ from fencepost.models.jobs import JobName
 
 EXPECTED_REFUSALS: Final = frozenset(
     {"terminal", "not_pending", "not_ended", "no_such_run", "no_such_job", "permanent", NOT_SELECTED.code}
+    | {"resolved", "not_resolved", "already_succeeded"}
 )
 """Codes of work that has moved on since it was listed, or that the caller did not ask for."""
 

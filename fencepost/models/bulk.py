@@ -1,4 +1,4 @@
-"""Requests and responses for rerunning and cancelling many runs (docs/incidents/rerun-and-cancel-in-bulk.md)."""
+"""Requests and responses for rerunning, cancelling and resolving many runs (docs/incidents/rerun-and-cancel-in-bulk.md)."""
 
 from typing import Annotated, Final, Literal, TypeAlias
 
@@ -7,18 +7,20 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from fencepost.models.calls import Mutation
 from fencepost.models.common import JobStateName, RunId
 from fencepost.models.jobs import SCHEDULED, JobForm, JobName
+from fencepost.models.resolutions import RESOLVABLE, Decision
 from fencepost.models.runs import RunForm, RunTimeoutMs
 
-BulkAction: TypeAlias = Literal["rerun", "cancel"]
+BulkAction: TypeAlias = Literal["rerun", "cancel", "resolve"]
 
 MAX_BATCH: Final = 200
 STATES: Final = {
     "rerun": ("Failed", "Quiesced", "Cancelled", "Skipped", "Succeeded"),
     "cancel": (SCHEDULED, "Pending", "Active"),
+    "resolve": RESOLVABLE,
 }
 """The states that each action can select."""
-DEFAULT_STATES: Final = {"rerun": ("Failed",), "cancel": STATES["cancel"]}
-COUNTED_STATES: Final = {"rerun": ("Quiesced",), "cancel": ()}
+DEFAULT_STATES: Final = {"rerun": ("Failed",), "cancel": STATES["cancel"], "resolve": ("Failed",)}
+COUNTED_STATES: Final = {"rerun": ("Quiesced",), "cancel": (), "resolve": ("Quiesced",)}
 """The states that a selection without `state` reports as left."""
 
 
@@ -70,7 +72,7 @@ class MatchesForm(Struct, frozen=True):
 
 NOT_SELECTED: Final = RefusalForm(
     "not_selected",
-    "Quiesced work may be complete, and only Failed runs are rerun by default; "
+    "Quiesced work may be complete, and only Failed runs are selected by default; "
     "check its effects, then select it with --state Quiesced",
 )
 
@@ -79,7 +81,8 @@ def without_unselected(page: MatchesForm, action: BulkAction) -> MatchesForm:
     """Return a page of a selection without `state`, with its runs in `COUNTED_STATES` moved to `unselected`."""
     matches, unselected = list[MatchForm](), list(page.unselected)
     for each in page.matches:
-        if each.run is not None and each.run.state in COUNTED_STATES[action]:
+        is_resolved = each.refusal is not None and each.refusal.code == "resolved"  # selecting it would not help
+        if each.run is not None and each.run.state in COUNTED_STATES[action] and not is_resolved:
             unselected.append(MatchForm(run=each.run, refusal=NOT_SELECTED))
         else:
             matches.append(each)
@@ -117,6 +120,17 @@ class CancelBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     only_pending: bool = False
 
 
+class ResolveBatchBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/resolve/batch, which requires the parameter `because`. It replaces no existing resolution.
+
+    Attributes:
+        outcome: as for a single run.
+    """
+
+    run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
+    outcome: Decision
+
+
 class ItemResult(Struct, frozen=True, kw_only=True):
     """What happened to one run or job.
 
@@ -127,6 +141,7 @@ class ItemResult(Struct, frozen=True, kw_only=True):
         again: an earlier request with the same Idempotency-Key decided this.
         warning: why no connected worker can start its rerun; omitted otherwise.
         definition_changed: present if its rerun keeps a definition that its schedule no longer has.
+        commands: the backfills that run the dependants of a run that is resolved as done; omitted if there are none.
     """
 
     run_id: str | None = None
@@ -136,6 +151,7 @@ class ItemResult(Struct, frozen=True, kw_only=True):
     again: bool = False
     warning: str | UnsetType = UNSET
     definition_changed: bool | UnsetType = UNSET
+    commands: list[str] | UnsetType = UNSET
 
 
 class BatchResult(Struct, frozen=True):
@@ -146,3 +162,4 @@ class BatchResult(Struct, frozen=True):
 
 RERUN_BATCH: Final = Mutation("/v1/rerun/batch", RerunBatchBody, BatchResult)
 CANCEL_BATCH: Final = Mutation("/v1/cancel/batch", CancelBatchBody, BatchResult)
+RESOLVE_BATCH: Final = Mutation("/v1/resolve/batch", ResolveBatchBody, BatchResult)

@@ -133,7 +133,7 @@ class RunsQuery(FilterQuery, kw_only=True):
 
 
 class MatchesQuery(FilterQuery, kw_only=True):
-    """Selects a page of the runs and Scheduled jobs to rerun or cancel, in the order in which to send them.
+    """Selects a page of the runs and Scheduled jobs to rerun, cancel or resolve, in the order in which to send them.
 
     Attributes:
         action: The change to preview.
@@ -146,6 +146,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
         force: As in the batch of a rerun.
         permanent: As in the batch of a rerun.
         current: As in the batch of a rerun.
+        undo: For `resolve`: select the runs whose resolution is to be removed.
         as_of: From the first page. Excludes runs that finished later from a rerun, and later work from a cancellation.
         after: `next` of the previous page.
     """
@@ -160,6 +161,7 @@ class MatchesQuery(FilterQuery, kw_only=True):
     force: bool = False
     permanent: bool = False
     current: bool = False
+    undo: bool = False
     as_of: str | None = None
     after: str | None = None
 

@@ -11,6 +11,7 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import AuditText, Decided, RunId, RunStateName
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
+from fencepost.models.resolutions import ResolutionForm
 
 
 class AttemptForm(Struct, frozen=True, kw_only=True):
@@ -82,6 +83,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
         started: whether a Cancelled run's work had started; null if that is unknown, and in other states.
         reported_result: `succeeded` or `failed`, if a Cancelled or Quiesced run's work reported a result; otherwise null.
             Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.
+        resolution: present if a person has resolved it.
     """
 
     namespace: str
@@ -101,6 +103,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
     endpoint: str | None
     started: bool | None = None
     reported_result: str | None = None
+    resolution: ResolutionForm | UnsetType = UNSET
 
 
 class RunForm(RunFields, frozen=True, kw_only=True):
@@ -114,6 +117,7 @@ class RangeForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         blocked_by: the unfinished run that blocked them, if any.
+        resolution: present if a person has resolved them.
     """
 
     namespace: str
@@ -128,6 +132,7 @@ class RangeForm(Struct, frozen=True, kw_only=True):
     reason: str
     blocked_by: str | None
     attempts: list[AttemptForm] = []
+    resolution: ResolutionForm | UnsetType = UNSET
 
 
 class SpanForm(Struct, frozen=True):
@@ -276,8 +281,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         maybe_delivered: a webhook run is not Succeeded, but its receiver may have accepted it, because an attempt got no
             response or the run was unfinished during a restore.
         log_url: link to the run in an external log system; present if the voter has a `log_url` template.
-        may_be_complete: present if the run is not Succeeded although its work reported success or was in flight, so that
-            a rerun needs `succeeded`.
+        may_be_complete: present if the run is not Succeeded although its work reported success, was in flight or is
+            resolved as done, so that a rerun needs `succeeded`.
         definition_changed: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
         queued: present if it is Unknown or Cancelling, and runs wait for it.
     """

@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
+from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables.alerts import LOG, MEMBER_COLUMNS, event_subject, paged_names, stored_key
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import CONDITION, STRANDED, OnEvents, ScheduleSpec
@@ -71,7 +72,7 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt], before
     kind = _event_kind(run)
     if kind == "succeeded":
         on_success(commit, run)
-    elif kind is not None:
+    elif kind is not None and not is_resolved(run):  # a rerun that never launched returns to its resolved result
         _mark_unhealthy(commit, commit.cache.schedule_of(run), _run_event(commit, run, attempts, kind))
 
 

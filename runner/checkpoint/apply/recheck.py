@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.completion import STILL_ALIVE, objections
+from fencepost.runner.checkpoint.states.resolution import result_outside_attempts
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
 WITHDRAWN: Final = "withdrawn"
@@ -32,7 +33,7 @@ def withdraw_if_refused(commit: Commit, run_id: str, known: Sequence[Attempt], *
     if run.is_delivery or not (run.state is RunState.PENDING or is_claimed):
         return
     overridden = objections(known) if run.overrides is None else run.overrides.split(",")
-    raised = [*objections(history.attempts, run.lost_result), *([STILL_ALIVE] if is_listed else [])]
+    raised = [*objections(history.attempts, result_outside_attempts(run)), *([STILL_ALIVE] if is_listed else [])]
     if (reason := next((each for each in raised if each not in overridden), None)) is not None:
         after, status = run_states.step(history, run_states.Displace(WITHDRAWN), now_ms=commit.now_ms)
         assert status is not None, "a run without a permit can be displaced"

@@ -23,6 +23,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
 from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE, may_be_complete
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail, reason_if_cancelled
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, predates_restore
+from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved, result_outside_attempts
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
@@ -78,7 +79,7 @@ def _is_from_backup(commit: Commit, run: Run) -> bool:
 def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
     """Return the refusal of a rerun, or None, without writing.
 
-    Refused while any attempt is unresolved; work that reported success needs an override.
+    Refused while any attempt is unresolved; work that reported success or is resolved as done needs an override.
     A result from before a restore needs an override too: the run may have been rerun after the backup.
     A job last seen alive needs `despite`. Webhook runs and runs of a deleted schedule are refused.
     """
@@ -91,7 +92,7 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
     attempts = history.attempts
     alive = [attempt for attempt in attempts if attempt.reported_status == ALIVE]
     succeeded = (
-        may_be_complete(attempts, run.lost_result)
+        may_be_complete(attempts, result_outside_attempts(run))
         if commit.has(Feature.REPORTED_RESULTS)
         else _had_succeeded(commit, attempts)
     )
@@ -102,6 +103,8 @@ def check_rerun(commit: Commit, op: Rerun) -> OpResult | None:
         "not_ended": run.state in {RunState.PENDING, RunState.ACTIVE},
         "schedule_deleted": schedule.deleted_ms is not None,
         "no_events": has_lost_its_events(commit, run),
+        "resolved": bool(op.unless_resolved) and is_resolved(run),
+        "resolved_done": is_done(run) and not op.succeeded,
         HAS_SUCCEEDED: succeeded and not op.succeeded,
         STILL_ALIVE: (bool(alive) or op.sign_of_life is not None) and op.despite is None,
         Launch.POSSIBLE.value: is_stale and not (op.force or op.succeeded),

@@ -67,7 +67,7 @@ _WAITING_OCCURRENCES: Final = (
     f" AND {_NEVER_PERMITTED} AND NOT {_STAYS_DUE} ORDER BY run_id LIMIT :limit"
 )
 _EXPIRED_JOBS: Final = (
-    f"SELECT run_id FROM runs WHERE state = 'Skipped' AND closes_ms > :to AND {_IS_TIMED_JOB}"
+    f"SELECT run_id FROM runs WHERE state = 'Skipped' AND resolution IS NULL AND closes_ms > :to AND {_IS_TIMED_JOB}"
     " AND IIF(:stay_due, revision > :restore_revision AND IFNULL(overrides, '') = '', created_ms > IFNULL(:restored, 0))"
     f" AND {_NEVER_PERMITTED} ORDER BY run_id LIMIT :limit"
 )
@@ -192,7 +192,7 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
     early_ms = _first_early_ms(commit, schedule, skips, to_ms)
     watermark_ms = min(schedule.watermark_ms, to_ms)
     for skip in skips:
-        if skip.reason in _UNDONE_SKIPS and (early_ms is None or skip.first_ms < early_ms):
+        if _is_undone(skip) and (early_ms is None or skip.first_ms < early_ms):
             commit.cache.drop_skip(skip)
             if _can_plan_again(commit, schedule, skip):
                 watermark_ms = min(watermark_ms, skip.first_ms - 1)
@@ -210,13 +210,18 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
     commit.mark_changed(f"schedule:{schedule_id}")
 
 
+def _is_undone(skip: SkipRange) -> bool:
+    """Return whether only the wrong time caused a skip. One that a person has resolved must never be planned again."""
+    return skip.reason in _UNDONE_SKIPS and skip.resolution is None
+
+
 def _first_early_ms(commit: Commit, schedule: Schedule, skips: list[SkipRange], to_ms: int) -> int | None:
     """Return the start of the early span, or None if there is none.
 
-    That is the first time after `to_ms` that may have had a run, or has a skip that is not in `_UNDONE_SKIPS`.
+    That is the first time after `to_ms` that may have had a run, or has a skip that the rewind keeps.
     """
     found = [commit.tables.execute(_FIRST_RUN, (schedule.schedule_id, to_ms)).fetchone()[0]]
-    found += [skip.first_ms for skip in skips if skip.reason not in _UNDONE_SKIPS]
+    found += [skip.first_ms for skip in skips if not _is_undone(skip)]
     # A pruned run was created after the jump, and not later than its window allows.
     pruned_ms = time_jumps.landing_ms(commit.tables, to_ms) - max_lateness_ms(schedule.spec) - 1
     if (schedule.pruned_before_ms or 0) > max(pruned_ms, to_ms):

@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, RescheduleJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Redeliver, Rerun
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, Schedule
@@ -68,7 +69,7 @@ class ScopeCheck:
         match op:
             case Apply(pools=(), endpoints=()):
                 return self._check_apply(op)
-            case Trigger() | Backfill() | SetEnabled() | Delete():
+            case Trigger() | Backfill() | ResolveRange() | SetEnabled() | Delete():
                 return self._check_schedule(queries.schedule_named(self._db, op.namespace, op.name))
             case SubmitJob() if op.spec.full_name in self._commit.cache.unused.names:
                 return self._check_definition(op.spec, None)
@@ -81,7 +82,7 @@ class ScopeCheck:
                 return (
                     None if job is None or allows_spec(self._targets, job.spec) else _scope_refusal("target", job.spec)
                 )
-            case CancelOp() | Rerun():
+            case CancelOp() | Rerun() | Resolve():
                 return self._check_run(op.run_id)
             case Redeliver():
                 missed = (queries.schedule(self._db, each.schedule_id) for each in op.missed)

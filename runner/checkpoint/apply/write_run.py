@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
+from fencepost.runner.checkpoint.states.resolution import is_replaced_by_rerun
 from fencepost.runner.checkpoint.states.retry_backoff import NO_REQUEST, RequestedDelay, retry_delay_ms
 from fencepost.runner.checkpoint.states.run import RunHistory, RunStatus
 from fencepost.runner.checkpoint.tables import queries
@@ -186,6 +187,8 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, r
         ended_ms=_end_time_ms(commit, run, status) if ended else None,
         revision=commit.revision,
     )
+    if ended and run.resolution is not None and is_replaced_by_rerun(history.attempts, history.reopened_after):
+        after = replace(after, resolution=None)
     # This must precede passing the slot on, or a finished run would still be first in the queue.
     commit.cache.put_run(after)
     commit.mark_changed(f"run:{run.run_id}")

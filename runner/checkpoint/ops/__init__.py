@@ -10,7 +10,14 @@ import msgspec
 from msgspec import Struct
 
 from fencepost.cluster.errors import FailStop
-from fencepost.runner.checkpoint.ops import attempt_ops, credential_ops, job_ops, management_ops, schedule_ops
+from fencepost.runner.checkpoint.ops import (
+    attempt_ops,
+    credential_ops,
+    job_ops,
+    management_ops,
+    resolution_ops,
+    schedule_ops,
+)
 
 VERSION: Final = 7
 """The highest cluster version that this release can apply."""
@@ -25,7 +32,11 @@ class Acquire(Struct, frozen=True, tag="acquire"):
 
 
 Change = (
-    schedule_ops.ScheduleChange | management_ops.ManagementChange | credential_ops.CredentialChange | job_ops.JobChange
+    schedule_ops.ScheduleChange
+    | management_ops.ManagementChange
+    | credential_ops.CredentialChange
+    | job_ops.JobChange
+    | resolution_ops.ResolutionChange
 )
 """The operations that a caller requests under an idempotency key."""
 Op = (

@@ -201,3 +201,5 @@ class Feature(Enum):
     """A credential that is limited to some namespaces can attest their attempts on a host or incarnation at once."""
     REPAIRED_RULES = 7
     """When a notification rule gets another target or pool, its waiting notifications and open alerts follow."""
+    RESOLUTIONS = 7
+    """A person can resolve work as done or not needed."""

@@ -182,6 +182,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
         force: also if it may have been rerun between a backup and its restore.
         timeout_ms: replaces the timeout of the run's later attempts.
         current: the run takes its schedule's current definition.
+        unless_resolved: refuse if a person has resolved it, because it was selected by filters and not named.
     """
 
     operation: Operation
@@ -192,6 +193,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
     force: bool | UnsetType = UNSET
     timeout_ms: int | UnsetType = UNSET
     current: bool | UnsetType = UNSET
+    unless_resolved: bool | UnsetType = UNSET
 
 
 class AcceptClock(Struct, frozen=True, tag="accept_clock"):

@@ -31,6 +31,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Rerun,
     RewindClock,
 )
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange, SkipCut
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     AlertMember,
     AlertUpdate,
@@ -129,6 +130,10 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     AttestHostOp: Feature.HOSTS,
     (AttestHostOp, "namespaces"): Feature.RESTRICTED_ATTESTATIONS,
     (AttestIncarnationOp, "namespaces"): Feature.RESTRICTED_ATTESTATIONS,
+    Resolve: Feature.RESOLUTIONS,
+    ResolveRange: Feature.RESOLUTIONS,
+    SkipCut: Feature.RESOLUTIONS,
+    (Rerun, "unless_resolved"): Feature.RESOLUTIONS,
 }
 """The feature that introduced a struct or field. A field counts only when it is set."""
 EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, CONDITION: Feature.CONDITIONS}
@@ -140,6 +145,7 @@ _DISPENSABLE: Final[Mapping[type[Struct], str]] = {
     ClaimOp: "host",
     SubmitJob: "quota",
     ForgetOperations: "events",
+    Rerun: "unless_resolved",  # earlier versions have no resolutions
 }
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),

@@ -50,7 +50,7 @@ def may_be_complete(attempts: Iterable[Attempt], lost_result: str | None = None)
     never retried automatically, so the operator's request to rerun it is itself the override.
 
     Args:
-        lost_result: the result reported for an attempt that a restore from backup lost.
+        lost_result: a result that no attempt holds: that of one which a restore lost, or a person's resolution.
     """
     if lost_result == SUCCEEDED:
         return True

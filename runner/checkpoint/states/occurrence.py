@@ -18,6 +18,7 @@ Terms:
     retimed: an edit changed the schedule's trigger, time zone or DST policy.
     upstream: the run that must succeed before a dependent schedule runs for the same time.
     shadow: a schedule that only records its occurrences, while another scheduler runs them.
+    resolved: a person has stated that the work was done, or is not needed.
     rewind: cluster time was moved back, after a wrong clock had advanced it.
     backfill: an operator's request to run past occurrences. A rerun instead reopens a finished run.
 """
@@ -34,6 +35,7 @@ from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Sc
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.completion import left_work_in_flight, reported_result
 from fencepost.runner.checkpoint.states.evidence import SUCCEEDED
+from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import uuid7_ms
 from fencepost.runner.schedule_spec import AnyOf, Every, ScheduleSpec
@@ -47,6 +49,9 @@ UNPLANNED: Final = "unplanned"
 RETIMED: Final = "retimed"
 NOT_SUCCEEDED: Final = "not_succeeded"
 REDEFINED: Final = "redefined"
+RESOLVED_DONE: Final = "resolved_done"
+RESOLVED_NOT_NEEDED: Final = "resolved_not_needed"
+RESOLVED: Final = (RESOLVED_DONE, RESOLVED_NOT_NEEDED)
 
 DELIBERATE: Final = ("excluded", "dst_gap", "shadow")
 """Skip reasons that no option overrides."""
@@ -79,7 +84,7 @@ class Evidence(Struct, frozen=True):
         reproduced: the skip range `is_reproducible`, and the calendar yields this time and the range's ends and count.
         shifted: a neighbouring record lies at a time that the current calendar does not yield.
         forgotten: a schedule of the same name was deleted after this time, and its row has been pruned.
-        upstream_succeeded: whether the run that it depends on succeeded; None if it depends on none.
+        upstream_succeeded: whether the work that it depends on succeeded or is resolved as done; None if it depends on none.
         from_backup: its run's result comes from a backup, so that a later rerun may be missing.
         upstream_reported_success: the run that it depends on is not Succeeded, but `finished_with_reported_success`.
         may_have_new_key: a restore followed this time, and the schedule was created or retimed after that restore. A
@@ -117,6 +122,22 @@ def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> 
     `at_ms` is not checked against the calendar here. The caller must pass one of the schedule's times, because any
     other time has no run either, and could be classified as never launched.
     """
+    if is_resolved(evidence.record):
+        return _classify_resolved(head, schedule, at_ms, evidence)
+    return _classify_unresolved(head, schedule, at_ms, evidence)
+
+
+def _classify_resolved(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> Verdict:
+    """Forbid starting an occurrence that a person has resolved. No option of a backfill overrides that."""
+    if is_done(evidence.record):
+        return Verdict(Launch.POSSIBLE, RESOLVED_DONE, evidence.record, forbidden=True)
+    # That the work is not needed does not show that it never launched.
+    may_have_run = _classify_unresolved(head, schedule, at_ms, evidence).launch is Launch.POSSIBLE
+    launch = Launch.POSSIBLE if may_have_run else Launch.DECLINED
+    return Verdict(launch, RESOLVED_NOT_NEEDED, evidence.record, forbidden=True)
+
+
+def _classify_unresolved(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> Verdict:
     record = evidence.record
     if isinstance(record, Run):
         return _classify_with_run(head, record, evidence)
@@ -159,6 +180,8 @@ def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
 
     Unlike `classify`, it needs no schedule, so it also serves to check other schedules' runs of the same work.
     """
+    if is_done(run):
+        return Verdict(Launch.POSSIBLE, RESOLVED_DONE, run, forbidden=True)
     # A backfill is forced because the occurrence may have run before. That stays true if the new run never launches.
     was_forced = run.backlog == "forced"
     if run.state is RunState.SKIPPED:

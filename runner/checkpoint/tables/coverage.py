@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, S
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, RESTORED, Evidence, Verdict
+from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
@@ -46,11 +47,11 @@ _SAME_TARGET_PRUNED: Final = (
 _SKIPPED: Final = f"""
     SELECT IFNULL(MIN(first_ms), 0), IFNULL(MAX(last_ms), 0), IFNULL(SUM(count), 0) FROM (
         SELECT first_ms, last_ms, count FROM skips WHERE schedule_id = :id AND last_ms > :after
-            AND reason IN {REPLAYABLE} AND (blocked_by = :run OR last_ms >= :since)
+            AND reason IN {REPLAYABLE} AND resolution IS NULL AND (blocked_by = :run OR last_ms >= :since)
         UNION ALL
         SELECT scheduled_for_ms, scheduled_for_ms, 1 FROM runs INDEXED BY runs_of_schedule
             WHERE schedule_id = :id AND state = 'Skipped' AND run_id > :run
-            AND scheduled_for_ms > :after AND ended_ms >= :since)"""
+            AND scheduled_for_ms > :after AND resolution IS NULL AND ended_ms >= :since)"""
 
 
 def classify(
@@ -124,6 +125,13 @@ def upstream_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule | None:
     return queries.schedule_named(db, schedule.spec.namespace, trigger.schedule) if isinstance(trigger, After) else None
 
 
+def root_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule:
+    """Return the schedule whose calendar gives this one its times: itself, unless it is a dependant."""
+    while (upstream := upstream_of(db, schedule)) is not None:
+        schedule = upstream
+    return schedule
+
+
 def _with_upstream_result(db: sqlite3.Connection, schedule: Schedule, at_ms: int, evidence: Evidence) -> Evidence:
     """Add the result of the upstream run for `at_ms`, if a dependency decides this occurrence."""
     skip = evidence.record
@@ -134,6 +142,8 @@ def _with_upstream_result(db: sqlite3.Connection, schedule: Schedule, at_ms: int
         found = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
     else:
         return evidence
+    if is_done(found):
+        return replace(evidence, upstream_succeeded=True)
     if not isinstance(found, Run):
         return replace(evidence, upstream_succeeded=False)
     if found.state is RunState.SUCCEEDED:

@@ -49,6 +49,7 @@ from fencepost.runner.checkpoint.tables.schema import (
     OPEN,
     PENDING_BY_POOL,
     REPLACEMENTS,
+    RESOLUTIONS,
     RUNS_AFTER,
     SENDING,
     WATCHES_CLUSTER,
@@ -419,15 +420,16 @@ def events(
     rows = db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit)).fetchall()
     key = None if run_id is None else run_key(run_id)
     if changes:
-        where, values = _where({"run_id": run_id}, (*older, (REPLACEMENTS,)))
-        rows += db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit))
+        for later_kind in (REPLACEMENTS, RESOLUTIONS):  # each has its own index
+            where, values = _where({"run_id": run_id}, (*older, (later_kind,)))
+            rows += db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit))
     elif run_id is None or key is not None:
         where, values = _where({}, older if key is None else (*older, (OF_RUN, *key)))
         rows += db.execute(f"{SELECT_ROUTINE_EVENTS} {where} {newest}", (*values, limit))
     found = [Event(*row) for row in sorted(rows, reverse=True)[: None if limit < 0 else limit]]
     if changes and len(found) == limit:
         of_last = ("revision = ? AND ordinal < ?", found[-1].revision, found[-1].ordinal)
-        where, values = _where({"run_id": run_id}, (of_last, (f"({CHANGES} OR {REPLACEMENTS})",)))
+        where, values = _where({"run_id": run_id}, (of_last, (f"({CHANGES} OR {REPLACEMENTS} OR {RESOLUTIONS})",)))
         found += [Event(*row) for row in db.execute(f"{SELECT_EVENTS} {where} ORDER BY ordinal DESC", values)]
     return found
 

@@ -131,6 +131,7 @@ RUNS: Final = TableWriter(
         "backlog",
         "overrides",
         "timeout_ms",
+        "resolution",
     ),
     derived=("holds_slot",),
 )

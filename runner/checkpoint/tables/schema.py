@@ -122,7 +122,7 @@ CREATE TABLE runs (
     beside INTEGER NOT NULL, apart INTEGER NOT NULL DEFAULT 0, caught_up TEXT,
     created_ms INTEGER NOT NULL, ended_ms INTEGER, revision INTEGER NOT NULL,
     backlog TEXT, retry_jitter_ms INTEGER, created_revision INTEGER, overrides TEXT, timeout_ms INTEGER,
-    lost_result TEXT,
+    lost_result TEXT, resolution TEXT,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -132,7 +132,7 @@ CREATE TABLE skips (
     schedule_id TEXT NOT NULL, first_ms INTEGER NOT NULL, last_ms INTEGER NOT NULL,
     namespace TEXT NOT NULL, schedule TEXT NOT NULL,
     count INTEGER NOT NULL, reason TEXT NOT NULL, revision INTEGER NOT NULL,
-    line_revision INTEGER NOT NULL, line_ordinal INTEGER NOT NULL, blocked_by TEXT,
+    line_revision INTEGER NOT NULL, line_ordinal INTEGER NOT NULL, blocked_by TEXT, resolution TEXT,
     PRIMARY KEY (schedule_id, first_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -278,6 +278,8 @@ CHANGES: Final = (
 """SQL: the event records a requested change or a change of owner."""
 REPLACEMENTS: Final = "op = 'replace_voter'"
 """SQL: the event records a disk replacement. `CHANGES` misses these, and is frozen because a released index uses it."""
+RESOLUTIONS: Final = "op = 'resolve'"
+"""SQL: the event records a resolution, which `CHANGES` misses too."""
 
 FACT_NAME: Final = "(json_extract(fact, '$.namespace') || '/' || json_extract(fact, '$.name'))"
 RESTORES: Final = "op = 'restore' AND run_id IS NULL"
@@ -413,6 +415,7 @@ _INDEXES: Final = (
     "CREATE INDEX events_of_freezes ON events (revision, ordinal) WHERE op = 'freeze'",
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
     f"CREATE INDEX events_of_replacements ON events (revision, ordinal) WHERE {REPLACEMENTS}",
+    f"CREATE INDEX events_of_resolutions ON events (revision, ordinal) WHERE {RESOLUTIONS}",
     f"CREATE INDEX events_of_restores ON events (at_ms) WHERE {RESTORES}",
     f"CREATE INDEX events_expiring ON events (at_ms) WHERE {EXPIRING}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",

@@ -1,4 +1,4 @@
-"""Applies a batch of reruns or cancellations as the operations that single requests use.
+"""Applies a batch of reruns, cancellations or resolutions as the operations that single requests use.
 
 Each operation's idempotency key derives from the request's key and its run or job. All batches of one bulk action share
 a key, so no run is changed twice under it, however the action is divided, retried or resumed.
@@ -19,16 +19,20 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.models.bulk import BatchResult, ItemResult, RefusalForm
 from fencepost.models.common import LOST_RESULT_CODES
 from fencepost.models.uuid7 import derive_key
-from fencepost.runner.checkpoint.apply import cancel, reopen
+from fencepost.runner.checkpoint.apply import cancel, reopen, resolve
 from fencepost.runner.checkpoint.apply.jobs import NO_SUCH_JOB
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
+from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation, Rerun
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_id
+from fencepost.runner.management.api.dependant_backfills import backfills_after_run
 from fencepost.runner.management.api.idempotency_key import operation_of, reject_lost_key
 from fencepost.runner.management.api.permissions import may_access
 from fencepost.runner.management.api.ports import Voter
@@ -43,15 +47,21 @@ from fencepost.runner.management.api.rerun_warning import RerunWarnings, rerun_w
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 
-Item: TypeAlias = Rerun | CancelOp | CancelJob
+Item: TypeAlias = Rerun | CancelOp | CancelJob | Resolve
 
 
 def _with_own_key(op: Item, request: Operation) -> Item:
     """Give an operation the request's caller and a key of its own, which depends neither on the batch nor on options."""
     subject = f"{op.namespace}/{op.name}" if isinstance(op, CancelJob) else op.run_id
-    change = f"{'rerun' if isinstance(op, Rerun) else 'cancel'} {subject}"
+    change = f"{_action(op)} {subject}"
     digest = hashlib.sha256(change.encode()).hexdigest()
     return replace(op, operation=replace(request, key=derive_key(request.key, change), digest=digest))
+
+
+def _action(op: Item) -> str:
+    if isinstance(op, Resolve):
+        return f"resolve {op.outcome}"
+    return "rerun" if isinstance(op, Rerun) else "cancel"
 
 
 def predict_refusal(commit: Commit, op: Item, principal: Principal, *, permanent: bool) -> OpResult | None:
@@ -70,8 +80,12 @@ def predict_refusal(commit: Commit, op: Item, principal: Principal, *, permanent
         return OpResult("refused", cancel.NO_SUCH_RUN)
     if principal.targets is not None and (refusal := ScopeCheck(commit, principal.targets).check_change(op)):
         return refusal
-    if run is None:
-        return None
+    return None if run is None else _refusal_for_run(commit, op, run, permanent=permanent)
+
+
+def _refusal_for_run(commit: Commit, op: Item, run: Run, *, permanent: bool) -> OpResult | None:
+    if isinstance(op, Resolve):
+        return resolve.check_resolve(commit, op)
     if not isinstance(op, Rerun):
         return cancel.check_cancel(run, only_pending=op.only_pending is True)
     is_left = not permanent and is_declared_permanent(run, commit.cache.attempts(run.run_id))
@@ -102,12 +116,13 @@ async def submit_batch(voter: Voter, request: Request, items: Sequence[Item], *,
         check = partial(_known_results, request=operation, ops=ops, principal=principal, permanent=permanent)
         known = await voter.node.read(partial(check, version=voter.node.status().cluster_version))
         warnings = await voter.node.read(partial(_warnings, voter=voter, ops=ops))
+        commands = await voter.node.read(partial(_commands, ops=ops))
         unsent = [index for index in _submission_order(ops) if known[index] is None]
         submitted = dict(zip(unsent, await submit_all(voter, [ops[index] for index in unsent]), strict=True))
     results = [result or submitted[index] for index, result in enumerate(known)]
     if lost := next((each.reason for each in results if each.reason in LOST_RESULT_CODES), None):
         raise refusal_problem(lost)
-    return json_reply(BatchResult(list(map(_item_result, ops, results, warnings))))
+    return json_reply(BatchResult(list(map(_item_result, ops, results, warnings, commands))))
 
 
 def _submission_order(ops: Sequence[Item]) -> list[int]:
@@ -120,6 +135,11 @@ def _warnings(db: sqlite3.Connection, *, voter: Voter, ops: Sequence[Item]) -> l
     commit = Commit.read_only(db, 0, voter.node.status().cluster_version)
     diagnose = voter.owner.fleet(queries.drained_workers(db)).diagnose
     return [rerun_warnings(commit, op, diagnose) if isinstance(op, Rerun) else RerunWarnings() for op in ops]
+
+
+def _commands(db: sqlite3.Connection, *, ops: Sequence[Item]) -> list[list[str]]:
+    commit = Commit.read_only(db, 0, VERSION)
+    return [backfills_after_run(commit, op) if isinstance(op, Resolve) else [] for op in ops]
 
 
 def _known_results(
@@ -153,7 +173,7 @@ async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[
         raise outcome_unknown(f"Part of the batch may have been applied ({error})") from error
 
 
-def _item_result(op: Item, result: OpResult, warnings: RerunWarnings) -> ItemResult:
+def _item_result(op: Item, result: OpResult, warnings: RerunWarnings, commands: list[str]) -> ItemResult:
     refusal = refusal_form(result)
     return ItemResult(
         run_id=result.detail.get("run_id") if isinstance(op, CancelJob) else op.run_id,
@@ -163,4 +183,5 @@ def _item_result(op: Item, result: OpResult, warnings: RerunWarnings) -> ItemRes
         again=result.again,
         warning=UNSET if refusal else warnings.cannot_start or UNSET,
         definition_changed=UNSET if refusal else warnings.definition_changed or UNSET,
+        commands=UNSET if refusal else commands or UNSET,
     )

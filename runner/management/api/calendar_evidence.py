@@ -11,6 +11,7 @@ from fencepost.runner.calendar import Timing, next_occurrence, occurrences, timi
 from fencepost.runner.calendar.exclusions import NO_EXCLUSIONS
 from fencepost.runner.calendar.tally import unmerged_tallies
 from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops.resolution_ops import SkipCut
 from fencepost.runner.checkpoint.ops.schedule_ops import SkipSlice
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_reproducible
@@ -54,6 +55,27 @@ def _locate_slice(timing: Timing, skip: SkipRange, inside: tuple[int, ...]) -> S
     if (offset + len(inside) + later, last_ms or inside[-1]) != (skip.count, skip.last_ms):
         return None
     return SkipSlice(skip.first_ms, offset, previous_ms, inside, _next_ms(timing, inside[-1]))
+
+
+def locate_cut(schedule: Schedule, skip: SkipRange, first_ms: int, last_ms: int) -> Steps[SkipCut | None]:
+    """Locate a span's occurrences within a skip range, however many they are.
+
+    Returns None if there are none, or if the calendar does not reproduce the range.
+    """
+    timing = _unbounded_timing(schedule)
+    if not is_reproducible(schedule, skip) or _next_ms(timing, skip.first_ms - 1) != skip.first_ms:
+        return None
+    after_ms, until_ms = max(first_ms, skip.first_ms) - 1, min(last_ms, skip.last_ms)
+    offset, previous_ms = yield from _count_occurrences(timing, skip.first_ms - 1, after_ms)
+    count, inside_last_ms = yield from _count_occurrences(timing, after_ms, until_ms)
+    later, final_ms = yield from _count_occurrences(timing, until_ms, skip.last_ms)
+    inside_first_ms = _next_ms(timing, after_ms)
+    if inside_first_ms is None or inside_last_ms is None:
+        return None
+    if (offset + count + later, final_ms or inside_last_ms) != (skip.count, skip.last_ms):
+        return None
+    next_ms = _next_ms(timing, inside_last_ms)
+    return SkipCut(skip.first_ms, offset, previous_ms, inside_first_ms, inside_last_ms, count, next_ms)
 
 
 def shifted_occurrences(db: sqlite3.Connection, schedule: Schedule, planned: Sequence[int]) -> frozenset[int]:

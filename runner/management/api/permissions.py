@@ -19,6 +19,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Redeliver,
     Rerun,
 )
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables import queries
@@ -31,7 +32,7 @@ MAX_ERROR_CHARS: Final = 200
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """The principal of a runner's standard input. No credential can have this name or role."""
 
-_RunOp = CancelOp | AttestOp | AttestHostOp | AttestIncarnationOp | Rerun | Redeliver
+_RunOp = CancelOp | AttestOp | AttestHostOp | AttestIncarnationOp | Rerun | Redeliver | Resolve
 
 
 def may_access(principal: Principal, namespace: str) -> bool:

@@ -34,6 +34,7 @@ UNPROCESSABLE: Final = frozenset(
         "at_has_passed",
         "bad_key",
         "bad_name",
+        "in_future",
         "incomplete",
         "invalid_param",
         "key_reused",

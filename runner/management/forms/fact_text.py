@@ -22,6 +22,7 @@ LOSS_REASONS: Final = {
     "stop_deadline": "its worker did not confirm the stop in time",
     "restored": "the cluster was restored from a backup, and later events are unknown",
 }
+_RESOLVED_RANGE: Final = "[: {namespace}/{name} {scheduled_for} to {until}, {count} in all]"
 # Released clients parse the names and identifiers in `why`, so keep their positions.
 _WHY: Final = {
     "acquired": "epoch {epoch}",
@@ -49,6 +50,9 @@ _WHY: Final = {
     "replace_voter": "{voter}, new disk {disk_id}",
     "rerun": "[liveness check overridden: {despite}]",
     "rerun:restored": "[liveness check overridden: {despite}; ]forced: restored",
+    "resolved:done": "done" + _RESOLVED_RANGE,
+    "resolved:not_needed": "not needed" + _RESOLVED_RANGE,
+    "resolved:undo": "resolution removed" + _RESOLVED_RANGE,
     "restored": "generation {generation}",
     "resumed": "monitored by {worker}/{incarnation}",
     "rollback": "rollback detected by {worker} ({reason})",

@@ -24,9 +24,14 @@ _ADVICE: Final = {
         "another schedule already ran, or may have run, the same target at this past `at`",
         "use a later time, or apply with --force to run it again",
     ),
+    "already_succeeded": Advice("the run succeeded, so there is nothing to resolve"),
     "at_has_passed": Advice(
         "every `at` time is older than the catch-up window (1 h by default), precedes a restore or was already planned",
         "remove the schedule if the job has run, or use a later time",
+    ),
+    "awaits_upstream": Advice(
+        "an occurrence in the range still waits for its upstream schedule",
+        "let the upstream run finish or cancel it, or choose an earlier end",
     ),
     "awaits_workers": Advice(
         "a worker may still be running an occurrence from before the restore, and not all have polled the new owner"
@@ -67,6 +72,11 @@ _ADVICE: Final = {
         "a worker of these attempts may still be running on the host",
         "check that you have the right host, and review its attempts again with {}",
         "fencepost unknown --host HOST",
+    ),
+    "in_future": Advice(
+        "the range ends in the future, and only past occurrences can be resolved",
+        "choose an earlier end; to keep later ones from running, use {}",
+        "fencepost disable NS/NAME",
     ),
     "in_shadow": Advice(
         "the schedule is in shadow mode, so another scheduler runs it", "start one run now with {}", "fencepost trigger"
@@ -123,6 +133,11 @@ _ADVICE: Final = {
         "apply with a cluster-wide credential, or remove unused definitions with {}",
         "fencepost delete",
     ),
+    "needs_attestation": Advice(
+        "the job may still be running, and a resolution does not replace an attestation",
+        "wait for its worker or attest that it has stopped, and then resolve it; see {}",
+        "fencepost show",
+    ),
     "no_delivery": Advice("the run is not a webhook delivery", "run it again with {}", "fencepost rerun"),
     "no_events": Advice(
         "a later notification replaced this one before it had any text", "see {} for open problems", "fencepost status"
@@ -146,6 +161,13 @@ _ADVICE: Final = {
     "no_such_schedule": Advice("there is no such schedule", "see {}", "fencepost schedules"),
     "not_ended": Advice("the run has not finished", "see {}", "fencepost show"),
     "not_pending": Advice("the run is not Pending", "see {}", "fencepost show"),
+    "not_planned": Advice(
+        "an occurrence in the range is not planned yet, so a catch-up could still run it",
+        "pause the schedule and start the range at the first occurrence that it missed, or resolve it after {} without --catch-up",
+        "fencepost enable NS/NAME",
+    ),
+    "not_quiesced": Advice("recovery staff may resolve only Quiesced runs", "use an operator's credential"),
+    "not_resolved": Advice("the run has no resolution to remove"),
     "not_yet": Advice(
         "the range includes occurrences that are not planned yet",
         "choose an earlier end, and leave later ones to the catch-up policy",
@@ -171,6 +193,12 @@ _ADVICE: Final = {
         "the worker may still use its permit to launch the job", "attest once the permit has expired"
     ),
     "not_a_worker": Advice("only a worker's credential has pools", "see {}", "fencepost credentials"),
+    "resolved": Advice(
+        "a person has resolved it", "if that was a mistake, correct or remove it with {}", "fencepost resolve"
+    ),
+    "resolved_done": Advice(
+        "a person has resolved its work as done", "to repeat it, pass --succeeded to rerun, or --delivered to redeliver"
+    ),
     "role_not_yours": Advice(
         "your role cannot manage this credential",
         "recovery staff manage recovery credentials, and operators manage all others",
@@ -204,7 +232,7 @@ _ADVICE: Final = {
     "schedule_held": Advice("the schedule is held, so no run can start", "resume with {}", "fencepost enable NS/NAME"),
     "terminal": Advice("the run has already finished"),
     "too_many": Advice(
-        f"the limit is {MAX_SCHEDULES} schedules and {MAX_POOLS} pools per apply, and {MAX_WAITING} occurrences per backfill",
+        f"the limit is {MAX_SCHEDULES} schedules and {MAX_POOLS} pools per apply, and {MAX_WAITING} occurrences per backfill or resolution",
         "split the request",
     ),
     "too_many_attempts": Advice(

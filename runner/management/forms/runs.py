@@ -11,6 +11,7 @@ from msgspec import UNSET, UnsetType
 from fencepost import deprecated
 from fencepost.models.common import RunStateName
 from fencepost.models.definitions import RetryBody
+from fencepost.models.resolutions import ResolutionForm
 from fencepost.models.runs import (
     AttemptForm,
     AttemptInFull,
@@ -24,6 +25,7 @@ from fencepost.models.runs import (
 from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.records import Attempt, Event, Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states.completion import may_be_complete
+from fencepost.runner.checkpoint.states.resolution import result_outside_attempts
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import format_timestamp, idempotency_key
 from fencepost.runner.management.forms.explain import (
@@ -34,6 +36,7 @@ from fencepost.runner.management.forms.explain import (
     why_uncertain,
 )
 from fencepost.runner.management.forms.fact_text import describe_event, describe_reports, evidence_lines
+from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.management.forms.schedules import retry_body
 from fencepost.runner.schedule_spec import Retry
 
@@ -54,6 +57,7 @@ class _RunFields(TypedDict):
     beside: bool
     pool: str
     endpoint: str | None
+    resolution: ResolutionForm | UnsetType
 
 
 class _AttemptFields(TypedDict):
@@ -90,6 +94,7 @@ def range_form(row: SkipRange, timezone: str) -> RangeForm:
         count=row.count,
         reason=row.reason,
         blocked_by=row.blocked_by,
+        resolution=resolution_form(row),
     )
 
 
@@ -112,7 +117,9 @@ def show_form(
         uncertainty=explain_uncertainty(run, attempts),
         waits_for=None if waiting is None else waiting_text(waiting),
         waiting=waiting,
-        may_be_complete=(is_unsuccessful and not run.is_delivery and may_be_complete(attempts, run.lost_result))
+        may_be_complete=(
+            is_unsuccessful and not run.is_delivery and may_be_complete(attempts, result_outside_attempts(run))
+        )
         or UNSET,
     )
 
@@ -195,6 +202,7 @@ def _run_fields(run: Run, timezone: str) -> _RunFields:
         "beside": run.concurrent,
         "pool": run.pool,
         "endpoint": run.endpoint,
+        "resolution": resolution_form(run),
     }
 
 

@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redel
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as run_states
+from fencepost.runner.checkpoint.states.resolution import is_done, is_resolved
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import format_timestamp
@@ -68,6 +69,8 @@ def _reopen_refusal(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str
         "no_delivery": not run.is_delivery,
         "not_ended": run.ended_ms is None,
         "has_succeeded": run.state is RunState.SUCCEEDED and not op.succeeded,
+        "resolved_done": is_done(run) and not op.succeeded,
+        "resolved": is_resolved(run) and not is_done(run),
         NO_SUCH_ENDPOINT: endpoint is None,
         "no_events": has_lost_its_events(commit, run),
     }
@@ -94,6 +97,7 @@ def _range_refusal(commit: Commit, missed: MissedInstants) -> dict[str, str] | N
     is_current = (
         schedule is not None
         and skip is not None
+        and not is_resolved(skip)
         and _can_redeliver(schedule, missed)
         and _accounts_for_range(skip, missed)
         and not any(commit.cache.has_run(missed.schedule_id, at_ms) for at_ms in missed.instants)

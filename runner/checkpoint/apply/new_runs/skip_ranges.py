@@ -85,7 +85,7 @@ def ranges_with_unknown_times(
     sliced = {each.first_ms for each in slices}
     listed: list[dict[str, object]] = []
     for skip in coverage.skips_within(db, schedule.schedule_id, times_ms[0], times_ms[-1], MAX_WAITING):
-        if skip.reason in REPLAYABLE and skip.first_ms not in sliced:
+        if skip.reason in REPLAYABLE and skip.resolution is None and skip.first_ms not in sliced:
             ends = (queries.run_or_skip_at(db, skip.schedule_id, at_ms) for at_ms in {skip.first_ms, skip.last_ms})
             count = skip.count - sum(not isinstance(each, Run) for each in ends)
             span = {"from": format_timestamp(skip.first_ms), "to": format_timestamp(skip.last_ms)}

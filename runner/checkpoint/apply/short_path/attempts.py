@@ -146,7 +146,7 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
     )
     kind = routine_events.SUCCEEDED if finish.accepted is None else routine_events.SUCCEEDED_AT_ONCE
     commit.audit_routine(kind, attempt.worker, run.run_id, attempt.n)
-    succeeded = replace(run, state=_SUCCEEDED, ended_ms=commit.now_ms, revision=commit.revision)
+    succeeded = replace(run, state=_SUCCEEDED, ended_ms=commit.now_ms, resolution=None, revision=commit.revision)
     cache.put_run(succeeded)
     commit.mark_changed(f"run:{run.run_id}")
     notifications.on_success(commit, succeeded)

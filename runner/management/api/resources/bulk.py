@@ -26,6 +26,7 @@ from fencepost.models.bulk import (
 )
 from fencepost.models.jobs import SCHEDULED
 from fencepost.models.queries import LIST_MATCHES, MatchesQuery
+from fencepost.models.resolutions import DONE, UNDO
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
@@ -42,6 +43,7 @@ from fencepost.runner.management.api.parameters import bad_request, body_without
 from fencepost.runner.management.api.permissions import require_access, visible_schedule
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
 from fencepost.runner.management.api.resources.jobs import job_form
+from fencepost.runner.management.api.resources.resolutions import resolve_op
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import run_form
 from fencepost.runner.workers.fleet import Fleet
@@ -88,7 +90,7 @@ def _with_restore_wait(
 def post_rerun_batch(request: Request) -> ParsedRequest:
     body = body_without_query(request, RerunBatchBody)
     rerun = partial(Rerun, succeeded=body.succeeded, force=body.force or UNSET, timeout_ms=body.timeout_ms or UNSET)
-    ops = [rerun(UNSENT, run_id, current=body.current or UNSET) for run_id in body.run_ids]
+    ops = [rerun(UNSENT, run_id, current=body.current or UNSET, unless_resolved=True) for run_id in body.run_ids]
     return OwnerRequest(partial(submit_batch, request=request, items=ops, permanent=body.permanent), is_change=True)
 
 
@@ -137,6 +139,8 @@ def _passes(query: MatchesQuery, selection: Selection, revision: int, at_ms: int
     A cancellation takes waiting work first, so that none starts in a slot that a cancelled run frees. Its last scan also
     finds runs that were Active during the scan before, and now await a retry.
     """
+    if query.action == "resolve":
+        return [replace(selection, ended_by=revision)]
     if query.action == "rerun":
         # Before 0.6.0, the first scan listed reruns newest first. It stays empty, so that no owner reads another
         # release's cursor in the wrong direction.
@@ -169,13 +173,12 @@ def _run_matches(
 ) -> tuple[list[MatchForm], str | None]:
     """Return a page of runs, and the position of the next. Reruns come oldest first, as they are to start."""
     is_rerun = query.action == "rerun"
-    read_page = page_of_oldest_runs if is_rerun else page_of_runs
+    read_page = page_of_runs if query.action == "cancel" else page_of_oldest_runs
     run_ids, following = read_page(commit.tables, selection, position or None, limit)
     runs = [run for run_id in run_ids if (run := commit.cache.run(run_id)) is not None]
     zones, matches = timezones(commit.tables, {run.schedule_id for run in runs}), list[MatchForm]()
     for run in runs:
-        rerun = Rerun(UNSENT, run.run_id, query.succeeded, force=query.force or UNSET, current=query.current or UNSET)
-        op = rerun if is_rerun else CancelOp(UNSENT, run.run_id)
+        op = _previewed_op(query, principal, run.run_id)
         refusal = refusal_form(predict_refusal(commit, op, principal, permanent=query.permanent))
         form = run_form(run, commit.cache.attempts(run.run_id), zones[run.schedule_id])
         is_outdated = is_rerun and not query.current and has_earlier_definition(commit, run)
@@ -184,3 +187,19 @@ def _run_matches(
             MatchForm(run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET)
         )
     return matches, following
+
+
+def _previewed_op(query: MatchesQuery, principal: Principal, run_id: str) -> Item:
+    """Return the operation that the action's batch would submit for a run."""
+    if query.action == "cancel":
+        return CancelOp(UNSENT, run_id)
+    if query.action == "resolve":  # both outcomes have the same refusals
+        return resolve_op(principal, run_id, UNDO if query.undo else DONE, is_bulk=True)
+    return Rerun(
+        UNSENT,
+        run_id,
+        query.succeeded,
+        force=query.force or UNSET,
+        current=query.current or UNSET,
+        unless_resolved=True,
+    )

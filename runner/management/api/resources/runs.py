@@ -89,6 +89,7 @@ from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
 from fencepost.runner.management.forms.endpoints import endpoint_waiting_reason
 from fencepost.runner.management.forms.explain import frozen_waiting_reason, held_waiting_reason, waiting_reason
 from fencepost.runner.management.forms.lost_work import never_launched
+from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form
 from fencepost.runner.workers.attempt_history import retried_failures
 
@@ -249,6 +250,7 @@ def show_run(
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))
     if never_launched(queries.head(db), queries.attempts(db, run_id)):
         form = replace(form, never_launched=True)
+    form = replace(form, resolution=resolution_form(run, with_reason=may_read_output(principal, run)))
     commit = Commit.read_only(db, 0, version)
     if has_earlier_definition(commit, run):
         form = replace(form, definition_changed=True)

@@ -1,0 +1,128 @@
+"""Requests and responses for resolving work that ended without success (docs/reference/resolutions.md)."""
+
+from typing import Final, Literal, TypeAlias
+
+from msgspec import Struct, field
+
+from fencepost.models.calls import Mutation, Subject
+from fencepost.models.common import Decided, RunId, RunStateName, ScheduleName
+
+Outcome: TypeAlias = Literal["done", "not_needed"]
+Decision: TypeAlias = Literal["done", "not_needed", "undo"]
+"""An outcome, or the removal of a resolution."""
+DONE: Final = "done"
+NOT_NEEDED: Final = "not_needed"
+UNDO: Final = "undo"
+
+RESOLVABLE: Final = ("Failed", "Quiesced", "Cancelled", "Skipped")
+"""The states of the runs that can be resolved."""
+UNRECORDED: Final = "unrecorded"
+"""The skip reason of a resolved occurrence that had neither a run nor a skip."""
+
+
+class ResolutionForm(Struct, frozen=True):
+    """A person's decision that work which ended without success needs no further run.
+
+    Attributes:
+        outcome: `done` or `not_needed`.
+        by: the name of the credential that decided.
+        because: the stated reason; null if the caller may not read evidence.
+        contradiction: what a worker reported afterwards against the outcome: `succeeded`, `failed`, `not_started` or
+            `alive`. Null if nothing contradicts it.
+    """
+
+    outcome: str
+    by: str
+    at: str
+    because: str | None = None
+    contradiction: str | None = None
+
+
+class ResolveBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/resolve, which requires the parameter `because`.
+
+    Attributes:
+        outcome: `done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.
+    """
+
+    run_id: RunId
+    outcome: Decision
+
+
+class Resolved(Decided):
+    """The run's resolution.
+
+    Attributes:
+        state: the run's state, which a resolution does not change.
+        resolution: null after `undo`.
+        commands: the backfills that run the dependants of work that is done.
+    """
+
+    run_id: str
+    state: RunStateName
+    resolution: ResolutionForm | None = None
+    commands: list[str] = field(default_factory=list)
+
+
+class ResolveRangeBody(
+    ScheduleName,
+    frozen=True,
+    forbid_unknown_fields=True,
+    omit_defaults=True,
+    kw_only=True,
+    rename={"first": "from", "last": "to"},
+):
+    """Body of POST /v1/resolve/range, which requires the parameter `because` unless it is a dry run.
+
+    Attributes:
+        first: start of the range, inclusive; RFC 3339, UTC unless it has an offset.
+        last: end of the range, inclusive.
+        outcome: as for a single run.
+        dry_run: report the effect without changing anything.
+    """
+
+    first: str
+    last: str
+    outcome: Decision
+    dry_run: bool = False
+
+
+class OccurrencesForm(Struct, frozen=True, rename={"first": "from", "last": "to"}):
+    """Consecutive occurrences of a schedule.
+
+    Attributes:
+        why: their skip reason or, if they are left unchanged, the reason for that.
+        run_id: the run of an occurrence that is left because it has one.
+        replaces: the outcome of the resolution that they had before.
+    """
+
+    first: str
+    last: str
+    count: int
+    why: str
+    run_id: str | None = None
+    replaces: str | None = None
+
+
+class RangePreview(Struct, frozen=True, kw_only=True):
+    """The result of a dry run, which changes nothing."""
+
+    dry_run: Literal[True] = True
+    changed: list[OccurrencesForm]
+    left: list[OccurrencesForm]
+
+
+class RangeResolved(Decided):
+    """The occurrences whose resolution was stored or removed, and those that were left.
+
+    Attributes:
+        commands: the backfills that run the dependants of work that is done.
+    """
+
+    changed: list[OccurrencesForm]
+    left: list[OccurrencesForm]
+    commands: list[str] = field(default_factory=list)
+
+
+RESOLVE: Final = Mutation("/v1/resolve", ResolveBody, Resolved, Subject.RUN)
+RESOLVE_RANGE: Final = Mutation("/v1/resolve/range", ResolveRangeBody, RangeResolved, Subject.SCHEDULE)

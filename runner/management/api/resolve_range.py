@@ -1,0 +1,159 @@
+"""Turns a schedule's time range into the operation that resolves it, or into its dry-run result."""
+
+import sqlite3
+from collections.abc import Sequence
+from functools import partial
+
+from msgspec import convert
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.models.resolutions import DONE, UNDO, RangePreview, ResolveRangeBody
+from fencepost.runner.calendar import BadExpression, next_occurrence, occurrences, timing_of
+from fencepost.runner.checkpoint.apply.resolve_range import RangeSelection, check_range
+from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
+from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops.resolution_ops import ResolveRange, SkipCut
+from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api import calendar_evidence
+from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
+from fencepost.runner.management.api.calendar_evidence import STEP
+from fencepost.runner.management.api.dependant_backfills import backfills_after
+from fencepost.runner.management.api.dry_run import UNSENT, dry_run
+from fencepost.runner.management.api.replies import refusal_problem
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
+
+
+def parse(body: ResolveRangeBody, principal: Principal) -> ParsedRequest:
+    """Return the dry run or the change that a request asks for.
+
+    Raises:
+        Problem: 400 for an invalid timestamp or a reversed range.
+    """
+    span = parse_range(body.namespace, body.name, body.first, body.last)
+    op = ResolveRange(UNSENT, span.namespace, span.name, body.outcome, span.first_ms, span.last_ms)
+    plan = partial(_read_records, op=op, span=span, principal=principal, is_dry_run=body.dry_run)
+    read = Read(plan, needs_commit=True)
+    if body.dry_run:
+        return read
+    return DeferredChange(lambda _: read, retry=lambda _: Change(lambda operation, _: replace(op, operation=operation)))
+
+
+def _read_records(
+    db: sqlite3.Connection,
+    *,
+    op: ResolveRange,
+    span: ScheduleRange,
+    principal: Principal,
+    is_dry_run: bool,
+    commit: Commit,
+) -> Steps[Read]:
+    """Read the schedule and its records in the range; return a generator that completes the operation."""
+    schedule = queries.schedule_named(db, span.namespace, span.name)
+    if schedule is None:
+        raise refusal_problem(NO_SUCH_SCHEDULE)
+    op = replace(op, schedule_revision=schedule.definition_revision)
+    dry_run(commit, op, principal, check_range)  # so that the calendar is not searched for a range that is refused
+    within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
+    skips = coverage.skips_within(db, schedule.schedule_id, *within)
+    # A dependant has the times of the schedule at the start of its chain, including those of that one's former triggers.
+    root = coverage.root_of(db, schedule)
+    run_times = {
+        at_ms
+        for schedule_id in {schedule.schedule_id, root.schedule_id}
+        for state in RunState
+        for at_ms in coverage.run_times_within(db, schedule_id, state, *within)
+    }
+    finish = partial(_change_or_preview, principal=principal, is_dry_run=is_dry_run)
+
+    def build() -> Steps[Read]:
+        instants = yield from _times_outside_skips(op, span, root, skips, run_times)
+        cuts = yield from _cuts(span, schedule, root, skips)
+        unplanned_after_ms = _unplanned_after_ms(schedule, span, commit.head.restored_ms)
+        complete = replace(op, instants=instants, cuts=cuts, unplanned_after_ms=unplanned_after_ms)
+        return Read(partial(finish, op=complete), needs_commit=True)
+
+    return build()
+
+
+def _times_outside_skips(
+    op: ResolveRange, span: ScheduleRange, root: Schedule, skips: Sequence[SkipRange], run_times: set[int]
+) -> Steps[tuple[int, ...]]:
+    """Return the times of runs, and the calendar's times between the skip ranges, which may be of any size.
+
+    Raises:
+        Problem: 422 if there are too many.
+    """
+    found = set(run_times)
+    starts_ms = (span.first_ms, *(skip.last_ms + 1 for skip in skips))
+    ends_ms = (*(skip.first_ms - 1 for skip in skips), span.last_ms)
+    gaps = [(first_ms, last_ms) for first_ms, last_ms in zip(starts_ms, ends_ms, strict=True) if first_ms <= last_ms]
+    # Only a record can have a resolution to remove, and a deleted schedule has no calendar.
+    if op.outcome != UNDO and root.deleted_ms is None:
+        for first_ms, last_ms in gaps:
+            found.update((yield from _calendar_times(root, first_ms, last_ms, MAX_WAITING + 1)))
+            if len(found) > MAX_WAITING:
+                break
+    times_ms = sorted(found)
+    if len(times_ms) > MAX_WAITING:
+        raise too_many_occurrences(span, times_ms[MAX_WAITING], "besides skipped ones, one resolution")
+    return tuple(times_ms)
+
+
+def _calendar_times(schedule: Schedule, first_ms: int, last_ms: int, limit: int) -> Steps[list[int]]:
+    """Return up to `limit` of a calendar's times in an inclusive span, without the excluded ones."""
+    times_ms: list[int] = []
+    try:
+        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+        for n, each in enumerate(occurrences(timing, first_ms - 1)):
+            if each.at_ms > last_ms or len(times_ms) == limit:
+                break
+            if each.skipped is None:
+                times_ms.append(each.at_ms)
+            if n % STEP == 0:
+                yield
+    except BadExpression as error:
+        raise unprocessable(str(error)) from error
+    return times_ms
+
+
+def _cuts(
+    span: ScheduleRange, schedule: Schedule, root: Schedule, skips: Sequence[SkipRange]
+) -> Steps[tuple[SkipCut, ...]]:
+    """Locate the requested times in the first and last skip range. Only those can reach beyond the request."""
+    cuts = []
+    for skip in dict.fromkeys((*skips[:1], *skips[-1:])) if schedule.deleted_ms is None else ():
+        cut = yield from calendar_evidence.locate_cut(root, skip, span.first_ms, span.last_ms)
+        if cut is not None:
+            cuts.append(cut)
+    return tuple(cuts)
+
+
+def _unplanned_after_ms(schedule: Schedule, span: ScheduleRange, restored_ms: int | None) -> int | None:
+    """Return a paused schedule's watermark, unless an occurrence that is still to be planned precedes the range."""
+    if schedule.enabled or schedule.deleted_ms is not None:
+        return None
+    if schedule.spec.max_runs is not None and (restored_ms or 0) > schedule.watermark_ms:
+        return None  # planning has yet to count the runs that the restore may have lost
+    timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+    unplanned = next_occurrence(timing, schedule.watermark_ms)
+    while unplanned is not None and unplanned.skipped is not None and unplanned.at_ms < span.first_ms:
+        unplanned = next_occurrence(timing, unplanned.at_ms)
+    return schedule.watermark_ms if unplanned is None or unplanned.at_ms >= span.first_ms else None
+
+
+def _change_or_preview(
+    _db: sqlite3.Connection, *, op: ResolveRange, principal: Principal, is_dry_run: bool, commit: Commit
+) -> RangePreview | Change:
+    selection = dry_run(commit, op, principal, check_range)
+    if is_dry_run:
+        return convert(selection.report(), RangePreview)
+    commands = backfills_after(commit, selection.schedule, _ends_ms(selection)) if op.outcome == DONE else []
+    return Change(lambda operation, _: replace(op, operation=operation), {"commands": commands})
+
+
+def _ends_ms(selection: RangeSelection) -> list[int]:
+    """Return the first and last time of each part that changes, ascending."""
+    return sorted({*selection.unrecorded, *(at_ms for each in selection.skips for at_ms in each.part[:2])})

@@ -1,0 +1,70 @@
+"""Resolutions: of one run, of a batch of runs, and of a schedule's occurrences that have no run."""
+
+import sqlite3
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.models.bulk import RESOLVE_BATCH, ResolveBatchBody
+from fencepost.models.resolutions import RESOLVE, RESOLVE_RANGE, Decision, RangePreview, ResolveBody, ResolveRangeBody
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.management.api import resolve_range
+from fencepost.runner.management.api.batches import submit_batch
+from fencepost.runner.management.api.dependant_backfills import backfills_after_run
+from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.api.parameters import BECAUSE, bad_request, body_without_query, namespaced_body
+from fencepost.runner.management.api.permissions import require_visible_runs
+from fencepost.runner.management.api.request_kinds import (
+    Change,
+    DeferredChange,
+    OwnerRequest,
+    ParsedRequest,
+    Read,
+    after_yield,
+)
+from fencepost.runner.management.api.router import Router
+
+router: Final = Router()
+
+
+def resolve_op(principal: Principal, run_id: str, outcome: Decision, *, is_bulk: bool) -> Resolve:
+    """Return the unsent operation that resolves a run, with the limits of the caller's role."""
+    return Resolve(UNSENT, run_id, outcome, only_quiesced=principal.role == "recovery", keeps_existing=is_bulk)
+
+
+def _require_reason(request: Request) -> None:
+    if BECAUSE not in request.query:
+        raise bad_request("because is missing; a resolution records why, so give the reason as ?because=TEXT.")
+
+
+@router.post(RESOLVE, precondition=require_visible_runs)
+def post_resolve(request: Request) -> ParsedRequest:
+    body = body_without_query(request, ResolveBody)
+    _require_reason(request)
+    op = resolve_op(request.principal, body.run_id, body.outcome, is_bulk=False)
+    read = Read(partial(_resolve_with_commands, op=op), needs_commit=True)
+    return DeferredChange(lambda _: read, retry=lambda _: after_yield(read))
+
+
+def _resolve_with_commands(_db: sqlite3.Connection, op: Resolve, commit: Commit) -> Change:
+    return Change(lambda operation, _: replace(op, operation=operation), {"commands": backfills_after_run(commit, op)})
+
+
+@router.post(RESOLVE_BATCH)
+def post_resolve_batch(request: Request) -> ParsedRequest:
+    body = body_without_query(request, ResolveBatchBody)
+    _require_reason(request)
+    ops = [resolve_op(request.principal, run_id, body.outcome, is_bulk=True) for run_id in body.run_ids]
+    return OwnerRequest(partial(submit_batch, request=request, items=ops), is_change=True)
+
+
+@router.post(RESOLVE_RANGE, preview=RangePreview)
+def post_resolve_range(request: Request) -> ParsedRequest:
+    body = namespaced_body(request, ResolveRangeBody)
+    if not body.dry_run:
+        _require_reason(request)
+    return resolve_range.parse(body, request.principal)
