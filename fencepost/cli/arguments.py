@@ -59,11 +59,11 @@ def schedule_or_job_name(text: str) -> str:
     return full_name(text)
 
 
-def add_time_range(command: Parser) -> None:
-    """Add the required options `--from` and `--to`, an inclusive range stored as `first` and `last`."""
+def add_time_range(command: Parser, subject: str = "", *, required: bool = True) -> None:
+    """Add the options `--from` and `--to`, an inclusive range stored as `first` and `last`."""
     for name, description in (("from", "first"), ("to", "last")):
-        text = f"{description} scheduled time, inclusive (UTC unless it has an offset)"
-        command.add_argument(f"--{name}", dest=description, required=True, metavar="ISO", help=text)
+        text = f"{description} scheduled time{subject}, inclusive (UTC unless it has an offset)"
+        command.add_argument(f"--{name}", dest=description, required=required, metavar="ISO", help=text)
 
 
 def parse_time_ms(text: str, option: str) -> int:

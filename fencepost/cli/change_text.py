@@ -6,6 +6,7 @@ from typing import Final, TypeGuard
 from msgspec import UNSET, Struct, structs
 
 from fencepost.cli.output import Bad, Good, Page, Part
+from fencepost.cli.resolution_text import format_resolved
 from fencepost.client.formatting import cell, plural, replay_command
 from fencepost.client.lost_hosts import rerun_command
 from fencepost.client.queued_runs import name_runs
@@ -23,6 +24,7 @@ from fencepost.models.recovery import (
     RetiredIncarnation,
     SkippedMeanwhile,
 )
+from fencepost.models.resolutions import RESOLVED_REASONS, RangeResolved, Resolved
 from fencepost.models.runs import RunMoved
 from fencepost.models.schedules import (
     MAY_HAVE_RUN_REASONS,
@@ -44,11 +46,13 @@ _OMITTED: Final = {
     "restored": "it was due before a restore, and may have run",
     "has_succeeded": "a worker reported that its work succeeded",
     "still_alive": "a worker is still running it",
+    "resolved_done": "resolved as done",
+    "resolved_not_needed": "resolved as not needed",
 }
 _UNLISTED: Final = ("again", "before_creation", "cautions", "created", "may_have_run", "queued")
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})
 """The states other than Cancelled that a cancellation returns. A rerun or a rescheduling returns none of them."""
-_LABELS: Final = {"left": "omitted"}
+_LABELS: Final = {"resolved": "passed over, because resolved", "left": "omitted"}
 """Text labels for response fields whose JSON names are unclear."""
 _SKIPPED: Final = {
     "overlap": "overlap: an earlier run of this schedule has not finished",
@@ -62,6 +66,8 @@ def format_outcome(result: Result[Struct]) -> Page:
     An attestation or backfill also gets hints on how to run the skipped occurrences.
     """
     value = result.value_or_none
+    if isinstance(value, Resolved | RangeResolved):
+        return format_resolved(value)
     status: str = Good("done")
     if is_skipped(value):
         status = "recorded, not launched"
@@ -181,9 +187,10 @@ def backfill_preview(preview: BackfillForm) -> Page:
 
 
 def _backfill_hints(omitted: Sequence[LeftForm]) -> Iterator[str]:
-    """Yield hints that count the omitted occurrences which --include-skipped and --force would each run."""
+    """Yield hints that count the omitted occurrences of each kind, and say what would run them."""
     for reasons, hint in (
         (REPLAYABLE, "skipped; add --include-skipped to run"),
+        (RESOLVED_REASONS, "resolved; if that was a mistake, use `fencepost resolve --undo` before you run"),
         (MAY_HAVE_RUN_REASONS, "may already have run; check the job's effects before you add --force to run"),
     ):
         if count := sum(item.why in reasons for item in omitted):
@@ -193,6 +200,8 @@ def _backfill_hints(omitted: Sequence[LeftForm]) -> Iterator[str]:
 def redelivery_preview(preview: RedeliveryForm) -> Page:
     missed = sum(each.count for each in preview.missed)
     lines = [f"would send {preview.count}: {len(preview.runs)} finished, {missed} missed"]
+    if preview.resolved:
+        lines.append(f"would pass over {preview.resolved}: resolved")
     if preview.more_from:
         resume = f"--after {preview.cursor}" if preview.cursor else f"--since {preview.more_from}"
         lines.append(f"request limit reached; send these, then repeat with {resume}")

@@ -22,7 +22,7 @@ def job_table(jobs: Sequence[JobForm]) -> output.Page:
 def _why(job: JobForm) -> str | None:
     """Return a job's reason and error. Cancelled work that reported success to an older worker has no reason."""
     reason = "possibly_complete" if job.reported_result == "succeeded" else job.reason
-    return "; ".join(filter(None, (reason, job.error))) or None
+    return "; ".join(filter(None, (reason, job.error, job.resolution.summary if job.resolution else None))) or None
 
 
 def task_table(tasks: Sequence[TaskForm]) -> output.Page:
@@ -42,7 +42,9 @@ def task_table(tasks: Sequence[TaskForm]) -> output.Page:
 
 def job_fields(job: JobForm) -> output.Page:
     """Format a job's fields that apply to it, and the command that shows its run."""
-    values = asdict(job) | {"call": None}
+    values = asdict(job) | {"call": None, "resolution": None}
+    if job.resolution:
+        values |= {"resolution": job.resolution.summary, "because": job.resolution.because}
     if job.call is not None:
         values |= {"args": json.dumps(job.call.args, ensure_ascii=False), "timeout_ms": job.call.timeout_ms}
     rows = [(name, value) for name, value in values.items() if value is not None and value is not False]

@@ -37,6 +37,7 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.definitions import RetryBody
 from fencepost.models.recovery_advice import RecoveryAdvice
+from fencepost.models.resolutions import DONE
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
 from fencepost.models.wording import abbreviate
 
@@ -83,6 +84,8 @@ def _notes(row: AnyRun) -> Iterator[str]:
         yield f"{row.count} times, until {row.scheduled_until}"
     if is_manual(row):
         yield "triggered"
+    if row.resolution and not isinstance(row, ShowForm):  # `show` has rows for it
+        yield row.resolution.summary
 
 
 def _duration(attempt: AttemptForm | None) -> str | None:
@@ -214,6 +217,9 @@ def _duplicate_warnings(details: ShowForm) -> list[Part]:
     page: list[Part] = []
     if withdrawal := describe_withdrawal(details):
         page += ["", withdrawal]
+    if details.resolution:  # a person has checked the work since
+        is_done = details.resolution.outcome == DONE
+        return [*page, "", _repeat_warning(details)] if is_done or may_be_complete(details) else page
     if details.restored:
         page += ["", "This result comes from a backup; the job may have run between that backup and the restore."]
     if details.maybe_delivered:
@@ -226,6 +232,11 @@ def _duplicate_warnings(details: ShowForm) -> list[Part]:
     if details.definition_changed and details.state in {"Failed", "Cancelled", "Quiesced", "Skipped"}:
         page += ["", "The schedule has been edited since. `fencepost rerun --current` uses its current definition."]
     return page
+
+
+def _repeat_warning(details: ShowForm) -> str:
+    command = "redeliver --delivered" if details.endpoint else "rerun --succeeded"
+    return f"The work is or may be complete, so only `fencepost {command}` repeats it."
 
 
 def run(details: ShowForm, recovery_config: str | None = None) -> Page:
@@ -266,6 +277,11 @@ def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
         yield "why", notes
     if work := describe_cancelled_work(details):
         yield "work", work
+    if details.resolution:
+        yield "resolution", details.resolution.summary
+        yield "resolved at", details.resolution.at
+        if details.resolution.because:
+            yield "because", details.resolution.because
     yield ("triggered" if is_manual(details) else "planned for"), first_due(details)
     if details.caught_up:
         yield "caught up", f"{format_duration(details.late_s or 0)} late, under policy {details.caught_up}"

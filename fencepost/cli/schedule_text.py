@@ -132,6 +132,8 @@ def _delivery_notes(row: DeliveryOrRange) -> Iterator[str]:
         yield response
     if row.count > 1:
         yield f"{row.count} occurrences"
+    if row.resolution:
+        yield row.resolution.summary
 
 
 def planned(rows: Sequence[PlannedForm]) -> Page:
@@ -159,9 +161,16 @@ def planned(rows: Sequence[PlannedForm]) -> Page:
 
 def why(rows: Sequence[WhyForm], schedule: str = "NS/NAME") -> Page:
     """Format the outcomes of occurrences, merging consecutive identical ones. Without any, point to `runs`."""
-    groups = [list(group) for _, group in groupby(rows, key=lambda row: (row.what, row.says))]
+    groups = [list(group) for _, group in groupby(rows, key=lambda row: (row.what, _explanation(row)))]
     cells = [
-        (first.at, rest[-1].at if rest else None, 1 + len(rest), first.what, first.says) for first, *rest in groups
+        (first.at, rest[-1].at if rest else None, 1 + len(rest), first.what, _explanation(first))
+        for first, *rest in groups
     ]
     empty = f"{NO_OCCURRENCES}; for manual triggers, see `fencepost runs --schedule {schedule}`"
     return [Table(("AT", "UNTIL", "TIMES", "OUTCOME", "WHY"), cells, empty=empty)]
+
+
+def _explanation(row: WhyForm) -> str:
+    return (
+        f"{row.says}; reason given: {row.resolution.because}" if row.resolution and row.resolution.because else row.says
+    )

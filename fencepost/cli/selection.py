@@ -1,4 +1,4 @@
-"""The options that select runs and jobs, and the bulk form of `rerun` and `cancel`."""
+"""The options that select runs and jobs, and the bulk form of `rerun`, `cancel` and `resolve`."""
 
 from argparse import Namespace
 from collections import Counter
@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final
 
-from fencepost.cli import output, run_text
+from fencepost.cli import output, resolution_text, run_text
 from fencepost.cli.arguments import query_time, schedule_or_job_name
 from fencepost.cli.parser import Parser, text_argument
 from fencepost.cli.restore_wait import send_after_reports
@@ -17,6 +17,7 @@ from fencepost.client.formatting import plural
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
 from fencepost.models.bulk import DEFAULT_STATES, MAX_BATCH, STATES, BatchResult, BulkAction, MatchesForm, MatchForm
 from fencepost.models.calls import Change, Read
+from fencepost.models.resolutions import UNDO, Decision, outcome_text
 from fencepost.models.runs import DEFINITION_CHANGED
 
 PROGRESS_INTERVAL_MS: Final = 1_000
@@ -67,13 +68,18 @@ def add_bulk_options(command: Parser, action: BulkAction) -> None:
     add_output_options(command, " (with filters)")
 
 
+def given_filters(arguments: Namespace) -> list[str]:
+    """Return the options that the command line has among those that select runs."""
+    return [_option(name) for name in _SELECTORS if getattr(arguments, name) not in (None, False)]
+
+
 def is_bulk(arguments: Namespace) -> bool:
     """Return whether a command has filters in place of RUN. Raises InputError unless it has exactly one of them."""
-    given = [name for name in _SELECTORS if getattr(arguments, name) not in (None, False)]
+    given = given_filters(arguments)
     if arguments.run is None and not given:
         raise InputError("RUN or a filter is required, such as --schedule NS/NAME or --namespace NS")
     if arguments.run is not None and given:
-        raise InputError(f"{_option(given[0])} is not allowed with RUN; give one run, or filters")
+        raise InputError(f"{given[0]} is not allowed with RUN; give one run, or filters")
     if arguments.run is not None and (arguments.dry_run or arguments.as_of):
         raise InputError("--dry-run and --as-of need filters; to inspect one run, use `fencepost show RUN`")
     return arguments.run is None
@@ -85,6 +91,7 @@ def run_bulk_action(
     arguments: Namespace,
     shell: Shell,
     timeout_ms: int | None = None,
+    decision: Decision | None = None,
     **options: bool,
 ) -> Exit:
     """List a selection and, unless it is a dry run, change it in batches. Exits with 1 if a safeguard left a match."""
@@ -94,6 +101,7 @@ def run_bulk_action(
         state=",".join(states) if states else None,
         one_off=arguments.one_off,
         as_of=arguments.as_of,
+        undo=decision == UNDO,
     ).with_query(**filters(arguments, shell), **options)
     key, found = shell.key(arguments), _list_matches(selection, shell)
     result = bulk.start_result(key, found)
@@ -105,10 +113,12 @@ def run_bulk_action(
             shell.warn(f"{reruns} would keep a definition that has been edited; add --current to use the current one")
         _warn_of_live_runs(found.matches, result, "would cancel", "add --backfilled to leave it", shell)
         accepted = [each for each in found.matches if each.refusal is None]
-        page = [*_tables(accepted), f"would {action} {plural(len(accepted), 'run')}"]
+        verb = "remove the resolution of" if decision == UNDO else action
+        page = [*_tables(accepted), f"would {verb} {plural(len(accepted), 'run')}"]
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
-    is_complete = _send_batches(bulk.batches(selection, found.matches, timeout_ms), found, result, arguments, shell)
-    print_changes(result, action, arguments, shell)
+    batches = bulk.batches(selection, found.matches, timeout_ms, decision)
+    is_complete = _send_batches(batches, found, result, arguments, shell)
+    print_changes(result, action, arguments, shell, decision)
     _warn_of_live_runs(found.matches, result, "cancelled", "`fencepost rerun RUN` runs it after all", shell)
     is_refused = any(refusal.code not in bulk.EXPECTED_REFUSALS for refusal, _ in result.refusals())
     return Exit.DONE if is_complete and not is_refused else Exit.REFUSED
@@ -156,24 +166,29 @@ def _send_batches(
     return True
 
 
-def print_changes(result: BulkResult, action: BulkAction, arguments: Namespace, shell: Shell) -> None:
+def print_changes(
+    result: BulkResult, action: BulkAction, arguments: Namespace, shell: Shell, decision: Decision | None = None
+) -> None:
     """Print each changed run and the totals. A failure to print only warns, because the changes are made."""
     _warn_of_refusals(result, shell)
     for warning, count in Counter(each.warning for each in result.changed if each.warning).items():
         shell.warn(f"{plural(count, 'rerun')} cannot start: {warning}")
     if result.outdated:
         shell.warn(f"{plural(len(result.outdated), 'run')}: {DEFINITION_CHANGED}")
-    summary = _summarize(result, action)
+    summary = _summarize(result, action) if decision is None else _summarize_resolutions(result, decision)
+    hints = resolution_text.dependant_hints(command for each in result.changed for command in each.commands or ())
     # A repeated request returns its first result, so the run may have moved on since.
     lines = [
         f"{each.run_id or each.job} {each.state}{' (earlier try)' if each.again else ''}" for each in result.changed
     ]
     value = [
-        {"run_id": each.run_id, "state": each.state} | ({"job": each.job} if each.job else {})
+        {"run_id": each.run_id, "state": each.state}
+        | ({"job": each.job} if each.job else {})
+        | ({"commands": each.commands} if each.commands else {})
         for each in result.changed
     ]
     try:
-        shell.show_local(arguments, value, [*lines, summary])
+        shell.show_local(arguments, value, [*lines, summary, *hints])
     except OutputError as error:
         shell.warn(f"{summary}, but {error}")
 
@@ -191,6 +206,11 @@ def _summarize(result: BulkResult, action: BulkAction) -> str:
         summary += f", {earlier:,} of them in an earlier try with this key"
     others = bulk.describe_not_cancelled(Counter(str(each.state) for each in result.changed))
     return summary if action == "rerun" else "; ".join((summary, *others))
+
+
+def _summarize_resolutions(result: BulkResult, decision: Decision) -> str:
+    runs = plural(len(result.changed), "run")
+    return f"removed the resolution of {runs}" if decision == UNDO else f"resolved {runs} as {outcome_text(decision)}"
 
 
 def _warn_of_refusals(result: BulkResult, shell: Shell) -> None:

@@ -20,6 +20,7 @@ from fencepost.models.deliveries import (
     RedeliveryForm,
 )
 from fencepost.models.jobs import JobForm, JobOrder
+from fencepost.models.resolutions import RESOLVE_RANGE, RangePreview, ResolveRangeBody
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
     BackfillBody,
@@ -89,6 +90,10 @@ def may_be_too_new(error: Failure | Uncertain) -> bool:
 
 def preview_backfill(body: BackfillBody) -> Read[BackfillForm]:
     return Read(BACKFILL_SCHEDULE.path, BackfillForm, body=msgspec.json.encode(replace(body, dry_run=True)))
+
+
+def preview_resolution(body: ResolveRangeBody) -> Read[RangePreview]:
+    return Read(RESOLVE_RANGE.path, RangePreview, body=msgspec.json.encode(replace(body, dry_run=True)))
 
 
 def preview_redelivery(body: RedeliverBody) -> Read[RedeliveryForm]:

@@ -1,4 +1,4 @@
-"""Builds the requests of a bulk rerun or cancellation, for the CLI, the console and the Python client to send."""
+"""Builds the requests of a bulk rerun, cancellation or resolution, for the CLI, the console and the Python client to send."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -13,6 +13,7 @@ from fencepost.models.bulk import (
     MAX_BATCH,
     NOT_SELECTED,
     RERUN_BATCH,
+    RESOLVE_BATCH,
     BatchResult,
     CancelBatchBody,
     ItemResult,
@@ -20,10 +21,12 @@ from fencepost.models.bulk import (
     MatchForm,
     RefusalForm,
     RerunBatchBody,
+    ResolveBatchBody,
     without_unselected,
 )
 from fencepost.models.calls import Change, Read
 from fencepost.models.jobs import JobName
+from fencepost.models.resolutions import Decision
 
 EXPECTED_REFUSALS: Final = frozenset(
     {"terminal", "not_pending", "not_ended", "no_such_run", "no_such_job", "permanent", NOT_SELECTED.code}
@@ -143,9 +146,16 @@ def preview(match: MatchForm) -> ItemResult:
 
 
 def batches(
-    selection: Read[MatchesForm], matches: Sequence[MatchForm], timeout_ms: int | None = None
+    selection: Read[MatchesForm],
+    matches: Sequence[MatchForm],
+    timeout_ms: int | None = None,
+    decision: Decision | None = None,
 ) -> Iterator[Change[BatchResult]]:
-    """Yield the requests that apply a selection's action to its matches. Send all of them under one key."""
+    """Yield the requests that apply a selection's action to its matches. Send all of them under one key.
+
+    Args:
+        decision: required for the action `resolve`.
+    """
     query = selection.query
     only_pending = "Active" not in str(query.get("state") or "Active")
     for start in range(0, len(matches), MAX_BATCH):
@@ -154,6 +164,9 @@ def batches(
         if query["action"] == "rerun":
             options = {name: bool(query.get(name)) for name in ("succeeded", "force", "permanent", "current")}
             yield RERUN_BATCH.call(RerunBatchBody(run_ids, timeout_ms=timeout_ms, **options))
+        elif query["action"] == "resolve":
+            assert decision is not None, "a resolution has no default outcome"
+            yield RESOLVE_BATCH.call(ResolveBatchBody(run_ids, decision))
         else:
             jobs = [JobName(each.job.namespace, each.job.id) for each in batch if each.job is not None]
             yield CANCEL_BATCH.call(CancelBatchBody(run_ids, jobs, only_pending))

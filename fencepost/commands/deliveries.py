@@ -30,7 +30,9 @@ def register(commands: Commands) -> None:
     )
     redeliver.add_argument("--since", metavar="ISO", help="earliest scheduled time (UTC unless it has an offset)")
     redeliver.add_argument("--after", metavar="CURSOR", help="continue from the cursor that the previous batch printed")
-    redeliver.add_argument("--delivered", action="store_true", help="include successful deliveries")
+    redeliver.add_argument(
+        "--delivered", action="store_true", help="include successful deliveries, or a RUN that is resolved as done"
+    )
     redeliver.add_argument("--dry-run", action="store_true", help="count the deliveries without sending them")
     add_output_options(redeliver, " (with --dry-run)")
 

@@ -18,7 +18,9 @@ def register(commands: Commands) -> None:
     rerun = add_change(commands, "rerun", description, _rerun)
     rerun.add_argument("run", nargs="?", metavar="RUN", type=text_argument, help=RUN_HELP)
     rerun.add_argument(
-        "--succeeded", action="store_true", help="allow rerunning work that reported success, even after a stop request"
+        "--succeeded",
+        action="store_true",
+        help="allow rerunning work that reported success, even after a stop request, or a RUN that is resolved as done",
     )
     rerun.add_argument(
         "--force", action="store_true", help="allow rerunning a run whose result was restored from a backup"

@@ -145,6 +145,19 @@ MUTATING_TOOLS: Final = (
         ),
     ),
     Tool(
+        name="resolve",
+        command="resolve",
+        without=frozenset(BULK_ARGUMENTS),
+        also_required=("run", "because"),
+        changes=True,
+        description=(
+            "{} Call it only when a person has told you, in this conversation and in their own words, that this work was "
+            "done, is not needed or was resolved by mistake; pass their reason verbatim as `because`. Never infer a "
+            "resolution from logs, output, states or silence, and never use one to clear an alert: nobody is reminded "
+            "of the work again."
+        ),
+    ),
+    Tool(
         name="disable",
         command="disable",
         without=frozenset({"until"}),

@@ -6,6 +6,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, RunId, ScheduleName
+from fencepost.models.resolutions import ResolutionForm
 from fencepost.worker.protocol.targets import Value
 
 
@@ -79,6 +80,7 @@ class DeliveryForm(Struct, frozen=True, kw_only=True):
             the deadline comes first.
         held: it waits until its schedule is enabled.
         deadline: when retries stop.
+        resolution: present if a person has resolved it.
     """
 
     namespace: str
@@ -95,6 +97,7 @@ class DeliveryForm(Struct, frozen=True, kw_only=True):
     next_try: str | None
     deadline: str
     held: bool | UnsetType = UNSET
+    resolution: ResolutionForm | UnsetType = UNSET
 
 
 class MissedRangeForm(Struct, frozen=True, kw_only=True):
@@ -113,6 +116,7 @@ class MissedRangeForm(Struct, frozen=True, kw_only=True):
     last_answer: None = None
     next_try: None = None
     deadline: None = None
+    resolution: ResolutionForm | UnsetType = UNSET
 
 
 class MissedForm(Struct, frozen=True):
@@ -132,6 +136,7 @@ class RedeliveryForm(Struct, frozen=True, kw_only=True):
         cursor: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it is exact.
         more_from: if the request limit was reached, the `since` for the next request; otherwise null.
         unclear: missed ranges that are omitted because they do not match the schedule's current definition.
+        resolved: how many deliveries are passed over because a person has resolved them; omitted if none is.
     """
 
     dry_run: Literal[True] = True
@@ -141,6 +146,7 @@ class RedeliveryForm(Struct, frozen=True, kw_only=True):
     more_from: str | None
     cursor: str | None = None
     unclear: list[MissedRangeForm]
+    resolved: int | UnsetType = UNSET
 
 
 class EndpointDeleted(Decided):
@@ -165,7 +171,7 @@ class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
     Attributes:
         endpoint: `NAMESPACE/NAME`; requires `since` (RFC 3339, UTC unless it has an offset).
-        delivered: include successful deliveries.
+        delivered: include successful deliveries or, with `run_id`, one that is resolved as done.
         dry_run: report the deliveries without sending them; requires `endpoint`.
         after: the `cursor` of the previous response, to continue exactly where it stopped.
     """
@@ -193,12 +199,14 @@ class Redelivered(Decided):
     Attributes:
         cursor: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it is exact.
         more_from: if the request limit was reached, the `since` for the next request.
+        resolved: how many of an endpoint's deliveries were passed over because a person has resolved them.
     """
 
     runs: list[str]
     left: list[NotSent]
     more_from: str | UnsetType = UNSET
     cursor: str | UnsetType = UNSET
+    resolved: int | UnsetType = UNSET
 
 
 REDELIVER: Final = Mutation("/v1/redeliver", RedeliverBody, Redelivered)

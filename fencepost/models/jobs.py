@@ -8,6 +8,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import JobStateName, Name
 from fencepost.models.definitions import RetryBody
+from fencepost.models.resolutions import ResolutionForm
 from fencepost.models.uuid7 import derive_key
 from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
 
@@ -103,6 +104,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
             in lists, and while the owner does not know its workers.
         error: the exception, or the last line of the response, with which its latest attempt failed. Null for a
             credential that may not read job output.
+        resolution: present if a person has resolved it.
     """
 
     namespace: str
@@ -125,6 +127,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     call: TaskTarget | None = None
     cannot_start: str | None = None
     error: str | None = None
+    resolution: ResolutionForm | UnsetType = UNSET
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):

@@ -16,8 +16,24 @@ UNDO: Final = "undo"
 
 RESOLVABLE: Final = ("Failed", "Quiesced", "Cancelled", "Skipped")
 """The states of the runs that can be resolved."""
+RESOLVED_DONE: Final = "resolved_done"
+RESOLVED_NOT_NEEDED: Final = "resolved_not_needed"
+RESOLVED_REASONS: Final = (RESOLVED_DONE, RESOLVED_NOT_NEEDED)
+"""The reasons for which a backfill omits resolved occurrences."""
 UNRECORDED: Final = "unrecorded"
 """The skip reason of a resolved occurrence that had neither a run nor a skip."""
+
+_CONTRADICTIONS: Final = {"not_started": "never started", "alive": "was still running"}
+
+
+def outcome_text(outcome: str) -> str:
+    """Return `done` or `not needed`."""
+    return outcome.replace("_", " ")
+
+
+def describe_contradiction(finding: str) -> str:
+    """Return what a worker reported about the work, as a predicate in the past tense."""
+    return _CONTRADICTIONS.get(finding, finding)
 
 
 class ResolutionForm(Struct, frozen=True):
@@ -36,6 +52,14 @@ class ResolutionForm(Struct, frozen=True):
     at: str
     because: str | None = None
     contradiction: str | None = None
+
+    @property
+    def summary(self) -> str:
+        """The outcome, who decided it and any contradiction, as a predicate without the free text of `because`."""
+        text = f"resolved as {outcome_text(self.outcome)} by {self.by}"
+        if self.contradiction is None:
+            return text
+        return f"{text}, but its worker has since reported that it {describe_contradiction(self.contradiction)}"
 
 
 class ResolveBody(Struct, frozen=True, forbid_unknown_fields=True):

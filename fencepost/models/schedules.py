@@ -8,6 +8,7 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Launch, Name, Overlap, RunStateName, ScheduleName, Source
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
 from fencepost.models.params import ParamValues
+from fencepost.models.resolutions import ResolutionForm
 
 ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
 StallKind = Literal["blocked", "behind"]
@@ -97,6 +98,7 @@ class WhyForm(Struct, frozen=True):
         says: explanation, with a suggested command.
         launch: `never_launched`, `may_have_run` (which includes recorded launches) or `deliberately_skipped`; null
             while that is undecided.
+        resolution: present if a person has resolved it.
     """
 
     at: str
@@ -104,6 +106,7 @@ class WhyForm(Struct, frozen=True):
     run_id: str | None
     says: str
     launch: Launch | None = None
+    resolution: ResolutionForm | UnsetType = UNSET
 
 
 class RunEndForm(Struct, frozen=True):

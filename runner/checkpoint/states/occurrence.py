@@ -30,6 +30,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
+from fencepost.models.resolutions import RESOLVED_DONE, RESOLVED_NOT_NEEDED
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
@@ -49,9 +50,6 @@ UNPLANNED: Final = "unplanned"
 RETIMED: Final = "retimed"
 NOT_SUCCEEDED: Final = "not_succeeded"
 REDEFINED: Final = "redefined"
-RESOLVED_DONE: Final = "resolved_done"
-RESOLVED_NOT_NEEDED: Final = "resolved_not_needed"
-RESOLVED: Final = (RESOLVED_DONE, RESOLVED_NOT_NEEDED)
 
 DELIBERATE: Final = ("excluded", "dst_gap", "shadow")
 """Skip reasons that no option overrides."""

@@ -21,7 +21,8 @@ EndpointName = tuple[str, str]
 
 _BY_ENDPOINT: Final = "runs.namespace = ? AND runs.endpoint = ? AND runs.state = ?"
 _NEWEST: Final = f"SELECT run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id < ? ORDER BY run_id DESC LIMIT ?"
-_ENDED: Final = f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? ORDER BY run_id LIMIT ?"
+_ENDED: Final = f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? AND resolution IS NULL ORDER BY run_id LIMIT ?"
+_RESOLVED: Final = f"SELECT COUNT(*) FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? AND resolution IS NOT NULL"
 _SCHEDULES: Final = (
     f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_sending WHERE {NOT_JOB} AND namespace = ? AND deleted_ms IS NULL"
     f" AND {TARGET_ENDPOINT} = ? AND json_extract(spec, '$.target.kind') = 'webhook' ORDER BY schedule_id"
@@ -59,10 +60,25 @@ def newest_page(
 def ids_since(
     db: sqlite3.Connection, endpoint: EndpointName, states: Sequence[RunState], since_ms: int, after: str, limit: int
 ) -> list[tuple[int, str]]:
-    """Return the time and id of an endpoint's deliveries in these states since `since_ms` and past the ID `after`, in order."""
-    from_id = max(RunCursor(since_ms, 0, "").first_run_id, f"{after} ")  # the space makes `after` exclusive
+    """Return the time and id of an endpoint's deliveries in these states since `since_ms` and past the ID `after`, in order.
+
+    Resolved ones are left out.
+    """
+    from_id = _from_id(since_ms, after)
     rows = (db.execute(_ENDED, (*endpoint, state.value, from_id, limit)).fetchall() for state in states)
     return sorted(row for several in rows for row in several)[:limit]
+
+
+def count_resolved(
+    db: sqlite3.Connection, endpoint: EndpointName, states: Sequence[RunState], since_ms: int, after: str
+) -> int:
+    """Count the deliveries that `ids_since` leaves out."""
+    from_id = _from_id(since_ms, after)
+    return sum(int(db.execute(_RESOLVED, (*endpoint, state.value, from_id)).fetchone()[0]) for state in states)
+
+
+def _from_id(since_ms: int, after: str) -> str:
+    return max(RunCursor(since_ms, 0, "").first_run_id, f"{after} ")  # the space makes `after` exclusive
 
 
 def schedules_sending_to(db: sqlite3.Connection, endpoint: EndpointName) -> Iterator[Schedule]:

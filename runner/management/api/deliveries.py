@@ -2,11 +2,13 @@
 
 import sqlite3
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 from typing import Final
 from uuid import UUID
+
+from msgspec import UNSET
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
@@ -20,6 +22,7 @@ from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Operation, Redeliver
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import deliveries, queries
 from fencepost.runner.checkpoint.tables.coverage import held_schedule_ids
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
@@ -69,6 +72,7 @@ class Selection:
         more_from_ms: where to continue if the selection exceeds one operation.
         unclear: ranges that the current definition does not reproduce.
         cursor: the last selected run ID, if more remain.
+        resolved: how many deliveries are left out because a person has resolved them.
     """
 
     run_ids: tuple[str, ...]
@@ -76,6 +80,7 @@ class Selection:
     more_from_ms: int | None
     unclear: tuple[SkipRange, ...]
     cursor: str | None
+    resolved: int = 0
 
 
 def list_deliveries(
@@ -180,6 +185,7 @@ def _preview_form(
         more_from=None if selection.more_from_ms is None else format_timestamp(selection.more_from_ms),
         unclear=[missed_form(each) for each in selection.unclear],
         cursor=selection.cursor,
+        resolved=selection.resolved or UNSET,
     )
 
 
@@ -188,12 +194,12 @@ def _build_change(steps: Steps[Selection], request: RedeliveryRequest) -> Steps[
     selection = yield from steps
     if not selection.run_ids and not selection.missed:
         message = f"no delivery to {'/'.join(request.endpoint)} failed or was missed since {format_timestamp(request.since_ms)}"
+        if selection.resolved:
+            message += f", except {selection.resolved:,} that a person has resolved"
         raise Problem(409, "Conflict", f"Refused: {message}.", "not_done")
-    more = (
-        {}
-        if selection.more_from_ms is None
-        else {"more_from": format_timestamp(selection.more_from_ms), "cursor": selection.cursor}
-    )
+    more: dict[str, object] = {"resolved": selection.resolved} if selection.resolved else {}
+    if selection.more_from_ms is not None:
+        more |= {"more_from": format_timestamp(selection.more_from_ms), "cursor": selection.cursor}
     return Change(
         lambda operation, _: Redeliver(operation, selection.run_ids, selection.missed, request.delivered), more
     )
@@ -219,6 +225,7 @@ def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, pri
     """Return a generator to select the oldest deliveries to resend; raise if the endpoint is not visible or is off.
 
     It takes Failed, Skipped and missed deliveries, and Succeeded ones too if `request.delivered` is set.
+    Resolved ones are only counted.
     """
     _require_enabled(_visible_endpoint(db, principal, request.endpoint))
     states = (RunState.FAILED, RunState.SKIPPED, *((RunState.SUCCEEDED,) if request.delivered else ()))
@@ -231,9 +238,15 @@ def _select_redeliveries(db: sqlite3.Connection, request: RedeliveryRequest, pri
         for schedule in deliveries.schedules_sending_to(db, request.endpoint)
         for skip in deliveries.missed_ranges(db, schedule.schedule_id, since_ms)
     ]
-    return _take_oldest(
-        runs, sorted(missed_ranges, key=lambda each: each.from_ms), queries.head(db).cluster_id, request.after
-    )
+    resolved = deliveries.count_resolved(db, request.endpoint, states, since_ms, request.after)
+    resolved += sum(each.skip.count for each in missed_ranges if is_resolved(each.skip))
+    unresolved = sorted((each for each in missed_ranges if not is_resolved(each.skip)), key=lambda each: each.from_ms)
+    steps = _take_oldest(runs, unresolved, queries.head(db).cluster_id, request.after)
+    return _with_resolved(steps, resolved)
+
+
+def _with_resolved(steps: Steps[Selection], count: int) -> Steps[Selection]:
+    return replace((yield from steps), resolved=count)
 
 
 def _take_oldest(

@@ -21,7 +21,7 @@ from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import ScheduleRange, parse_range, too_many_occurrences, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.dependency_chains import Chain, DependencyChains, describe_slot_holder
-from fencepost.runner.management.api.permissions import visible_schedule
+from fencepost.runner.management.api.permissions import may_read_output, visible_schedule
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget, Read, Steps
 from fencepost.runner.management.forms.occurrence_lists import occurrence_forms, planned_until_ms, with_upstream_note
@@ -33,6 +33,7 @@ from fencepost.runner.management.forms.why import (
     explain_skip,
     explain_unplanned,
     with_backfill_commands,
+    with_resolution,
     with_verdict,
 )
 
@@ -80,11 +81,16 @@ def _read_schedule(
         found = occurrence_forms(chain[-1], after_ms, planned_ms, explain=True, blocked=blocked, slot_note=slot_note)
         return found if len(chain) == 1 else with_upstream_note(found, row, chain[1])
 
-    return _enumerate_occurrences(span, chain, forms, newest=newest)
+    return _enumerate_occurrences(span, chain, forms, newest=newest, with_reasons=may_read_output(principal))
 
 
 def _enumerate_occurrences(
-    span: ScheduleRange, chain: Chain, forms: Callable[[int], Iterator[tuple[int, PlannedForm]]], *, newest: bool
+    span: ScheduleRange,
+    chain: Chain,
+    forms: Callable[[int], Iterator[tuple[int, PlannedForm]]],
+    *,
+    newest: bool,
+    with_reasons: bool,
 ) -> Steps[Read]:
     """Enumerate the stored definition's occurrences in a range, yielding regularly; return the read that explains them.
 
@@ -92,6 +98,7 @@ def _enumerate_occurrences(
 
     Args:
         forms: yields the occurrences after a time.
+        with_reasons: the caller may read the reasons of resolutions.
 
     Raises:
         Problem: 422 if there are too many.
@@ -117,7 +124,14 @@ def _enumerate_occurrences(
         slices = yield from calendar_evidence.reproducible_slices(chain[-1], skips, span.first_ms, span.last_ms)
         calendar = _Calendar(planned, frozenset(at_ms for each in slices for at_ms in each.instants))
         return Read(
-            partial(_explain_all, span=span, revisions=_revisions(chain), calendar=calendar, newest=newest),
+            partial(
+                _explain_all,
+                span=span,
+                revisions=_revisions(chain),
+                calendar=calendar,
+                newest=newest,
+                with_reasons=with_reasons,
+            ),
             needs_diagnosis=True,
         )
 
@@ -160,6 +174,8 @@ def _explain_all(
     calendar: _Calendar,
     newest: bool,  # noqa: FBT001 -- by its name, as all of them
     diagnose: DiagnoseTarget,
+    *,
+    with_reasons: bool,
 ) -> list[WhyForm]:
     """Explain each occurrence, including recorded ones from earlier definitions.
 
@@ -189,6 +205,8 @@ def _explain_all(
         decided = _deciding_schedule(
             db, head, chain, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced
         )
+        if decided is not None and decided[0] is chain[0]:
+            form = with_resolution(form, decided[1].record, with_reason=with_reasons)
         rows.append((form, None) if decided is None else with_verdict(form, *decided))
     return with_backfill_commands(rows)
 

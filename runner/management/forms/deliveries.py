@@ -8,6 +8,7 @@ from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states import endpoint as endpoint_states
 from fencepost.runner.ids import format_timestamp
+from fencepost.runner.management.forms.resolutions import resolution_form
 
 
 def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint, *, held: bool = False) -> DeliveryForm:
@@ -27,6 +28,7 @@ def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint, *, 
         next_try=None if held else _next_attempt_at(run, endpoint, was_tried=bool(attempts)),
         deadline=format_timestamp(run.start_deadline_ms - 1),
         held=held or UNSET,
+        resolution=resolution_form(run),
     )
 
 
@@ -48,6 +50,7 @@ def missed_form(row: SkipRange) -> MissedRangeForm:
         scheduled_until=format_timestamp(row.last_ms),
         count=row.count,
         reason=row.reason,
+        resolution=resolution_form(row),
     )
 
 

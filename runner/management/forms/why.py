@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
+from fencepost.models.resolutions import UNRECORDED
 from fencepost.models.schedules import BlockedForm, ExplainedForm, WhyForm
 from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
@@ -28,6 +29,7 @@ from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.forms.blocked import describe_run
 from fencepost.runner.management.forms.occurrence_lists import schedule_name
+from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.schedule_spec import After
 
 _WAS_DISABLED: Final = "the schedule was disabled then"
@@ -38,6 +40,7 @@ _SKIPPED: Final = MappingProxyType(
         "excluded": "the schedule excluded it at the time",
         "dst_gap": "it fell into a daylight saving gap",
         "frozen": "the schedule was edited while the cluster was frozen",
+        UNRECORDED: "it has no run on record",
         "shadow": "the schedule was in shadow mode",
     }
 )
@@ -73,10 +76,12 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
                 waited += "; it can be backfilled once that run has succeeded"
             return WhyForm(form.at, skip.reason, skip.blocked_by, waited)
         if skip.reason == NOT_SUCCEEDED:
+            if resolution := resolution_form(blocker):
+                since = f"is {resolution.summary}"
             return WhyForm(form.at, skip.reason, skip.blocked_by, f"it runs after {other}, and that run {since}")
         return WhyForm(form.at, skip.reason, skip.blocked_by, f"blocked by a run that {since}")
     message = form.because if form.skipped == skip.reason and form.because else None
-    if endpoint is not None and skip.reason == MISSED_WINDOW:
+    if endpoint is not None and skip.reason == MISSED_WINDOW and skip.resolution is None:
         again = f"fencepost redeliver --endpoint {skip.namespace}/{endpoint} --since {form.at}"
         message = f"its deadline passed before it was planned; `{again}` sends it and later undelivered webhooks"
     return _explain_without_run(form.at, skip.reason, message)
@@ -155,6 +160,14 @@ def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyFor
     if verdict.upstream_reported_success:
         form = replace(form, says=f"{form.says}; the upstream work reported success, so check that it is complete")
     return form, _backfill_command(row, verdict)
+
+
+def with_resolution(form: WhyForm, record: Run | SkipRange | None, *, with_reason: bool) -> WhyForm:
+    """Begin an explanation with the resolution of the occurrence's own run or skip, if it has one."""
+    resolution = resolution_form(record, with_reason=with_reason)
+    if not resolution:
+        return form
+    return replace(form, says=f"{resolution.summary}; {form.says}", resolution=resolution)
 
 
 def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:

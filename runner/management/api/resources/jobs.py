@@ -32,7 +32,13 @@ from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
 from fencepost.runner.management.api.parameters import decode_query
-from fencepost.runner.management.api.permissions import may_access, may_read_arguments, require_access, visible_error
+from fencepost.runner.management.api.permissions import (
+    may_access,
+    may_read_arguments,
+    may_read_output,
+    require_access,
+    visible_error,
+)
 from fencepost.runner.management.api.replies import TITLES, not_found
 from fencepost.runner.management.api.request_kinds import (
     Change,
@@ -48,6 +54,7 @@ from fencepost.runner.management.definitions.policies import InvalidDefinition
 from fencepost.runner.management.definitions.schedule import retry_on_warning
 from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.runner.management.forms.cancelled_work import with_cancelled_work
+from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import TaskTarget
@@ -196,5 +203,6 @@ def job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job, reader: Pri
         ended_at=None if ended_ms is None else format_timestamp(ended_ms),
         error=visible_error(db, reader, run) if run and reader else None,
         started=False if job.cancelled_ms is not None else None,
+        resolution=resolution_form(run, with_reason=reader is not None and may_read_output(reader, run)),
     )
     return form if run is None else with_cancelled_work(form, db, run)

@@ -1,0 +1,52 @@
+"""Output of `fencepost resolve`."""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from fencepost.cli.output import Bad, Good, Page, Part, ShellCommand
+from fencepost.client.formatting import cell, plural
+from fencepost.models.resolutions import OccurrencesForm, RangePreview, RangeResolved, Resolved, outcome_text
+
+_LEFT: Final = {
+    "has_run": "it has a run; give its ID, {run_id}",
+    "resolved": "already resolved with this outcome",
+    "not_resolved": "not resolved",
+    "indivisible": "the times within this skipped range are unknown; give the whole range",
+}
+
+
+def format_resolved(result: Resolved | RangeResolved) -> Page:
+    """Format a committed resolution, and the commands that run the dependants."""
+    again = " (earlier request with this key)" if result.again else ""
+    if isinstance(result, RangeResolved):
+        status = Good(f"done{again}") if result.changed else Bad(f"nothing was changed{again}")
+        return [status, *_range_lines(result, "changed", "left"), *dependant_hints(result.commands)]
+    change = "is no longer resolved" if result.resolution is None else f"is {result.resolution.summary}"
+    return [Good(f"done{again}"), f"run {result.run_id} ({result.state}) {change}", *dependant_hints(result.commands)]
+
+
+def range_preview(preview: RangePreview) -> Page:
+    lines = list(_range_lines(preview, "would change", "would leave"))
+    return lines if preview.changed else [Bad("nothing would be changed"), *lines]
+
+
+def dependant_hints(commands: Iterable[str]) -> list[Part]:
+    """Introduce the backfills of dependants, if there are any."""
+    listed = [ShellCommand(f"  {cell(command)}") for command in commands]
+    return ["No dependant was started. To run those that are still needed:", *listed] if listed else []
+
+
+def _range_lines(result: RangePreview | RangeResolved, changed: str, left: str) -> Iterator[str]:
+    for each in result.changed:
+        earlier = f"; it was resolved as {outcome_text(each.replaces)}" if each.replaces else ""
+        yield f"{changed}: {_describe_times(each)} ({each.why}{earlier})"
+    for each in result.left:
+        yield f"{left}: {_describe_times(each)} ({_LEFT.get(each.why, '{why}').format(why=each.why, run_id=each.run_id)})"
+    if not result.changed and not result.left:
+        yield "no unsuccessful occurrences in this range"
+
+
+def _describe_times(occurrences: OccurrencesForm) -> str:
+    if occurrences.first == occurrences.last:
+        return occurrences.first
+    return f"{plural(occurrences.count, 'occurrence')} from {occurrences.first} to {occurrences.last}"
