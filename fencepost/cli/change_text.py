@@ -66,8 +66,11 @@ def format_outcome(result: Result[Struct]) -> Page:
     An attestation or backfill also gets hints on how to run the skipped occurrences.
     """
     value = result.value_or_none
-    if isinstance(value, Resolved | RangeResolved):
-        return format_resolved(value)
+    return format_resolved(value) if isinstance(value, Resolved | RangeResolved) else _format_fields(result)
+
+
+def _format_fields(result: Result[Struct]) -> Page:
+    value = result.value_or_none
     status: str = Good("done")
     if is_skipped(value):
         status = "recorded, not launched"

@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.freeze import current_rollback
 from fencepost.runner.checkpoint.apply.write_run import history_of
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run
+from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.states.run import has_attempts_left
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.open_attempts import WorkerAttempts
@@ -47,7 +48,7 @@ class Listing:
     """A worker's pending claims and stop requests.
 
     Attributes:
-        resumed: attempts that the worker is monitoring, but that are recorded as lost or handed over.
+        resumed: attempts that the worker is monitoring, but that are recorded as lost or handed over, or resolved.
         corrupt: claims withheld because their stored target does not match its digest.
         is_halted: a rollback has halted the cluster.
     """
@@ -140,11 +141,7 @@ def read_listing(
     for key, attempt in _held_but_not_open(db, worker, held, worker_attempts):
         if attempt.state is AttemptState.QUIESCED and attempt.cancelling_ms:
             stops.append(Stop(*key))
-        elif (
-            attempt.state is AttemptState.UNKNOWN
-            and attempt.reported_status is None
-            and _is_monitored_by_worker(held[key])
-        ):
+        if _is_monitored_by_worker(held[key]) and _should_record_monitoring(db, memory, attempt, ledger):
             resumed.append(key)
     oldest = sorted(claims, key=itemgetter(0))[:MAX_ITEMS]
     targets = {digest: queries.verified_target(db, digest) for digest in {attempt.digest for _, attempt in oldest}}
@@ -158,6 +155,17 @@ def read_listing(
         stops=tuple(stops[:MAX_ITEMS]),
         retired=queries.is_retired(db, worker, incarnation),
     )
+
+
+def _should_record_monitoring(db: sqlite3.Connection, memory: CheckpointCache, attempt: Attempt, ledger: str) -> bool:
+    """Return whether to record that a worker monitors an Unknown or Quiesced attempt.
+
+    The first becomes active again. The second stays as it is, but contradicts a resolution of its run.
+    """
+    if attempt.state is AttemptState.UNKNOWN:
+        return attempt.reported_status is None
+    resolution = resolution_of(memory.run(db, attempt.run_id))
+    return resolution is not None and resolution.contradiction is None and attempt.ledger == ledger
 
 
 def _is_monitored_by_worker(row: Held | None) -> bool:

@@ -443,6 +443,33 @@ async def outdated_rerun() -> Rig:
     return at
 
 
+async def resolutions() -> Rig:
+    """Resolve a failed run that has a dependant, and a range of skipped occurrences."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY, occurrences.REPORT)
+    attempt = site.block(3)
+    site.finish(attempt, succeeded=False)
+    run, runs = {"run_id": attempt[0], "outcome": "done"}, {"run_ids": [attempt[0]], "outcome": "done"}
+    span = {"namespace": "demo", "name": "tick", "from": occurrences.at(1), "to": occurrences.at(3), "outcome": "done"}
+    async with serving(site.owner) as at:
+        for status, path, body in (
+            (409, "resolve", run | {"outcome": "undo"}),
+            (404, "resolve", run | {"run_id": "none"}),
+            (200, "resolve/range", span | {"dry_run": True}),
+            (200, "resolve/range", span),
+            (404, "resolve/range", span | {"name": "none"}),
+            (422, "resolve/range", span | {"to": occurrences.at(9)}),
+            (200, "resolve/batch", runs),
+            (200, "resolve", run),
+        ):
+            await at.ask(status, f"POST /v1/{path}?because=checked", body, key=(key := site.key()))
+        await at.ask(422, "POST /v1/resolve?because=other", run, key=key)
+        site.live.version = 6
+        for path, body in (("batch", runs | {"outcome": "undo"}), ("range", span)):
+            await at.ask(409, f"POST /v1/resolve/{path}?because=checked", body, key=site.key())
+    return at
+
+
 @pytest.mark.slow
 async def test_every_status_of_every_path_matches_the_document(monkeypatch: pytest.MonkeyPatch) -> None:
     incident = build_incident()
@@ -458,6 +485,8 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
     seen = at.seen | await without_room(owner)
     at.members |= (await cautions()).members | (await outdated_rerun()).members
     at.members |= (await wait_after_restore()).members
+    resolved = await resolutions()
+    at.members, seen = at.members | resolved.members, seen | resolved.seen
     for attestation in ("attest", "attest/incarnation", "attest/host"):
         replayed = await replays(attestation)
         at.members, seen = at.members | replayed.members, seen | replayed.seen

@@ -22,7 +22,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import endpoints
+from fencepost.runner.checkpoint.apply import contradictions, endpoints
 from fencepost.runner.checkpoint.apply.recheck import withdraw_if_refused
 from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp, ResumeOp
@@ -177,10 +177,11 @@ def _apply_reports(
     if changed_by is not None:
         cause = _audit_cause(commit, worker, changed_by)
         _store_reported(commit, run, history, attempt, report=changed_by, cause=cause)
-        if run.reopened_after:
-            # A rerun may be waiting. It must not launch if the earlier work turns out to be running or complete.
-            # The callee reloads the run. It takes the attempts from before the report to tell which evidence is new.
-            withdraw_if_refused(commit, run_id, history.attempts)
+    contradictions.note_report(commit, run, (stored, attempt), reports[-1], facts)
+    if changed_by is not None and run.reopened_after:
+        # A rerun may be waiting. It must not launch if the earlier work turns out to be running or complete.
+        # The callee reloads the run. It takes the attempts from before the report to tell which evidence is new.
+        withdraw_if_refused(commit, run_id, history.attempts)
     return _result_of(decision, before, attempt)
 
 
@@ -363,6 +364,8 @@ def _record_success_for_backfill(commit: Commit, run_id: str, report: AttemptRep
     # The failure model assumes that the restoring host's clock was not behind the lost cluster's time.
     first_later_id = RunCursor(at_ms=commit.head.restored_ms + 1, rank=0, id="").first_run_id
     if run_id < first_later_id:
+        if commit.has(Feature.RESOLUTIONS) and not lost_successes.contains(commit.tables, run_id):
+            contradictions.note_lost_success(commit, run_id)
         lost_successes.record(commit.tables, run_id)
 
 
@@ -388,6 +391,7 @@ def _keep_report_of_lost_attempt(
     kept = attempt_states.keep_report(last_restored, report, facts, commit.now_ms)
     if kept != last_restored:
         put_attempt(commit, last_restored, kept, _audit_cause(commit, worker, report))
+        contradictions.note_report(commit, run, (last_restored, kept), report, facts)
         # A rerun may be waiting that was requested without this evidence.
         withdraw_if_refused(commit, run.run_id, history.attempts)
 

@@ -14,11 +14,12 @@ import msgspec
 
 from fencepost.models.resolutions import DONE
 from fencepost.runner.checkpoint.records import Attempt, Resolution, Run, SkipRange
-from fencepost.runner.checkpoint.states.attempt import was_launched
-from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED
+from fencepost.runner.checkpoint.states import attempt as attempt_states
+from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED, Command, Facts, Resume
 from fencepost.runner.checkpoint.states.completion import FAILED, reported_result
-from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED
+from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, is_trusted
 from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.worker.protocol import ConfirmStopped, Forfeit
 
 _encoder: Final = msgspec.json.Encoder(order="sorted")  # the bytes must not depend on the order of the class's fields
 _decoder: Final = msgspec.json.Decoder(Resolution)
@@ -66,16 +67,27 @@ def result_outside_attempts(run: Run) -> str | None:
 
 def is_replaced_by_rerun(attempts: Iterable[Attempt], reopened_after: int) -> bool:
     """Return whether the latest rerun launched, so that the run's result is no longer the one that was resolved."""
-    return any(attempt.n > reopened_after and was_launched(attempt) for attempt in attempts)
+    return any(attempt.n > reopened_after and attempt_states.was_launched(attempt) for attempt in attempts)
 
 
-def new_finding(before: Attempt, after: Attempt) -> str | None:
-    """Return what a report added to an attempt: a result, `alive`, or None if the person could already have known it."""
+def new_finding(before: Attempt, after: Attempt, report: Command, facts: Facts) -> str | None:
+    """Return what a report newly shows about a finished attempt: the result of its work, `alive`, or None.
+
+    Whatever was stored before, the person who resolved the run could have known.
+    """
+    if before.state not in attempt_states.TERMINAL:
+        return None  # it belongs to a rerun, whose result replaces the resolved one
+    if isinstance(report, Resume):
+        # The owner sends this while the worker's polls list the work as running.
+        return ALIVE if (facts.worker, report.ledger) == (before.worker, before.ledger) else None
     result = reported_result(after)
     if result != reported_result(before):
         return result
     if after.reported_status == ALIVE and before.reported_status != ALIVE:
         return ALIVE
+    is_unused = isinstance(report, Forfeit) or (isinstance(report, ConfirmStopped) and not report.consumed)
+    if is_unused and after != before and is_trusted(before, report, facts):
+        return NOT_STARTED
     return None
 
 

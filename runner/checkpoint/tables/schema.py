@@ -263,6 +263,10 @@ RESCHEDULED: Final = "triggered_ms != scheduled_for_ms"
 """SQL: the run is a one-off job that was due at `triggered_ms`, and not at the time in its ID."""
 FAILED_ATTEMPT: Final = "state = 'Failed'"
 
+RESOLVED: Final = "resolution IS NOT NULL"
+"""SQL: a person has resolved the skip range, or the run if it has an `ended_ms`."""
+CONTRADICTED: Final = f"{RESOLVED} AND json_extract(resolution, '$.contradiction') IS NOT NULL"
+
 NOT_HELD: Final = "runs.schedule_id NOT IN (SELECT schedule_id FROM schedules WHERE held_ms IS NOT NULL)"
 """SQL: no `disable --hold` keeps the run from starting."""
 
@@ -370,6 +374,7 @@ _INDEXES: Final = (
     # Its last four columns make it a covering index.
     f"CREATE INDEX runs_of_job_task ON runs ({JOB_TASK}, state, ended_ms, namespace, endpoint, needs, schedule) WHERE {JOB_RUN}",
     f"CREATE INDEX runs_abandoned ON runs ({HAS_EXPIRED}, {JOB_TASK}, ended_ms) WHERE {ABANDONED_JOB}",
+    f"CREATE INDEX runs_contradicted ON runs (run_id) WHERE {CONTRADICTED}",
     "CREATE INDEX runs_of_target ON runs (digest)",
     "CREATE INDEX schedules_of_target ON schedules (digest)",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
@@ -401,6 +406,8 @@ _INDEXES: Final = (
     "CREATE INDEX skips_by_time ON skips (last_ms, schedule_id)",
     "CREATE INDEX skips_of_schedule ON skips (schedule_id, last_ms)",
     "CREATE INDEX skips_of_namespace ON skips (namespace, last_ms, schedule_id)",
+    f"CREATE INDEX skips_resolved ON skips (last_ms) WHERE {RESOLVED}",
+    f"CREATE INDEX skips_contradicted ON skips (first_ms) WHERE {CONTRADICTED}",
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
     f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",

@@ -33,6 +33,7 @@ _WHY: Final = {
     "claimed": "{worker}/{incarnation}",
     "clock_accepted": "clock change accepted",
     "clock_rewound": "cluster time rewound to {until}",
+    "contradicted": "a report contradicts the resolution: {reason}[, {namespace}/{name} {scheduled_for}]",
     "credential": "credential {name} ({role}[, pools {pools: }][, namespaces {namespaces: }])[, targets {targets: }][, rate limit {rate_limit}/s]",
     "endpoint": "endpoint {namespace}/{name}",
     "endpoint_state": "{namespace}/{name}",

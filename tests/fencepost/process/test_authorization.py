@@ -58,6 +58,15 @@ CHANGES: Final[dict[str, Any]] = {
     "/v1/cancel/batch": {"run_ids": ["RUN"]},
     "/v1/rerun/batch": {"run_ids": ["RUN"]},
     "/v1/redeliver": {"run_id": "RUN"},
+    "/v1/resolve": {"run_id": "RUN", "outcome": "done"},
+    "/v1/resolve/batch": {"run_ids": ["RUN"], "outcome": "done"},
+    "/v1/resolve/range": {
+        "namespace": "NS",
+        "name": "tick",
+        "from": "2026-01-01T00:00:00Z",
+        "to": "2026-01-01T00:00:00Z",
+        "outcome": "done",
+    },
     "/v1/drain": {"worker": "w1"},
     "/v1/undrain": {"worker": "w1"},
     "/v1/freeze": {},
@@ -111,9 +120,12 @@ class Server:
         path += "&to=2026-12-01T00:00:00Z" if path.startswith("/v1/why") else ""
         path += f"?namespace={namespace}&id=Order-42" if path == "/v1/job" else ""
         path += "?action=cancel" if path == "/v1/matches" else ""
+        path += "?because=checked" if path.startswith("/v1/resolve") else ""
         body = None
         if method == "POST" and listener == "management":
-            body = msgspec.json.encode(CHANGES.get(path, {"namespace": "NS", "name": "tick"})).decode()
+            body = msgspec.json.encode(
+                CHANGES.get(path.partition("?")[0], {"namespace": "NS", "name": "tick"})
+            ).decode()
             body = msgspec.json.decode(body.replace("NS", namespace).replace("RUN", self.runs[namespace]))
         method = method.replace("*", "POST")
         return await self.ask(listener, method, path, self.tokens[holder], body, keyed=keyed)

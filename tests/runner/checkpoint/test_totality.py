@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Rerun,
     SetFrozen,
 )
+from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange, SkipCut
 from fencepost.runner.checkpoint.ops.schedule_ops import (
     Apply,
     Backfill,
@@ -268,6 +269,7 @@ def _other(draw: Any, driver: CheckpointDriver) -> ops.Op:
         SetEnabled(operation=operation, **name, enabled=draw(st.booleans()), catch_up=draw(st.booleans())),
         Trigger(operation=operation, **name, concurrent=draw(st.booleans())),
         _backfill(draw, driver, operation),
+        _resolve(draw, driver, operation),
         AcceptClock(operation),
         NoteBackup(operation, draw(TEXTS), draw(INTS)),
         Delete(operation, **name),
@@ -285,6 +287,17 @@ def _backfill(draw: Any, driver: CheckpointDriver, operation: Operation) -> ops.
     schedule = queries.schedule_named(driver.db, "demo", name)
     revision = INTS if schedule is None else st.just(schedule.definition_revision) | INTS
     return Backfill(operation, "demo", name, draw(revision), tuple(draw(st.lists(INTS, max_size=3))))
+
+
+def _resolve(draw: Any, driver: CheckpointDriver, operation: Operation) -> ops.Op:
+    name, outcome = draw(NAMES), draw(st.sampled_from(["done", "not_needed", "undo"]))
+    schedule = queries.schedule_named(driver.db, "demo", name)
+    if schedule is None or draw(st.booleans()):
+        return Resolve(operation, draw(about(driver.db))["run_id"], outcome, draw(st.booleans()))
+    times = sorted(draw(st.lists(INTS, min_size=2, max_size=4)))
+    cuts = tuple(draw(st.lists(st.builds(SkipCut, *[INTS] * 7), max_size=1)))
+    span = (times[0], times[-1], schedule.definition_revision, tuple(times[1:-1]), cuts, schedule.watermark_ms)
+    return ResolveRange(operation, "demo", name, outcome, *span)
 
 
 def allow(allowed: Counter[str], op: ops.Op) -> None:

@@ -53,6 +53,8 @@ def changes_of(name, run_id):
         "/v1/trigger": named(name),
         "/v1/backfill": named(name, **{"from": START, "to": "2026-01-01T00:00:00Z"}),
         "/v1/cancel": {"run_id": run_id},
+        "/v1/resolve": {"run_id": run_id, "outcome": "not_needed"},
+        "/v1/resolve/range": named(name, **{"from": START, "to": START}, outcome="done"),
         "/v1/rerun": {"run_id": run_id},
         "/v1/disable": named(name),
         "/v1/enable": named(name),
@@ -69,7 +71,7 @@ class Api:
         self.keys = count(1)
 
     async def done(self, path, body, principal=OPERATOR):
-        reply = await change(self.voter, path, body, next(self.keys), principal=principal)
+        reply = await change(self.voter, path, body, next(self.keys), principal=principal, because="test")
         assert reply.status == 200, (path, reply.body)
         return decoded(reply)
 
@@ -81,7 +83,7 @@ class Api:
     async def violation(self, path, body, principal=APP, **query):
         """Assert that a change is refused without effect; return the rule that it broke."""
         before = self._rows()
-        reply = await change(self.voter, path, body, next(self.keys), principal=principal, **query)
+        reply = await change(self.voter, path, body, next(self.keys), principal=principal, because="test", **query)
         assert (reply.status, decoded(reply).get("code")) == (403, "out_of_scope"), (path, reply.body)
         assert self._rows() == before
         return decoded(reply)["violation"]
@@ -115,6 +117,7 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
         "/v1/jobs/reschedule",
         "/v1/cancel/batch",
         "/v1/rerun/batch",
+        "/v1/resolve/batch",
     }
     assert routes == changes_of("", "").keys() | others
 
@@ -151,6 +154,8 @@ async def test_a_batch_changes_only_what_is_within_the_scope(api, kind):
     runs = {"run_ids": [await api.start("theirs", FORBIDDEN[kind]), await api.start("mine", CHARGE)]}
     assert await outcomes("/v1/cancel/batch", runs | {"jobs": jobs}) == ["out_of_scope", "Cancelled"] * 2
     assert await outcomes("/v1/cancel/batch", runs, OPERATOR) == ["Cancelled", "terminal"]
+    for outcome in ("done", "undo"):
+        assert await outcomes("/v1/resolve/batch", runs | {"outcome": outcome}) == ["out_of_scope", "Cancelled"]
     assert await outcomes("/v1/rerun/batch", runs) == ["out_of_scope", "Pending"]
 
 

@@ -28,7 +28,7 @@ from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.value_changes import describe_changes
 from fencepost.runner.management.forms.runs import event_form
 
-_OF_DEFINITIONS: Final = frozenset({"schedule", "endpoint", "endpoint_state", "resolved"})
+_OF_DEFINITIONS: Final = frozenset({"schedule", "endpoint", "endpoint_state", "resolved", "contradicted"})
 """Codes of the events without a run that a namespace may see."""
 
 router: Final = Router()
