@@ -33,6 +33,7 @@ from fencepost.models import (
     facts,
     jobs,
     recovery,
+    resolutions,
     runs,
     schedules,
     tasks,
@@ -161,6 +162,7 @@ _MODULES: Final = (
     jobs,
     probe,
     recovery,
+    resolutions,
     runs,
     schedules,
     tasks,
@@ -201,7 +203,8 @@ def _operation(method: str, path: str, operation: Operation) -> dict[str, Any]:
     access = MANAGEMENT[method, path]
     description = " ".join(filter(None, (operation.description, REACH[access.scope])))
     refused = sorted({*ALWAYS, *operation.refusals, *((415,) if operation.body else ())})
-    of_changes = ("because", "key_of_change" if operation.rehearses else "key") if operation.body else ()
+    reason = "required_because" if operation.needs_reason else "because"
+    of_changes = (reason, "key_of_change" if operation.rehearses else "key") if operation.body else ()
     taken = [*map(_parameter, operation.in_path), *query_parameters(operation.query), *map(_parameter, of_changes)]
     return {
         "operationId": operation.name,

@@ -30,6 +30,7 @@ class Operation:
         listed: the response is a list of such objects.
         file: the media type of a 200 that is a file.
         stale: a voter that cannot ask the owner answers from its own checkpoint, and says so.
+        needs_reason: the parameter `because` is required.
     """
 
     name: str
@@ -43,6 +44,7 @@ class Operation:
     listed: bool = False
     stale: bool = False
     file: str | None = None
+    needs_reason: bool = False
 
     @property
     def rehearses(self) -> bool:
@@ -251,14 +253,17 @@ OPERATIONS: Final = {
     ("POST", "/v1/resolve"): _change(
         "resolve",
         "Record that a finished run's work was done, or is not needed",
-        description="Requires `because`. It launches nothing and changes no state. Recovery staff may resolve only"
-        " Quiesced runs.",
+        description="It launches nothing and changes no state. Recovery staff may resolve only Quiesced runs.",
+        needs_reason=True,
     ),
-    ("POST", "/v1/resolve/batch"): _change("resolve_batch", "Resolve up to 200 runs", "409", description=_BATCH),
+    ("POST", "/v1/resolve/batch"): _change(
+        "resolve_batch", "Resolve up to 200 runs", "409", description=_BATCH, needs_reason=True
+    ),
     ("POST", "/v1/resolve/range"): _change(
         "resolve_range",
         "Resolve a schedule's past occurrences that have no run",
-        description="Requires `because`, except in a dry run. Returns 422 if the range ends in the future.",
+        description="A dry run needs no `because`. Returns 422 if the range ends in the future.",
+        needs_reason=True,
         stale=True,
     ),
     ("POST", "/v1/redeliver"): _change(

@@ -41,14 +41,17 @@ def parameters() -> dict[str, dict[str, Any]]:
     """Return the shared OpenAPI parameter objects by component name."""
     locations = (
         ("path", IN_PATHS),
-        ("query", {"because": ("because", "Reason to record in the audit log.", _BECAUSE)}),
+        (
+            "query",
+            dict.fromkeys(("because", "required_because"), ("because", "Reason to record in the audit log.", _BECAUSE)),
+        ),
         ("header", KEYS),
     )
     return {
         component: {
             "name": name,
             "in": location,
-            "required": location == "path" or component == "key",
+            "required": location == "path" or component in {"key", "required_because"},
             "description": description,
             "schema": schema,
         }

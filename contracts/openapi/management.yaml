@@ -2641,7 +2641,7 @@ paths:
   /v1/matches:
     get:
       operationId: list_matches
-      summary: Select the runs and Scheduled jobs to rerun or cancel
+      summary: Select the runs and Scheduled jobs to rerun, cancel or resolve
       description: This is also the dry run. A run whose state changes between pages may appear twice.
       security:
       - bearer:
@@ -2706,6 +2706,7 @@ paths:
           enum:
           - cancel
           - rerun
+          - resolve
       - name: schedule
         in: query
         required: false
@@ -2764,6 +2765,13 @@ paths:
         in: query
         required: false
         description: As in the batch of a rerun.
+        schema:
+          type: boolean
+          default: false
+      - name: undo
+        in: query
+        required: false
+        description: 'For `resolve`: select the runs whose resolution is to be removed.'
         schema:
           type: boolean
           default: false
@@ -2912,6 +2920,180 @@ paths:
           $ref: '#/components/responses/UnsupportedMediaType'
         '421':
           $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/resolve:
+    post:
+      operationId: resolve
+      summary: Record that a finished run's work was done, or is not needed
+      description: It launches nothing and changes no state. Recovery staff may resolve only Quiesced runs.
+      security:
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      parameters:
+      - $ref: '#/components/parameters/required_because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ResolveBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Resolved'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/resolve/batch:
+    post:
+      operationId: resolve_batch
+      summary: Resolve up to 200 runs
+      description: 'Each item is decided as by a single request. Send all batches of one action under one Idempotency-Key:
+        no run or job is changed twice under it.'
+      security:
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      parameters:
+      - $ref: '#/components/parameters/required_because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ResolveBatchBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/BatchResult'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/resolve/range:
+    post:
+      operationId: resolve_range
+      summary: Resolve a schedule's past occurrences that have no run
+      description: A dry run needs no `because`. Returns 422 if the range ends in the future. Returns 403 for a
+        namespace outside the credential's scope.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/required_because'
+      - $ref: '#/components/parameters/key_of_change'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ResolveRangeBody'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Relayed:
+              $ref: '#/components/headers/Fencepost-Relayed'
+          content:
+            application/json:
+              schema:
+                anyOf:
+                - $ref: '#/components/schemas/RangeResolved'
+                - $ref: '#/components/schemas/RangePreview'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
         '429':
           $ref: '#/components/responses/TooManyRequests'
         '431':
@@ -3988,6 +4170,15 @@ components:
       name: because
       in: query
       required: false
+      description: Reason to record in the audit log.
+      schema:
+        type: string
+        minLength: 1
+        maxLength: 500
+    required_because:
+      name: because
+      in: query
+      required: true
       description: Reason to record in the audit log.
       schema:
         type: string
@@ -5447,6 +5638,9 @@ components:
         held:
           description: it waits until its schedule is enabled.
           type: boolean
+        resolution:
+          description: present if a person has resolved it.
+          $ref: '#/components/schemas/ResolutionForm'
     DisableBody:
       description: Body of POST /v1/disable.
       type: object
@@ -6293,6 +6487,12 @@ components:
         definition_changed:
           description: present if its rerun keeps a definition that its schedule no longer has.
           type: boolean
+        commands:
+          description: the backfills that run the dependants of a run that is resolved as done; omitted if there
+            are none.
+          type: array
+          items:
+            type: string
       required:
       - run_id
       - job
@@ -6557,6 +6757,9 @@ components:
           type:
           - string
           - 'null'
+        resolution:
+          description: present if a person has resolved it.
+          $ref: '#/components/schemas/ResolutionForm'
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object
@@ -6788,6 +6991,8 @@ components:
           type: 'null'
         deadline:
           type: 'null'
+        resolution:
+          $ref: '#/components/schemas/ResolutionForm'
     NotReady:
       description: The voter is not ready.
       type: object
@@ -6953,6 +7158,36 @@ components:
           - 'null'
         row_revision:
           type: integer
+    OccurrencesForm:
+      description: Consecutive occurrences of a schedule.
+      type: object
+      required:
+      - from
+      - to
+      - count
+      - why
+      - run_id
+      - replaces
+      properties:
+        from:
+          type: string
+        to:
+          type: string
+        count:
+          type: integer
+        why:
+          description: their skip reason or, if they are left unchanged, the reason for that.
+          type: string
+        run_id:
+          description: the run of an occurrence that is left because it has one.
+          type:
+          - string
+          - 'null'
+        replaces:
+          description: the outcome of the resolution that they had before.
+          type:
+          - string
+          - 'null'
     OutputForm:
       description: A chunk of an attempt's output.
       type: object
@@ -7485,6 +7720,53 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/AttemptForm'
+        resolution:
+          description: present if a person has resolved them.
+          $ref: '#/components/schemas/ResolutionForm'
+    RangePreview:
+      description: The result of a dry run, which changes nothing.
+      type: object
+      required:
+      - dry_run
+      - changed
+      - left
+      properties:
+        dry_run:
+          type: boolean
+          const: true
+        changed:
+          type: array
+          items:
+            $ref: '#/components/schemas/OccurrencesForm'
+        left:
+          type: array
+          items:
+            $ref: '#/components/schemas/OccurrencesForm'
+    RangeResolved:
+      description: The occurrences whose resolution was stored or removed, and those that were left.
+      type: object
+      required:
+      - again
+      - changed
+      - left
+      - commands
+      properties:
+        again:
+          description: this is the stored response to an earlier request with the same Idempotency-Key.
+          type: boolean
+        changed:
+          type: array
+          items:
+            $ref: '#/components/schemas/OccurrencesForm'
+        left:
+          type: array
+          items:
+            $ref: '#/components/schemas/OccurrencesForm'
+        commands:
+          description: the backfills that run the dependants of work that is done.
+          type: array
+          items:
+            type: string
     Ready:
       description: The voter is ready; includes the current leader.
       type: object
@@ -7522,7 +7804,7 @@ components:
           - 'null'
           default: null
         delivered:
-          description: include successful deliveries.
+          description: include successful deliveries or, with `run_id`, one that is resolved as done.
           type: boolean
           default: false
         dry_run:
@@ -7562,6 +7844,9 @@ components:
           description: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it
             is exact.
           type: string
+        resolved:
+          description: how many of an endpoint's deliveries were passed over because a person has resolved them.
+          type: integer
     RedeliveryForm:
       description: The result of a redelivery dry run. Nothing is written.
       type: object
@@ -7604,6 +7889,9 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/MissedRangeForm'
+        resolved:
+          description: how many deliveries are passed over because a person has resolved them; omitted if none is.
+          type: integer
     RefusalForm:
       description: Why a run or job is left unchanged.
       type: object
@@ -7784,6 +8072,136 @@ components:
           - 'null'
           minimum: 0
           default: null
+    ResolutionForm:
+      description: A person's decision that work which ended without success needs no further run.
+      type: object
+      required:
+      - outcome
+      - by
+      - at
+      - because
+      - contradiction
+      properties:
+        outcome:
+          description: '`done` or `not_needed`.'
+          type: string
+        by:
+          description: the name of the credential that decided.
+          type: string
+        at:
+          type: string
+        because:
+          description: the stated reason; null if the caller may not read evidence.
+          type:
+          - string
+          - 'null'
+        contradiction:
+          description: 'what a worker reported afterwards against the outcome: `succeeded`, `failed`, `not_started`
+            or `alive`. Null if nothing contradicts it.'
+          type:
+          - string
+          - 'null'
+    ResolveBatchBody:
+      description: Body of POST /v1/resolve/batch, which requires the parameter `because`. It replaces no existing
+        resolution.
+      type: object
+      required:
+      - run_ids
+      - outcome
+      additionalProperties: false
+      properties:
+        run_ids:
+          type: array
+          items:
+            type: string
+            maxLength: 64
+            minLength: 1
+          maxItems: 200
+        outcome:
+          description: as for a single run.
+          enum:
+          - done
+          - not_needed
+          - undo
+    ResolveBody:
+      description: Body of POST /v1/resolve, which requires the parameter `because`.
+      type: object
+      required:
+      - run_id
+      - outcome
+      additionalProperties: false
+      properties:
+        run_id:
+          type: string
+          maxLength: 64
+          minLength: 1
+        outcome:
+          description: '`done` if the work was done, `not_needed` if it need not be, or `undo` to remove the resolution.'
+          enum:
+          - done
+          - not_needed
+          - undo
+    ResolveRangeBody:
+      description: Body of POST /v1/resolve/range, which requires the parameter `because` unless it is a dry run.
+      type: object
+      required:
+      - namespace
+      - name
+      - from
+      - to
+      - outcome
+      additionalProperties: false
+      properties:
+        namespace:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        name:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        from:
+          description: start of the range, inclusive; RFC 3339, UTC unless it has an offset.
+          type: string
+        to:
+          description: end of the range, inclusive.
+          type: string
+        outcome:
+          description: as for a single run.
+          enum:
+          - done
+          - not_needed
+          - undo
+        dry_run:
+          description: report the effect without changing anything.
+          type: boolean
+          default: false
+    Resolved:
+      description: The run's resolution.
+      type: object
+      required:
+      - again
+      - run_id
+      - state
+      - resolution
+      - commands
+      properties:
+        again:
+          description: this is the stored response to an earlier request with the same Idempotency-Key.
+          type: boolean
+        run_id:
+          type: string
+        state:
+          description: the run's state, which a resolution does not change.
+          type: string
+        resolution:
+          description: null after `undo`.
+          anyOf:
+          - $ref: '#/components/schemas/ResolutionForm'
+          - type: 'null'
+        commands:
+          description: the backfills that run the dependants of work that is done.
+          type: array
+          items:
+            type: string
     RetiredIncarnation:
       description: A worker process that may launch nothing more.
       type: object
@@ -8024,6 +8442,9 @@ components:
           type:
           - string
           - 'null'
+        resolution:
+          description: present if a person has resolved it.
+          $ref: '#/components/schemas/ResolutionForm'
         attempts:
           type: array
           items:
@@ -8724,6 +9145,9 @@ components:
           type:
           - string
           - 'null'
+        resolution:
+          description: present if a person has resolved it.
+          $ref: '#/components/schemas/ResolutionForm'
         not_before:
           description: earliest time of a claim.
           type: string
@@ -8783,8 +9207,8 @@ components:
           description: link to the run in an external log system; present if the voter has a `log_url` template.
           type: string
         may_be_complete:
-          description: present if the run is not Succeeded although its work reported success or was in flight,
-            so that a rerun needs `succeeded`.
+          description: present if the run is not Succeeded although its work reported success, was in flight or
+            is resolved as done, so that a rerun needs `succeeded`.
           type: boolean
         has_older_events:
           description: present if there are more, which GET /v1/events lists.
@@ -10036,6 +10460,9 @@ components:
           anyOf:
           - $ref: '#/components/schemas/Launch'
           - type: 'null'
+        resolution:
+          description: present if a person has resolved it.
+          $ref: '#/components/schemas/ResolutionForm'
     WorkerBody:
       description: 'Body of POST /v1/drain and /v1/undrain: a worker by name.'
       type: object

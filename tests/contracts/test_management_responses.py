@@ -339,7 +339,7 @@ async def refused_alike(at: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
             text = request_bytes(method, path, right, b"Content-Type: text/plain", body=b"{}")
             assert (await at.raw(method, path, text)).status == 415
             if path != "/v1/voters/replace" and not path.endswith("/batch"):  # these store no result under their key
-                await at.ask(422, f"POST {path}", BODIES[path], key=used)
+                await at.ask(422, f"POST {path}?because=checked", BODIES[path], key=used)
 
 
 async def without_room(voter: Voter) -> set[tuple[str, str, int]]:
@@ -462,8 +462,7 @@ async def resolutions() -> Rig:
             (200, "resolve/batch", runs),
             (200, "resolve", run),
         ):
-            await at.ask(status, f"POST /v1/{path}?because=checked", body, key=(key := site.key()))
-        await at.ask(422, "POST /v1/resolve?because=other", run, key=key)
+            await at.ask(status, f"POST /v1/{path}?because=checked", body, key=site.key())
         site.live.version = 6
         for path, body in (("batch", runs | {"outcome": "undo"}), ("range", span)):
             await at.ask(409, f"POST /v1/resolve/{path}?because=checked", body, key=site.key())

@@ -32,6 +32,9 @@ NOT_PAIRED = {
         *("fencepost redeliver", "fencepost endpoint delete", "fencepost endpoint enable", "fencepost notify test"),
         "Client.submit_webhook",
     ),
+    "starts and stops no work": (
+        *("POST /v1/resolve", "POST /v1/resolve/batch", "POST /v1/resolve/range", "fencepost resolve"),
+    ),
     "changes access, which fault plans check": (
         *(f"POST /v1/credentials/{each}" for each in ("add", "rotate", "revoke", "pools")),
         *(f"fencepost credential {each}" for each in ("add", "issue", "rotate", "revoke")),

@@ -209,7 +209,9 @@ def test_redeliver_starts_resolved_work_only_if_it_is_done_and_overridden(decisi
 @pytest.mark.parametrize(("is_resolved", "state"), [(False, "Pending"), (True, "Skipped")])
 def test_a_rewind_does_not_reopen_a_resolved_job(is_resolved, state):
     driver = owned_checkpoint()
-    job = spec(job_name("a"), trigger=At((2 * HOUR_MS,)), target=TaskTarget("pay"), deadline_s=60)
+    job = spec(
+        job_name("a"), schedule_id=OTHER_SCHEDULE, trigger=At((2 * HOUR_MS,)), target=TaskTarget("pay"), deadline_s=60
+    )
     assert driver.do(SubmitJob(driver.operation(), job, None, bounded=False)).kind == "done"
     driver.now_ms = 49 * HOUR_MS
     stored = jobs.by_name(driver.db, "demo", job.name)
