@@ -11,6 +11,7 @@ from fencepost.client.formatting import cell, plural, replay_command
 from fencepost.client.lost_hosts import rerun_command
 from fencepost.client.queued_runs import name_runs
 from fencepost.client.records import describe_cancel_reply
+from fencepost.client.rerun_dependants import describe_starts
 from fencepost.client.results import Result
 from fencepost.models.common import Decided
 from fencepost.models.definitions import AppliedSchedule, PreviewForm, PrunedSchedule
@@ -49,7 +50,7 @@ _OMITTED: Final = {
     "resolved_done": "resolved as done",
     "resolved_not_needed": "resolved as not needed",
 }
-_UNLISTED: Final = ("again", "before_creation", "cautions", "created", "may_have_run", "queued")
+_UNLISTED: Final = ("again", "before_creation", "cautions", "created", "dependants", "may_have_run", "queued")
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})
 """The states other than Cancelled that a cancellation returns. A rerun or a rescheduling returns none of them."""
 _LABELS: Final = {"resolved": "passed over, because resolved", "left": "omitted"}
@@ -93,6 +94,8 @@ def _format_fields(result: Result[Struct]) -> Page:
         lines.append(f"to rerun the work that you know was not done: {rerun_command(value)}")
     if isinstance(value, Backfilled):
         lines += _backfill_hints(value.left)
+    if isinstance(value, RunMoved):
+        lines += describe_starts(value.dependants or ())
     if isinstance(value, RunMoved | JobChanged) and value.state in _NOT_CANCELLED:
         lines.append(describe_cancel_reply(value.state))
     return lines

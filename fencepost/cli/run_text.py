@@ -231,6 +231,8 @@ def _duplicate_warnings(details: ShowForm) -> list[Part]:
         page += ["", "No result was reported, so the work may be complete. Check its effects before a rerun."]
     if details.definition_changed and details.state in {"Failed", "Cancelled", "Quiesced", "Skipped"}:
         page += ["", "The schedule has been edited since. `fencepost rerun --current` uses its current definition."]
+    if started := [each.schedule for each in details.dependants or () if each.starts]:
+        page += ["", f"A successful rerun also starts {', '.join(started)}."]
     return page
 
 

@@ -11,7 +11,7 @@ from fencepost.cli.arguments import query_time, schedule_or_job_name
 from fencepost.cli.parser import Parser, text_argument
 from fencepost.cli.restore_wait import send_after_reports
 from fencepost.cli.shell import Shell, add_output_options
-from fencepost.client import api, bulk
+from fencepost.client import api, bulk, rerun_dependants
 from fencepost.client.bulk import BulkResult
 from fencepost.client.formatting import plural
 from fencepost.errors import Exit, Failure, InputError, OutputError, Uncertain
@@ -112,9 +112,11 @@ def run_bulk_action(
             reruns = plural(len(result.outdated), "rerun")
             shell.warn(f"{reruns} would keep a definition that has been edited; add --current to use the current one")
         _warn_of_live_runs(found.matches, result, "would cancel", "add --backfilled to leave it", shell)
+        _warn_of_dependants(result, shell)
         accepted = [each for each in found.matches if each.refusal is None]
         verb = "remove the resolution of" if decision == UNDO else action
-        page = [*_tables(accepted), f"would {verb} {plural(len(accepted), 'run')}"]
+        starts = rerun_dependants.describe_starts(result.dependants)
+        page = [*_tables(accepted), *starts, f"would {verb} {plural(len(accepted), 'run')}"]
         return shell.show_local(arguments, [each.run or each.job for each in accepted], page)
     batches = bulk.batches(selection, found.matches, timeout_ms, decision)
     is_complete = _send_batches(batches, found, result, arguments, shell)
@@ -177,6 +179,7 @@ def print_changes(
         shell.warn(f"{plural(len(result.outdated), 'run')}: {DEFINITION_CHANGED}")
     summary = _summarize(result, action) if decision is None else _summarize_resolutions(result, decision)
     hints = resolution_text.dependant_hints(command for each in result.changed for command in each.commands or ())
+    _warn_of_dependants(result, shell)
     # A repeated request returns its first result, so the run may have moved on since.
     lines = [
         f"{each.run_id or each.job} {each.state}{' (earlier try)' if each.again else ''}" for each in result.changed
@@ -188,7 +191,9 @@ def print_changes(
         for each in result.changed
     ]
     try:
-        shell.show_local(arguments, value, [*lines, summary, *hints])
+        shell.show_local(
+            arguments, value, [*lines, *rerun_dependants.describe_starts(result.dependants), summary, *hints]
+        )
     except OutputError as error:
         shell.warn(f"{summary}, but {error}")
 
@@ -229,6 +234,11 @@ def _warn_of_live_runs(matches: Sequence[MatchForm], result: BulkResult, verb: s
         shell.warn(f"{verb} {subject}, which is not a backfill or rerun; {advice}")
     if len(live) > MAX_WARNINGS:
         shell.warn(f"{verb} {plural(len(live) - MAX_WARNINGS, 'more such run')}")
+
+
+def _warn_of_dependants(result: BulkResult, shell: Shell) -> None:
+    for warning in rerun_dependants.describe_warnings(result.dependants):
+        shell.warn(warning)
 
 
 def _tables(matches: Sequence[MatchForm]) -> output.Page:

@@ -27,6 +27,7 @@ from fencepost.models.bulk import (
 from fencepost.models.calls import Change, Read
 from fencepost.models.jobs import JobName
 from fencepost.models.resolutions import Decision
+from fencepost.models.runs import DependantForm
 
 EXPECTED_REFUSALS: Final = frozenset(
     {"terminal", "not_pending", "not_ended", "no_such_run", "no_such_job", "permanent", NOT_SELECTED.code}
@@ -65,6 +66,11 @@ class BulkResult:
     def outdated(self) -> list[ItemResult]:
         """The changed items whose rerun keeps a definition that their schedule no longer has."""
         return [each for each in self.changed if each.definition_changed]
+
+    @property
+    def dependants(self) -> list[DependantForm]:
+        """The dependants that the reruns concern, each once per rerun."""
+        return [dependant for each in self.changed for dependant in each.dependants or ()]
 
     def add(self, results: Iterable[ItemResult]) -> None:
         for each in results:
@@ -142,6 +148,7 @@ def preview(match: MatchForm) -> ItemResult:
         state=match.run.state,
         refusal=match.refusal,
         definition_changed=match.definition_changed,
+        dependants=match.dependants,
     )
 
 

@@ -9,7 +9,7 @@ from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
 from fencepost.console import attestation, bulk
-from fencepost.console.bulk import run_timeout_ms
+from fencepost.console.bulk import dependants_data, run_timeout_ms
 from fencepost.console.context import PageContext
 from fencepost.console.filters import since_presets, to_utc
 from fencepost.console.param_form import param_input, submitted_values
@@ -97,7 +97,8 @@ AnyAction: TypeAlias = Action[Any, Any] | SelectionAction
 async def _load_run(ctx: PageContext) -> DialogData:
     """Return dialog data with the run that `run_id` names, read through the cache; `run` is None if unavailable."""
     run = (await ctx.read(api.run(ctx.params["run_id"]))).value
-    return {"run": run, "may_be_complete": run is not None and may_be_complete(run)}
+    dependants = () if run is None else run.dependants or ()
+    return {"run": run, "may_be_complete": run is not None and may_be_complete(run), **dependants_data(dependants)}
 
 
 async def _load_schedules(ctx: PageContext) -> DialogData:

@@ -2,10 +2,10 @@
 
 import json
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
-from fencepost.client import api, bulk
+from fencepost.client import api, bulk, rerun_dependants
 from fencepost.console.account import Account
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
@@ -14,6 +14,7 @@ from fencepost.duration import parse_duration_ms
 from fencepost.errors import Failure
 from fencepost.models.bulk import CANCEL_BATCH, RERUN_BATCH, BatchResult, BulkAction, MatchesForm
 from fencepost.models.calls import Change, Read
+from fencepost.models.runs import DependantForm
 
 MAX_COUNTED_PAGES: Final = 100
 """The dialog counts no further. The action itself has no limit."""
@@ -30,6 +31,14 @@ def run_timeout_ms(form: Mapping[str, str]) -> int | None:
     """Return the timeout in a rerun's form, or None. Raises ValueError."""
     text = form.get("run_timeout", "").strip()
     return parse_duration_ms(text) if text else None
+
+
+def dependants_data(dependants: Sequence[DependantForm]) -> dict[str, list[str]]:
+    """Return the values of the template `dependants.html`."""
+    return {
+        "dependant_starts": rerun_dependants.describe_starts(dependants),
+        "dependant_warnings": rerun_dependants.describe_warnings(dependants),
+    }
 
 
 async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, object]:
@@ -56,6 +65,7 @@ async def load_dialog(action: BulkAction, ctx: PageContext) -> Mapping[str, obje
         "more": more,
         "refusals": result.refusals(),
         "error": None,
+        **dependants_data(result.dependants),
     }
 
 

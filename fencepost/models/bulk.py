@@ -8,7 +8,7 @@ from fencepost.models.calls import Mutation
 from fencepost.models.common import JobStateName, RunId
 from fencepost.models.jobs import SCHEDULED, JobForm, JobName
 from fencepost.models.resolutions import RESOLVABLE, Decision
-from fencepost.models.runs import RunForm, RunTimeoutMs
+from fencepost.models.runs import DependantForm, RunForm, RunTimeoutMs
 
 BulkAction: TypeAlias = Literal["rerun", "cancel", "resolve"]
 
@@ -44,6 +44,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
         refusal: why the action would be refused now; null if it would not.
         definition_changed: present if its rerun would keep a definition that its schedule no longer has.
         delayed: present if a cancellation matches a live or triggered run that queued behind a backfill or rerun.
+        dependants: the schedules that the success of its rerun concerns; omitted if there are none.
     """
 
     run: RunForm | None = None
@@ -51,6 +52,7 @@ class MatchForm(Struct, frozen=True, kw_only=True):
     refusal: RefusalForm | None = None
     definition_changed: bool | UnsetType = UNSET
     delayed: bool | UnsetType = UNSET
+    dependants: list[DependantForm] | UnsetType = UNSET
 
 
 class MatchesForm(Struct, frozen=True):
@@ -142,6 +144,7 @@ class ItemResult(Struct, frozen=True, kw_only=True):
         warning: why no connected worker can start its rerun; omitted otherwise.
         definition_changed: present if its rerun keeps a definition that its schedule no longer has.
         commands: the backfills that run the dependants of a run that is resolved as done; omitted if there are none.
+        dependants: the schedules that the success of its rerun concerns; omitted if there are none.
     """
 
     run_id: str | None = None
@@ -152,6 +155,7 @@ class ItemResult(Struct, frozen=True, kw_only=True):
     warning: str | UnsetType = UNSET
     definition_changed: bool | UnsetType = UNSET
     commands: list[str] | UnsetType = UNSET
+    dependants: list[DependantForm] | UnsetType = UNSET
 
 
 class BatchResult(Struct, frozen=True):

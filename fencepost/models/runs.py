@@ -263,6 +263,31 @@ class WaitingForm(Struct, frozen=True):
     run_id: str | None = None
 
 
+class DependantForm(Struct, frozen=True):
+    """A direct or indirect dependant that a successful rerun concerns.
+
+    Attributes:
+        schedule: NAMESPACE/NAME.
+        starts: it runs for the same occurrence; false if it does not because another schedule had its target.
+        is_newer: it was created after the occurrence, whose work may therefore have been done in another way.
+    """
+
+    schedule: str
+    starts: bool
+    is_newer: bool
+
+    def warning(self, count: int = 1) -> str:
+        """Return the warning for a dependant that is newer than this many occurrences."""
+        occurrences, them = ("the occurrence", "it") if count == 1 else (f"{count:,} of the occurrences", "them")
+        newer = f"the dependant {self.schedule} was created after {occurrences}"
+        if self.starts:
+            return f"{newer}, and will run for {them}; if that work is already done, disable the dependant for now"
+        return (
+            f"{newer}, and will not run for {them}, because another schedule had its target;"
+            " if the job's effects show that the work is missing, backfill the dependant with --force"
+        )
+
+
 class ShowForm(RunFields, frozen=True, kw_only=True):
     """A run with its attempts and audit log.
 
@@ -285,6 +310,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
             resolved as done, so that a rerun needs `succeeded`.
         definition_changed: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
         queued: present if it is Unknown or Cancelling, and runs wait for it.
+        dependants: the schedules that a successful rerun would concern; omitted if there are none.
     """
 
     not_before: str
@@ -307,6 +333,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     queued: QueuedRuns | UnsetType = UNSET
     never_launched: bool | UnsetType = UNSET
     definition_changed: bool | UnsetType = UNSET
+    dependants: list[DependantForm] | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):
@@ -375,12 +402,15 @@ class RunMoved(Decided):
     """The run's new state.
 
     Attributes:
-        warnings: why no connected worker can start a rerun, or that it keeps an earlier definition; omitted if there are none.
+        warnings: why no connected worker can start a rerun, that it keeps an earlier definition, or that a dependant is
+            newer than the occurrence; omitted if there are none.
+        dependants: the schedules that the success of a rerun concerns; omitted if there are none.
     """
 
     run_id: str
     state: RunStateName
     warnings: list[str] | UnsetType = UNSET
+    dependants: list[DependantForm] | UnsetType = UNSET
 
 
 CANCEL_RUN: Final = Mutation("/v1/cancel", CancelBody, RunMoved, Subject.RUN)

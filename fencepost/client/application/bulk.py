@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from fencepost.client import api, bulk
+from fencepost.client import api, bulk, rerun_dependants
 from fencepost.client.application.arguments import to_timestamp
 from fencepost.client.application.errors import NotDone, OutcomeUnknown
 from fencepost.client.application.retries import Retrier, new_key, unsettled
@@ -78,9 +78,16 @@ def bulk_steps(
             raise OutcomeUnknown(f"{message}: {error}", key=result.key, code=error.code, status=error.status) from error
         if options.progress is not None:
             options.progress(result)
-    if result.outdated:
-        logging.getLogger("fencepost.client").warning("%d of the reruns: %s", len(result.outdated), DEFINITION_CHANGED)
+    _log_warnings(result)
     return result
+
+
+def _log_warnings(result: BulkResult) -> None:
+    logger = logging.getLogger("fencepost.client")
+    if result.outdated:
+        logger.warning("%d of the reruns: %s", len(result.outdated), DEFINITION_CHANGED)
+    for warning in rerun_dependants.describe_warnings(result.dependants):
+        logger.warning("%s", warning)
 
 
 def _list_matches(retrier: Retrier, selection: Read[MatchesForm]) -> Steps[MatchesForm]:

@@ -38,6 +38,7 @@ _DEFINED: Final = (
     *first_watermark.PlanningStart._fields,
     *_LABELS,
     "left_out_ms",
+    "had_predecessor",
 )
 _COVERAGE: Final = occurrence.Coverage._fields
 """Columns that are null before `Feature.COVERAGE`. Until then, an apply also keeps `paused_ms` and `deleted_digest`."""
@@ -85,6 +86,7 @@ class Edit(Struct, frozen=True, gc=False):
     former_names: str | None = None
     former_targets: str | None = None
     left_out_ms: int | None = None
+    had_predecessor: int | None = None
 
     @property
     def renamed_from(self) -> str | None:
@@ -170,6 +172,7 @@ def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str) -> tuple[o
         *first_watermark.planning_start(spec, stored, commit.head, commit.version),
         *edit.labels,
         edit.left_out_ms,
+        edit.had_predecessor,
         *(
             occurrence.coverage_after(spec, stored, commit.now_ms)
             if commit.has(Feature.COVERAGE)

@@ -203,3 +203,5 @@ class Feature(Enum):
     """When a notification rule gets another target or pool, its waiting notifications and open alerts follow."""
     RESOLUTIONS = 7
     """A person can resolve work as done or not needed."""
+    RECORDED_DEPENDANTS = 7
+    """A dependant records what a pause leaves out, queues after a catch-up, and does not repeat a replaced schedule's work."""

@@ -50,6 +50,8 @@ UNPLANNED: Final = "unplanned"
 RETIMED: Final = "retimed"
 NOT_SUCCEEDED: Final = "not_succeeded"
 REDEFINED: Final = "redefined"
+DISABLED: Final = "disabled"
+"""The upstream run succeeded while a person had paused or removed the dependant."""
 
 DELIBERATE: Final = ("excluded", "dst_gap", "shadow")
 """Skip reasons that no option overrides."""
@@ -71,6 +73,7 @@ class Verdict(Struct, frozen=True):
     from_backup: bool = False
     upstream_reported_success: bool = False
     may_have_new_key: bool = False
+    has_predecessor: bool = False
 
 
 class Evidence(Struct, frozen=True):
@@ -87,6 +90,7 @@ class Evidence(Struct, frozen=True):
         upstream_reported_success: the run that it depends on is not Succeeded, but `finished_with_reported_success`.
         may_have_new_key: a restore followed this time, and the schedule was created or retimed after that restore. A
             lost run then had another schedule ID or time, and so another idempotency key.
+        has_predecessor: the time precedes the creation of a dependant whose target another schedule had.
     """
 
     record: Run | SkipRange | None = None
@@ -98,6 +102,7 @@ class Evidence(Struct, frozen=True):
     from_backup: bool = False
     upstream_reported_success: bool = False
     may_have_new_key: bool = False
+    has_predecessor: bool = False
 
 
 class Coverage(NamedTuple):
@@ -147,6 +152,7 @@ def _classify_unresolved(head: Head, schedule: Schedule, at_ms: int, evidence: E
     doubt = _may_have_run_reason(head, schedule, at_ms, evidence)
     if doubt is not None:
         verdict = Verdict(Launch.POSSIBLE, doubt, record, may_have_new_key=evidence.may_have_new_key)
+        verdict = replace(verdict, has_predecessor=evidence.has_predecessor)
         return _awaiting_upstream(verdict, evidence) if lacks_upstream_success else verdict
     if lacks_upstream_success:
         reason = NOT_SUCCEEDED if record is None else record.reason
@@ -154,6 +160,13 @@ def _classify_unresolved(head: Head, schedule: Schedule, at_ms: int, evidence: E
     if record is not None:
         return Verdict(Launch.NEVER, record.reason, record)
     return Verdict(Launch.NEVER, _unplanned_reason(schedule, at_ms))
+
+
+def is_decided(verdict: Verdict) -> bool:
+    """Return whether a dependant no longer waits for its upstream run: it has run or skipped this time, or may have."""
+    if verdict.launch is Launch.POSSIBLE:
+        return True
+    return verdict.record is not None and verdict.reason != NOT_SUCCEEDED
 
 
 def _awaiting_upstream(verdict: Verdict, evidence: Evidence) -> Verdict:
@@ -227,7 +240,8 @@ def may_backfill(verdict: Verdict, schedule: Schedule, version: int, *, include_
         return force and can_be_forced
     if verdict.launch is Launch.NEVER:
         # Running it repeats nothing. But a recorded skip was a policy's decision, which the operator must ask to undo.
-        return verdict.record is None or include_skipped
+        is_gap = was_left_by_pause(verdict) and Feature.RECORDED_DEPENDANTS.is_in(version)
+        return verdict.record is None or is_gap or include_skipped
     # Only `POSSIBLE` remains, because every `DECLINED` verdict is forbidden.
     if force:
         return True  # it may have run, and the operator accepts that
@@ -236,6 +250,14 @@ def may_backfill(verdict: Verdict, schedule: Schedule, version: int, *, include_
         return False
     was_lost_in_restore = verdict.reason == RESTORED and verdict.record is None
     return schedule.spec.is_delivery and was_lost_in_restore
+
+
+def was_left_by_pause(verdict: Verdict) -> bool:
+    """Return whether a dependent occurrence is skipped only because the dependant was stopped when it became due.
+
+    That includes a `not_succeeded` skip whose upstream run has succeeded since, which a running dependant replaces.
+    """
+    return verdict.launch is Launch.NEVER and verdict.reason in {DISABLED, NOT_SUCCEEDED}
 
 
 def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:
@@ -364,6 +386,8 @@ def _may_have_run_reason(head: Head, schedule: Schedule, at_ms: int, evidence: E
     lost_reason = lost_history_reason(head, schedule, at_ms)
     if lost_reason is not None:
         return lost_reason
+    if evidence.has_predecessor:
+        return EARLIER_DEFINITION  # the other schedule may have done this work, at its own time and under its own key
     if _may_be_served_earlier(schedule, at_ms, evidence):
         return EARLIER_DEFINITION
     # Only a webhook gets here with a time before a restore. This check is last because `may_backfill` sends a
@@ -380,6 +404,8 @@ def _may_be_served_earlier(schedule: Schedule, at_ms: int, evidence: Evidence) -
         return False
     record = evidence.record
     if isinstance(record, SkipRange):
+        if record.reason == EARLIER_DEFINITION:
+            return True  # the schedule that it was skipped for may have left no other trace
         # A range names only its ends. A time between them is known to be skipped only if the calendar yields the range.
         was_skipped = evidence.reproduced or at_ms in {record.first_ms, record.last_ms}
         return not was_skipped

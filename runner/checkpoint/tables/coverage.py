@@ -12,12 +12,21 @@ from msgspec.structs import replace
 
 from fencepost.models.common import Launch
 from fencepost.models.schedules import REPLAYABLE
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.states.attempt import was_launched
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, RESTORED, Evidence, Verdict
+from fencepost.runner.checkpoint.states.occurrence import (
+    DISABLED,
+    NOT_SUCCEEDED,
+    REDEFINED,
+    RESTORED,
+    Evidence,
+    Verdict,
+)
 from fencepost.runner.checkpoint.states.resolution import is_done
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import predecessors, queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
 from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST, RESTORES
@@ -44,6 +53,16 @@ _SAME_TARGET_PRUNED: Final = (
     f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_pruned WHERE {LAST_DIGEST} = :digest"
     " AND pruned_before_ms >= :at AND namespace = IFNULL(:namespace, namespace) ORDER BY pruned_before_ms, schedule_id"
 )
+_NEIGHBOUR: Final = "SELECT created_revision FROM runs WHERE schedule_id = :id AND scheduled_for_ms"
+_NEIGHBOURS_CREATED: Final = (
+    f"SELECT ({_NEIGHBOUR} < :at ORDER BY scheduled_for_ms DESC LIMIT 1),"
+    f" ({_NEIGHBOUR} > :at ORDER BY scheduled_for_ms LIMIT 1)"
+)
+_LEFT_BY_PAUSE: Final = f"""
+    SELECT first_ms FROM skips WHERE schedule_id = ? AND first_ms BETWEEN ? AND ? AND (
+        reason = '{DISABLED}'
+        OR (reason = '{NOT_SUCCEEDED}' AND (SELECT state FROM runs WHERE run_id = skips.blocked_by) = 'Succeeded'))
+    ORDER BY first_ms LIMIT ?"""
 _SKIPPED: Final = f"""
     SELECT IFNULL(MIN(first_ms), 0), IFNULL(MAX(last_ms), 0), IFNULL(SUM(count), 0) FROM (
         SELECT first_ms, last_ms, count FROM skips WHERE schedule_id = :id AND last_ms > :after
@@ -62,11 +81,15 @@ def classify(
     *,
     shifted: bool = False,
     reproduced: bool = False,
+    version: int = VERSION,
+    assumed_success: str | None = None,
 ) -> Verdict:
     """Read an occurrence's records and return whether it never launched, may have launched or was declined, and why.
 
     `shifted`: a neighbouring record lies at a time that the current calendar does not yield.
     `reproduced`: the current calendar yields exactly the skip range that holds this time.
+    `version`: the state machine must pass that of its command.
+    `assumed_success`: the ID of the upstream schedule's run for this time, to count as Succeeded whatever is stored.
     """
     record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
     if isinstance(record, Run):
@@ -79,7 +102,10 @@ def classify(
         shifted=shifted,
         forgotten=at_ms < covered.created_ms and _has_row(db, _DELETED, name, at_ms, covered.created_ms),
         may_have_new_key=at_ms <= covered.retimed_ms and _has_row(db, _RESTORED_BETWEEN, at_ms, covered.retimed_ms),
+        has_predecessor=Feature.RECORDED_DEPENDANTS.is_in(version) and predecessors.may_have_run(db, schedule, at_ms),
     )
+    if assumed_success is not None and (record is None or record.blocked_by == assumed_success):
+        return occurrence.classify(head, schedule, at_ms, replace(evidence, upstream_succeeded=True))
     return occurrence.classify(head, schedule, at_ms, _with_upstream_result(db, schedule, at_ms, evidence))
 
 
@@ -87,10 +113,11 @@ def _has_row(db: sqlite3.Connection, query: str, *values: object) -> bool:
     return db.execute(query, values).fetchone() is not None
 
 
-def is_decided(db: sqlite3.Connection, head: Head, dependant: Schedule, at_ms: int) -> bool:
-    """Return whether a dependant no longer waits for its upstream run: it has run or skipped this time, or may have."""
-    verdict = classify(db, head, dependant, at_ms)
-    return verdict.launch is Launch.POSSIBLE or (verdict.record is not None and verdict.reason != NOT_SUCCEEDED)
+def was_planned_with_others(db: sqlite3.Connection, run: Run) -> bool:
+    """Return whether the command that created a scheduled run also created that of the previous or next occurrence."""
+    values = {"id": run.schedule_id, "at": run.scheduled_for_ms}
+    revisions = db.execute(_NEIGHBOURS_CREATED, values).fetchone()
+    return run.created_revision is not None and run.created_revision in revisions
 
 
 def restore_revision(db: sqlite3.Connection) -> int:
@@ -208,6 +235,11 @@ def skips_within(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_m
     query = f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ? AND last_ms >= ?"
     found = (SkipRange(*row) for row in db.execute(f"{query} ORDER BY last_ms LIMIT ?", (schedule_id, first_ms, limit)))
     return [skip for skip in found if skip.first_ms <= last_ms]
+
+
+def times_left_by_pause(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int, limit: int) -> list[int]:
+    """Return the times of a dependant's skips that wait for no upstream run and that no policy caused, oldest first."""
+    return [at_ms for (at_ms,) in db.execute(_LEFT_BY_PAUSE, (schedule_id, first_ms, last_ms, limit))]
 
 
 def run_times_within(

@@ -52,6 +52,7 @@ CREATE TABLE schedules (
     early_spans TEXT, job_delayed_ms INTEGER,
     source TEXT, set_name TEXT, former_names TEXT, pruned_enabled INTEGER, pruned_resume_ms INTEGER,
     former_targets TEXT, left_out_ms INTEGER,
+    had_predecessor INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -377,6 +378,7 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_contradicted ON runs (run_id) WHERE {CONTRADICTED}",
     "CREATE INDEX runs_of_target ON runs (digest)",
     "CREATE INDEX schedules_of_target ON schedules (digest)",
+    f"CREATE INDEX schedules_by_target ON schedules ({LAST_DIGEST}) WHERE {IS_SCHEDULE}",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
     "CREATE INDEX schedules_renamed ON schedules (namespace, former_names) WHERE former_names IS NOT NULL",

@@ -95,14 +95,16 @@ def parse(body: BackfillBody, principal: Principal) -> ParsedRequest:
 def _read_recorded_times(
     db: sqlite3.Connection, body: BackfillBody, span: ScheduleRange, principal: Principal
 ) -> Steps[Read]:
-    """Read the schedule and, for a replay, its recorded occurrences; return a generator to plan the backfill."""
+    """Read the schedule and the recorded occurrences that may run; return a generator to plan the backfill."""
     schedule, now_ms = _backfillable_schedule(db, body), queries.head(db).now_ms
-    if not (body.include_skipped or body.force):
-        return _build_op(body, principal, span, schedule, now_ms, (), set())
     within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
-    skips = coverage.skips_within(db, schedule.schedule_id, *within)
-    recorded = {at_ms for skip in skips for at_ms in (skip.first_ms, skip.last_ms)}
-    recorded.update(coverage.run_times_within(db, schedule.schedule_id, RunState.SKIPPED, *within))
+    if body.include_skipped or body.force:
+        skips = coverage.skips_within(db, schedule.schedule_id, *within)
+        recorded = {at_ms for skip in skips for at_ms in (skip.first_ms, skip.last_ms)}
+        recorded.update(coverage.run_times_within(db, schedule.schedule_id, RunState.SKIPPED, *within))
+    else:
+        # These are found even if the schedule has had another trigger since.
+        skips, recorded = [], set(coverage.times_left_by_pause(db, schedule.schedule_id, *within))
     if (upstream := coverage.upstream_of(db, schedule)) is not None:
         for state in _MAY_REPORT_SUCCESS if body.force else (RunState.SUCCEEDED,):
             recorded.update(coverage.run_times_within(db, upstream.schedule_id, state, *within))
@@ -253,11 +255,8 @@ def _backfillable_schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedu
     row = queries.schedule_named(db, body.namespace, body.name)
     if row is None:
         raise refusal_problem(NO_SUCH_SCHEDULE)
-    reason = (
-        DELETED
-        if row.deleted_ms is not None
-        else backfill_unsupported_reason(row, replays=body.include_skipped or body.force)
-    )
+    # The state machine refuses the plain backfill of a dependant while the cluster version is too low for it.
+    reason = DELETED if row.deleted_ms is not None else backfill_unsupported_reason(row, replays=True)
     if reason is not None:
         raise refusal_problem(reason)
     return row

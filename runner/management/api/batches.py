@@ -184,4 +184,5 @@ def _item_result(op: Item, result: OpResult, warnings: RerunWarnings, commands: 
         warning=UNSET if refusal else warnings.cannot_start or UNSET,
         definition_changed=UNSET if refusal else warnings.definition_changed or UNSET,
         commands=UNSET if refusal else commands or UNSET,
+        dependants=UNSET if refusal else list(warnings.dependants) or UNSET,
     )

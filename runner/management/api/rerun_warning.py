@@ -1,16 +1,18 @@
-"""Warns of a rerun that keeps an earlier definition, or that no connected worker can start."""
+"""Warns of a rerun that keeps an earlier definition, starts dependants, or that no connected worker can start."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from fencepost.models.runs import DEFINITION_CHANGED
+from fencepost.models.runs import DEFINITION_CHANGED, DependantForm
 from fencepost.runner.checkpoint.apply.follow_edit import current_target, edited_target, has_earlier_definition
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.management.api.request_kinds import DiagnoseTarget
+from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.worker.protocol import Target
 
 
@@ -20,21 +22,29 @@ class RerunWarnings(NamedTuple):
     Attributes:
         cannot_start: why none of the pool's workers can run it; None if one can, or the pool has none.
         definition_changed: it keeps a definition that its schedule no longer has.
+        dependants: the schedules that its success concerns.
     """
 
     cannot_start: str | None = None
     definition_changed: bool = False
+    dependants: Sequence[DependantForm] = ()
 
     def sentences(self) -> list[str]:
         found = [] if self.cannot_start is None else [self.cannot_start]
-        return [*found, DEFINITION_CHANGED] if self.definition_changed else found
+        if self.definition_changed:
+            found.append(DEFINITION_CHANGED)
+        return found + [each.warning() for each in self.dependants if each.is_newer]
 
 
 def rerun_warnings(commit: Commit, op: Rerun, diagnose: DiagnoseTarget) -> RerunWarnings:
     """Return the warnings for a rerun that has yet to be applied."""
-    db = commit.tables
     if (run := commit.cache.run(op.run_id)) is None:
         return RerunWarnings()
+    return _target_warnings(commit, run, op, diagnose)._replace(dependants=dependants_of_rerun(commit, run))
+
+
+def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarget) -> RerunWarnings:
+    db = commit.tables
     schedule = commit.cache.schedule_of(run)
     pool = schedule.spec.pool
     if op.current:

@@ -207,7 +207,7 @@ _ADVICE: Final = {
     "row_changed": Advice("the attempt has changed since it was read", "review it again before attesting"),
     "runs_after": Advice(
         "the schedule runs after another schedule and has no calendar of its own",
-        "backfill the upstream schedule, pass --include-skipped to run what only this one missed, or run it now with {}",
+        "to run what only this one missed, use `backfill --include-skipped`; to run it now, use {}",
         "fencepost trigger",
     ),
     "runs_after_itself": Advice(

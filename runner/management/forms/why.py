@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states.occurrence import (
     BEFORE_CREATION,
     DELIBERATE,
+    DISABLED,
     EARLIER_DEFINITION,
     NOT_SUCCEEDED,
     PRUNED,
@@ -75,6 +76,9 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
             if blocker is not None and blocker.state is not RunState.SUCCEEDED:
                 waited += "; it can be backfilled once that run has succeeded"
             return WhyForm(form.at, skip.reason, skip.blocked_by, waited)
+        if skip.reason == DISABLED:
+            message = f"the schedule was disabled or removed when the run of {other} succeeded"
+            return WhyForm(form.at, skip.reason, skip.blocked_by, message)
         if skip.reason == NOT_SUCCEEDED:
             if resolution := resolution_form(blocker):
                 since = f"is {resolution.summary}"
@@ -148,6 +152,8 @@ def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyFor
     form, record = replace(form, launch=verdict.launch), verdict.record
     if verdict.reason in _MAY_HAVE_RUN:
         message = _MAY_HAVE_RUN[verdict.reason].format(name=schedule_name(row))
+        if verdict.has_predecessor:
+            message = "it may have run: it precedes this schedule, and another schedule had the same target"
         if verdict.reason == RESTORED and record is None and form.what == BEFORE_CREATION:
             return replace(form, says=f"it predates this definition, but {message}"), None
         return replace(form, what=verdict.reason, says=message), None

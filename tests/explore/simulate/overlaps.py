@@ -1,6 +1,6 @@
 """Checks overlap policies (invariant 7) against the definition in force when each run was created."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -102,7 +102,9 @@ class OverlapChecker:
         self._expect(fits, f"{len(waiting)} runs of {row['schedule']} wait in line, {queue_limit} may")
 
     def _check_waits_for_rerun(self, row: Row) -> None:
-        """Check that only a rerun, of its schedule or one upstream, lets a run queue regardless of the policy."""
+        """Check that only a rerun, here or upstream, or an upstream catch-up lets a run queue regardless of the policy."""
+        if self._follows_catch_up(row):
+            return
         runs = (*self._before.values(), *self._rows.runs.values())
         causes = [each for each in runs if each.get("backlog") and each["run_id"] != row["run_id"]]
         has_cause = any(
@@ -119,6 +121,20 @@ class OverlapChecker:
         is_uncertain = holder in self._before and states <= {"Unknown", "Cancelling"}
         is_exempt = self._rows._world.checker.version < 7
         self._expect(is_exempt or not is_uncertain, f"{row['run_id']} is queued behind the uncertain run {holder}")
+
+    def _follows_catch_up(self, row: Row) -> bool:
+        """Return whether the upstream run of a dependant's run was planned late, or in one command with another."""
+        trigger, runs = self._spec(row)["trigger"], self._rows.runs.values()
+        if trigger["type"] != "after":
+            return False
+        name = (row["namespace"], trigger["schedule"])
+        planned = [each for each in runs if (each["namespace"], each["schedule"]) == name and each["scheduled_for_ms"]]
+        batches = Counter(each.get("created_revision") for each in planned)
+        return any(
+            each["caught_up"] or (each.get("created_revision") and batches[each["created_revision"]] > 1)
+            for each in planned
+            if each["scheduled_for_ms"] == row["scheduled_for_ms"]
+        )
 
     def _check_launch(self, row: Row) -> None:
         """Check that concurrent runs leave capacity for a run that launches in the schedule's slot."""

@@ -129,7 +129,8 @@ def test_a_dependant_follows_each_success_while_it_is_enabled() -> None:
     driver.now_ms = 4_000
     driver.do(SetEnabled(driver.operation(), "demo", "b", enabled=True))
     succeed(driver, third)
-    assert [at_ms for at_ms, *_ in record(driver)] == [1_000, 3_000], "a disabled dependant follows no success"
+    assert record(driver)[1] == (2_000, "Skipped", "disabled"), "a disabled dependant only records a success"
+    assert [at_ms for at_ms, *_ in record(driver)] == [1_000, 2_000, 3_000]
 
 
 def test_an_edit_loses_no_waiting_occurrence() -> None:
@@ -375,8 +376,9 @@ def test_an_occurrence_is_skipped_when_its_upstream_run_is_pruned() -> None:
     assert record(driver) == [(1_000, "Skipped", "not_succeeded")]
 
 
-def test_a_dependant_cannot_catch_up_or_be_backfilled() -> None:
+def test_a_dependant_cannot_catch_up_nor_be_backfilled_plainly_under_version_6() -> None:
     driver = owned_checkpoint(spec(), after("b"))
+    driver.version = 6
     revision = row(driver).definition_revision
     assert driver.do(Backfill(driver.operation(), "demo", "b", revision, (1_000,))).reason == "runs_after"
     for enabled in (False, True):

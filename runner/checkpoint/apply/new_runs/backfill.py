@@ -150,7 +150,9 @@ def select_occurrences(commit: Commit, schedule: Schedule, op: Backfill) -> Sele
     db, head = commit.tables, commit.head
     shifted, sliced = frozenset(op.shifted or ()), {at_ms for each in op.slices or () for at_ms in each.instants}
     verdicts = {
-        at_ms: coverage.classify(db, head, schedule, at_ms, shifted=at_ms in shifted, reproduced=at_ms in sliced)
+        at_ms: coverage.classify(
+            db, head, schedule, at_ms, shifted=at_ms in shifted, reproduced=at_ms in sliced, version=commit.version
+        )
         for at_ms in op.instants
     }
     options = {"include_skipped": bool(op.include_skipped), "force": bool(op.force)}
@@ -246,7 +248,7 @@ def backfill_unsupported_reason(schedule: Schedule, *, replays: bool = False) ->
     """Return a reason code if the schedule is manual, in shadow mode or an `after` schedule; otherwise None.
 
     Args:
-        replays: `include_skipped` or `force` is set; only then does an `after` schedule have anything to run.
+        replays: `include_skipped` or `force` is set, which an `after` schedule needs before cluster version 7.
     """
     if isinstance(schedule.spec.trigger, Manual):  # its stored target may lack required parameters
         return "manual_only"
@@ -267,7 +269,8 @@ def _refusal_reason(commit: Commit, schedule: Schedule, op: Backfill) -> str | N
     """
     if schedule.deleted_ms is not None:
         return DELETED
-    reason = backfill_unsupported_reason(schedule, replays=bool(op.include_skipped or op.force))
+    replays = bool(op.include_skipped or op.force) or commit.has(Feature.RECORDED_DEPENDANTS)
+    reason = backfill_unsupported_reason(schedule, replays=replays)
     if reason is not None:
         return reason
     if commit.head.frozen:

@@ -1,6 +1,5 @@
 """Creates or skips the runs of dependent schedules, in the command that finishes the upstream run."""
 
-from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs.backfill import clear_skips, enqueue_past_run
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
@@ -9,7 +8,9 @@ from fencepost.runner.checkpoint.apply.overlap import Displaced, blocking_run, c
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import BACKFILLED, AttemptState, Run, RunState, Schedule
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, coverage_of, lost_history_reason
+from fencepost.runner.checkpoint.states import dependency
+from fencepost.runner.checkpoint.states.dependency import Action, Decision, Records, Upstream
+from fencepost.runner.checkpoint.states.occurrence import DISABLED, NOT_SUCCEEDED
 from fencepost.runner.checkpoint.tables import coverage, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
@@ -17,89 +18,94 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 def trigger_dependants(commit: Commit) -> tuple[str, ...]:
     """Decide the dependent occurrences of each scheduled run that just finished; return the runs cancelled for them.
 
-    After a success the occurrence runs, subject to overlap. Any other result skips it, until a rerun succeeds. It gets
-    at most one run, however often the upstream run is repeated. A backfill or rerun is followed by backfilled runs.
-    This empties `commit.finished_runs`.
+    `states.dependency` has the rules. This empties `commit.finished_runs`.
     """
     cancelled: list[str] = []
     while commit.finished_runs:
         run = commit.finished_runs.pop()
-        for schedule_id in commit.cache.dependants(run.namespace, run.schedule):
+        schedule_ids = commit.cache.dependants(run.namespace, run.schedule)
+        if not schedule_ids:
+            continue
+        upstream = _read_upstream(commit, run)
+        for schedule_id in schedule_ids:
             schedule = commit.cache.schedule(schedule_id)
             assert schedule is not None, "it was listed a moment ago"
-            if not schedule.enabled or schedule.reached_max_runs or not _is_followed(commit, schedule, run):
-                continue
-            if run.state is RunState.SUCCEEDED and run.backlog in BACKFILLED and commit.has(Feature.DEPENDANTS_FOLLOW):
-                _replay_skipped(commit, schedule, run)
-            cancelled += _record_dependent_occurrence(commit, schedule, run)
+            records = read_records(commit, schedule, upstream)
+            decision = dependency.decide(commit.head, schedule, upstream, records, commit.version)
+            cancelled += _carry_out(commit, schedule, upstream, records, decision)
     return tuple(cancelled)
 
 
-def _is_followed(commit: Commit, schedule: Schedule, run: Run) -> bool:
-    """Return whether a finished run decides an occurrence of an enabled dependant."""
-    at_ms = _scheduled_ms(run)
-    if not commit.has(Feature.DEPENDANTS_FOLLOW):
-        return at_ms > schedule.watermark_ms or run.backlog in BACKFILLED
-    covered = coverage_of(schedule)
-    was_redefined = covered.created_ms < covered.served_until_ms
-    if was_redefined and at_ms <= min(covered.served_until_ms, schedule.watermark_ms):
-        # An earlier trigger was responsible, or the scheduler that it shadowed. That includes times before its creation:
-        # a job that was created at noon and ran that evening has served the morning's upstream occurrence.
+def _read_upstream(commit: Commit, run: Run) -> Upstream:
+    assert run.scheduled_for_ms is not None, "only planned runs are followed"
+    succeeded = run.state is RunState.SUCCEEDED
+    # A run that retention has just deleted did not succeed, and has no attempts to read.
+    attempts = commit.cache.attempts(run.run_id) if succeeded else ()
+    since_rerun = (each for each in attempts if each.n > run.reopened_after)
+    has_new_success = any(each.state is AttemptState.SUCCEEDED for each in since_rerun)
+    return Upstream(
+        run_id=run.run_id,
+        at_ms=run.scheduled_for_ms,
+        succeeded=succeeded,
+        is_earlier_success=succeeded and not has_new_success,
+        is_backfilled=run.backlog in BACKFILLED,
+        is_delayed=run.backlog == "delayed",
+        is_caught_up=succeeded and _is_caught_up(commit, run),
+    )
+
+
+def _is_caught_up(commit: Commit, run: Run) -> bool:
+    if not commit.has(Feature.RECORDED_DEPENDANTS):
         return False
-    if run.state is not RunState.SUCCEEDED:
-        return True
-    # A cancelled or withdrawn rerun returns to the earlier success, which must start nothing.
-    since_rerun = (each for each in commit.cache.attempts(run.run_id) if each.n > run.reopened_after)
-    return any(each.state is AttemptState.SUCCEEDED for each in since_rerun)
+    # Webhooks, and occurrences of the last minute, are caught up without being marked.
+    return run.caught_up is not None or coverage.was_planned_with_others(commit.tables, run)
 
 
-def _record_dependent_occurrence(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
-    """Record a dependent occurrence as a run or a skip, once. Return the runs cancelled for it.
+def read_records(commit: Commit, schedule: Schedule, upstream: Upstream) -> Records:
+    """Read a dependant's records of an occurrence. The upstream run's success need not be stored, as in a preview."""
+    at_ms = upstream.at_ms
+    verdict = None
+    if dependency.needs_verdict(schedule, upstream):
+        success = upstream.run_id if upstream.succeeded else None
+        verdict = coverage.classify(
+            commit.tables, commit.head, schedule, at_ms, version=commit.version, assumed_success=success
+        )
+    has_run = commit.cache.has_run(schedule.schedule_id, at_ms)
+    return Records(has_run=has_run, skip=commit.cache.skip_at(schedule.schedule_id, at_ms), verdict=verdict)
 
-    A skip for an unsuccessful upstream run is deleted and decided again once that run has succeeded.
-    Shadow mode, pruning or a restore also cause a skip. A backfilled upstream run yields a backfilled run.
-    """
-    at_ms, succeeded = _scheduled_ms(run), run.state is RunState.SUCCEEDED
-    is_decided = at_ms <= schedule.watermark_ms and coverage.is_decided(commit.tables, commit.head, schedule, at_ms)
-    if is_decided or commit.cache.has_run(schedule.schedule_id, at_ms):
+
+def _carry_out(
+    commit: Commit, schedule: Schedule, upstream: Upstream, records: Records, decision: Decision
+) -> tuple[str, ...]:
+    """Store the run or skip of a dependent occurrence. Return the runs cancelled for it."""
+    action, at_ms = decision.action, upstream.at_ms
+    if action is Action.NONE:
         return ()
-    skip = commit.cache.skip_at(schedule.schedule_id, at_ms)
-    if skip is not None:
-        if skip.reason != NOT_SUCCEEDED or not succeeded:
-            return ()
-        commit.cache.drop_skip(skip)
-    # The scheduler that it shadows may have run it, whatever the upstream result here.
-    is_shadowed = schedule.spec.shadow and commit.has(Feature.DEPENDANTS_FOLLOW)
-    if not succeeded and not is_shadowed:
-        insert_skip(commit, schedule, (at_ms, at_ms, 1), NOT_SUCCEEDED, run.run_id)
-        return ()
-    reason = "shadow" if schedule.spec.shadow else lost_history_reason(commit.head, schedule, at_ms)
-    if reason is not None:
-        insert_skip(commit, schedule, (at_ms, at_ms, 1), reason)
-        return ()
-    fact = Fact("after", run_id=run.run_id)
-    if run.backlog in BACKFILLED:
-        enqueue_past_run(commit, schedule, at_ms, "backfill", Cause(commit.voter, "after", fact=fact))
-        _count_toward_max_runs(commit, schedule)
-        return ()
-    return _create_or_skip_run(commit, schedule, at_ms, fact, delayed=run.backlog is not None)
+    fact = Fact("after", run_id=upstream.run_id)
+    cause = Cause(commit.voter, "after", fact=fact)
+    if action is Action.REPLAY:
+        assert records.verdict is not None, "a replay is decided by it"
+        clear_skips(commit, schedule, {at_ms: records.verdict}, (), cause)
+    elif records.skip is not None:
+        commit.cache.drop_skip(records.skip)
 
-
-def _replay_skipped(commit: Commit, schedule: Schedule, run: Run) -> None:
-    """Queue a dependent occurrence that was skipped and provably never launched, as `--include-skipped` would."""
-    at_ms = _scheduled_ms(run)
-    verdict = coverage.classify(commit.tables, commit.head, schedule, at_ms)
-    if verdict.launch is not Launch.NEVER or verdict.record is None or schedule.spec.shadow:
-        return
-    cause = Cause(commit.voter, "after", fact=Fact("after", run_id=run.run_id))
-    clear_skips(commit, schedule, {at_ms: verdict}, (), cause)
-    enqueue_past_run(commit, schedule, at_ms, "backfill", cause)
-    if not isinstance(verdict.record, Run):  # a Skipped run was counted when it was created
-        _count_toward_max_runs(commit, schedule)
+    if action is Action.SKIP:
+        assert decision.reason is not None, "a skip has one"
+        blocked_by = upstream.run_id if decision.reason in {NOT_SUCCEEDED, DISABLED} else None
+        insert_skip(commit, schedule, (at_ms, at_ms, 1), decision.reason, blocked_by)
+        return ()
+    if action in {Action.BACKFILL, Action.REPLAY}:
+        enqueue_past_run(commit, schedule, at_ms, "backfill", cause)
+        if not records.has_run:  # a Skipped run was counted when it was created
+            _count_toward_max_runs(commit, schedule)
+        return ()
+    caught_up = action is Action.CATCH_UP
+    delayed = caught_up or upstream.is_delayed
+    return _create_or_skip_run(commit, schedule, at_ms, fact, delayed=delayed, caught_up=caught_up)
 
 
 def _create_or_skip_run(
-    commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delayed: bool
+    commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delayed: bool, caught_up: bool
 ) -> tuple[str, ...]:
     """Create or skip a dependent run under the overlap policy, with its window from now; return cancelled runs.
 
@@ -116,7 +122,7 @@ def _create_or_skip_run(
             else cancel_previous(commit, schedule, commit.voter, Fact("superseded", run_id=fact.run_id))
         )
         slot, cancelled = slot.after_displacing(displaced), displaced.cancelled
-    decision = slot.place_next(caught_up=False)
+    decision = slot.place_next(caught_up=caught_up)
     if decision.skipped is not None:
         insert_skip(commit, schedule, (at_ms, at_ms, 1), decision.skipped, blocking_run(commit, schedule_id))
         return cancelled
@@ -138,9 +144,3 @@ def _count_toward_max_runs(commit: Commit, schedule: Schedule) -> None:
     """Increment the schedule's stored `planned_runs` and mark it as changed."""
     commit.cache.update_schedule(schedule.schedule_id, planned_runs=schedule.planned_runs + 1, revision=commit.revision)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
-
-
-def _scheduled_ms(run: Run) -> int:
-    """Return the scheduled time of a run, which must have one."""
-    assert run.scheduled_for_ms is not None, "only planned runs are followed"
-    return run.scheduled_for_ms

@@ -5,7 +5,7 @@ import sqlite3
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.states.occurrence import REDEFINED, coverage_after
+from fencepost.runner.checkpoint.states.occurrence import REDEFINED, coverage_after, is_decided
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After, ScheduleSpec
@@ -37,7 +37,8 @@ def skip_waiting_occurrences(commit: Commit, db: sqlite3.Connection, stored: Sch
         assert at_ms is not None, "only scheduled runs are listed"
         if not stored.enabled and at_ms > served_until_ms:
             continue  # it was paused or deleted by then, so the new definition may still run this time
-        if at_ms <= stored.watermark_ms and coverage.is_decided(db, commit.head, stored, at_ms):
+        verdict = coverage.classify(db, commit.head, stored, at_ms, version=commit.version)
+        if at_ms <= stored.watermark_ms and is_decided(verdict):
             continue
         if queries.run_or_skip_at(db, stored.schedule_id, at_ms) is None:
             insert_skip(commit, stored, (at_ms, at_ms, 1), reason, None if stored.spec.shadow else run.run_id)

@@ -42,6 +42,7 @@ from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.parameters import bad_request, body_without_query, name_parts
 from fencepost.runner.management.api.permissions import require_access, visible_schedule
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest, Read
+from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api.resources.jobs import job_form
 from fencepost.runner.management.api.resources.resolutions import resolve_op
 from fencepost.runner.management.api.router import Router
@@ -183,9 +184,12 @@ def _run_matches(
         form = run_form(run, commit.cache.attempts(run.run_id), zones[run.schedule_id])
         is_outdated = is_rerun and not query.current and has_earlier_definition(commit, run)
         is_delayed = not is_rerun and run.backlog == "delayed"
-        matches.append(
-            MatchForm(run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET)
+        match = MatchForm(
+            run=form, refusal=refusal, definition_changed=is_outdated or UNSET, delayed=is_delayed or UNSET
         )
+        if is_rerun and refusal is None:
+            match = structs.replace(match, dependants=dependants_of_rerun(commit, run) or UNSET)
+        matches.append(match)
     return matches, following
 
 

@@ -81,6 +81,7 @@ from fencepost.runner.management.api.request_kinds import (
     Steps,
     after_yield,
 )
+from fencepost.runner.management.api.rerun_dependants import dependants_of_rerun
 from fencepost.runner.management.api.rerun_warning import rerun_warnings
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.router import Router
@@ -166,8 +167,9 @@ def post_rerun(request: Request) -> ParsedRequest:
 
 def _rerun_with_warnings(_db: sqlite3.Connection, op: Rerun, commit: Commit, diagnose: DiagnoseTarget) -> Change:
     change = Change(lambda operation, _: replace(op, operation=operation))
-    warnings = rerun_warnings(commit, op, diagnose).sentences()
-    return dataclasses.replace(change, extra_fields={"warnings": warnings}) if warnings else change
+    warnings = rerun_warnings(commit, op, diagnose)
+    fields = {"warnings": warnings.sentences(), "dependants": warnings.dependants}
+    return dataclasses.replace(change, extra_fields={name: value for name, value in fields.items() if value})
 
 
 def _filter_id(db: sqlite3.Connection, principal: Principal, full_name: tuple[str, str]) -> str:
@@ -255,6 +257,8 @@ def show_run(
     if has_earlier_definition(commit, run):
         form = replace(form, definition_changed=True)
     form = replace(form, queued=queued_behind(commit, run) or UNSET)
+    if run.state in TERMINAL and (dependants := dependants_of_rerun(commit, run)):
+        form = replace(form, dependants=dependants)
     return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form
 
 

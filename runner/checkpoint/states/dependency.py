@@ -1,0 +1,201 @@
+"""Decides what a finished upstream run means for the same occurrence of a dependent schedule.
+
+`apply.new_runs.dependants` reads the facts and acts on the decision. The preview of a rerun calls the same function,
+with the result that the rerun is meant to have. See docs/jobs/dependencies.md.
+
+The occurrence gets at most one run, however often its upstream run is repeated.
+"""
+
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from fencepost.models.common import Launch
+from fencepost.runner.checkpoint.ops.features import Feature
+from fencepost.runner.checkpoint.records import Head, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import (
+    DISABLED,
+    NOT_SUCCEEDED,
+    Verdict,
+    coverage_of,
+    is_decided,
+    lost_history_reason,
+)
+
+
+class Upstream(Struct, frozen=True, kw_only=True):
+    """A scheduled run that has just finished.
+
+    Attributes:
+        at_ms: its scheduled time, which is also that of the dependent occurrence.
+        succeeded: it is Succeeded.
+        is_earlier_success: it only returned to that state, because its rerun was cancelled or withdrawn.
+        is_backfilled: it ran as a backfill or rerun.
+        is_delayed: it had to queue because of a backfill, or of a catch-up further upstream.
+        is_caught_up: it was planned late, or together with other occurrences.
+    """
+
+    run_id: str
+    at_ms: int
+    succeeded: bool
+    is_earlier_success: bool = False
+    is_backfilled: bool = False
+    is_delayed: bool = False
+    is_caught_up: bool = False
+
+
+class Records(Struct, frozen=True, kw_only=True):
+    """What is stored about the dependent occurrence.
+
+    Attributes:
+        skip: the skip that starts at its time.
+        verdict: its class; None unless `needs_verdict`.
+    """
+
+    has_run: bool
+    skip: SkipRange | None
+    verdict: Verdict | None
+
+
+class Action(Enum):
+    """What happens to the dependent occurrence. Any action but `NONE` replaces its skip."""
+
+    NONE = auto()
+    SKIP = auto()
+    START = auto()
+    """Create a run, subject to the overlap policy."""
+    CATCH_UP = auto()
+    """Create a run that queues under every overlap policy."""
+    BACKFILL = auto()
+    """Create a backfilled run."""
+    REPLAY = auto()
+    """Backfill an occurrence that was skipped, as `--include-skipped` would."""
+
+
+class Decision(NamedTuple):
+    """An action, and for `SKIP` its reason."""
+
+    action: Action
+    reason: str | None = None
+
+    @property
+    def creates_run(self) -> bool:
+        return self.action not in {Action.NONE, Action.SKIP}
+
+
+_NOTHING: Final = Decision(Action.NONE)
+
+
+def needs_verdict(dependant: Schedule, upstream: Upstream) -> bool:
+    """Return whether `decide` needs the occurrence classified. An ordinary success is spared those queries."""
+    started_ms = max(dependant.watermark_ms, coverage_of(dependant).created_ms)
+    return upstream.is_backfilled or upstream.at_ms <= started_ms
+
+
+def decide(head: Head, dependant: Schedule, upstream: Upstream, records: Records, version: int) -> Decision:
+    """Return what happens to a dependent occurrence, by the rules of a cluster version."""
+    if not is_followed(dependant, upstream, version):
+        return _NOTHING
+    if _may_replay(dependant, upstream, records, version):
+        return Decision(Action.REPLAY)
+    if records.has_run or _keeps_skip(dependant, upstream, records.skip):
+        return _NOTHING
+
+    verdict = records.verdict
+    if verdict is not None and _is_in_the_past(dependant, upstream, verdict) and is_decided(verdict):
+        return _record_doubt(upstream, verdict, version)
+    reason = _skip_reason(head, dependant, upstream, version)
+    if reason is not None:
+        return Decision(Action.SKIP, reason)
+    return Decision(_start_action(upstream, version))
+
+
+def is_followed(dependant: Schedule, upstream: Upstream, version: int) -> bool:
+    """Return whether the upstream run concerns the dependant at all."""
+    if dependant.reached_max_runs:
+        return False
+    # A paused dependant records only the successes that it leaves out.
+    records_pause = upstream.succeeded and Feature.RECORDED_DEPENDANTS.is_in(version)
+    if not dependant.enabled and not records_pause:
+        return False
+    if not Feature.DEPENDANTS_FOLLOW.is_in(version):
+        return upstream.at_ms > dependant.watermark_ms or upstream.is_backfilled
+
+    covered = coverage_of(dependant)
+    was_redefined = covered.created_ms < covered.served_until_ms
+    if was_redefined and upstream.at_ms <= min(covered.served_until_ms, dependant.watermark_ms):
+        # An earlier trigger was responsible, or the scheduler that it shadowed. That includes times before its creation:
+        # a job that was created at noon and ran that evening has served the morning's upstream occurrence.
+        return False
+    # A cancelled or withdrawn rerun returns to the earlier success, which must start nothing.
+    return not upstream.is_earlier_success
+
+
+def _may_replay(dependant: Schedule, upstream: Upstream, records: Records, version: int) -> bool:
+    """Return whether a successful backfill or rerun also runs an occurrence that was skipped, for whatever reason."""
+    if not Feature.DEPENDANTS_FOLLOW.is_in(version):
+        return False
+    if not (upstream.succeeded and upstream.is_backfilled):
+        return False
+    if not dependant.enabled or dependant.spec.shadow:
+        return False
+    verdict = records.verdict
+    assert verdict is not None, "a backfilled upstream run needs one"
+    was_skipped = verdict.record is not None
+    return was_skipped and verdict.launch is Launch.NEVER
+
+
+def _keeps_skip(dependant: Schedule, upstream: Upstream, skip: SkipRange | None) -> bool:
+    """Return whether the occurrence has a skip that stays as it is."""
+    if skip is None:
+        return False
+    # Only the skip that an unsuccessful upstream run caused is decided again, and only by its success.
+    if skip.reason != NOT_SUCCEEDED or not upstream.succeeded:
+        return True
+    # A pause must not pass off work that was already missing as work that it stopped.
+    return not dependant.enabled
+
+
+def _is_in_the_past(dependant: Schedule, upstream: Upstream, verdict: Verdict) -> bool:
+    """Return whether the occurrence precedes the start or resumption of the dependency, which the watermark holds."""
+    # A clock rewind can move the watermark to before the dependant's creation.
+    return upstream.at_ms <= dependant.watermark_ms or verdict.has_predecessor
+
+
+def _record_doubt(upstream: Upstream, verdict: Verdict, version: int) -> Decision:
+    """Return the decision for an occurrence that has a record or may have run. It gets no run in either case."""
+    if verdict.record is not None or not Feature.RECORDED_DEPENDANTS.is_in(version):
+        return _NOTHING
+    # Someone expects the run that follows a live success. A backfill of years past would only fill the history.
+    if upstream.succeeded and not upstream.is_backfilled:
+        return Decision(Action.SKIP, verdict.reason)
+    return _NOTHING
+
+
+def _skip_reason(head: Head, dependant: Schedule, upstream: Upstream, version: int) -> str | None:
+    """Return why an undecided occurrence does not run, or None."""
+    # The scheduler that it shadows may have run it, whatever the upstream result here.
+    is_shadowed = dependant.spec.shadow and Feature.DEPENDANTS_FOLLOW.is_in(version)
+    if not upstream.succeeded and not is_shadowed:
+        return NOT_SUCCEEDED
+    if dependant.spec.shadow:
+        return "shadow"
+    # "May have run" comes before the pause, whose skip would let a plain backfill run it.
+    lost_reason = lost_history_reason(head, dependant, upstream.at_ms)
+    if lost_reason is not None:
+        return lost_reason
+    if not dependant.enabled:
+        return DISABLED
+    return None
+
+
+def _start_action(upstream: Upstream, version: int) -> Action:
+    """Return how a new run is placed."""
+    if upstream.is_backfilled:
+        return Action.BACKFILL
+    # Such upstream runs finish in quick succession, so the overlap policy would drop most of their dependants.
+    is_burst = upstream.is_caught_up or upstream.is_delayed
+    if is_burst and Feature.RECORDED_DEPENDANTS.is_in(version):
+        return Action.CATCH_UP
+    return Action.START
