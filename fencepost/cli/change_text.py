@@ -7,7 +7,7 @@ from msgspec import UNSET, Struct, structs
 
 from fencepost.cli.output import Bad, Good, Page, Part
 from fencepost.cli.resolution_text import format_resolved
-from fencepost.client.formatting import cell, plural, replay_command
+from fencepost.client.formatting import backfill_command, cell, plural, replay_command
 from fencepost.client.lost_hosts import rerun_command
 from fencepost.client.queued_runs import name_runs
 from fencepost.client.records import describe_cancel_reply
@@ -94,6 +94,8 @@ def _format_fields(result: Result[Struct]) -> Page:
         lines.append(f"to rerun the work that you know was not done: {rerun_command(value)}")
     if isinstance(value, Backfilled):
         lines += _backfill_hints(value.left)
+    if isinstance(value, ScheduleSwitched) and value.skipped:
+        lines.append(f"to run them: {backfill_command(value.skipped)}")
     if isinstance(value, RunMoved):
         lines += describe_starts(value.dependants or ())
     if isinstance(value, RunMoved | JobChanged) and value.state in _NOT_CANCELLED:

@@ -27,9 +27,14 @@ def format_slots(groups: Sequence[PlacesForm], *, hide_unused: bool = False) -> 
     )
 
 
+def backfill_command(skipped: SkippedMeanwhile) -> str:
+    """Return the command that runs the occurrences which a pause left out."""
+    return f"fencepost backfill {skipped.schedule} --from {skipped.first} --to {skipped.last}"
+
+
 def replay_command(skipped: SkippedMeanwhile) -> str:
     """Return the command that runs the occurrences which an attestation lists as skipped."""
-    return f"fencepost backfill {skipped.schedule} --from {skipped.first} --to {skipped.last} --include-skipped"
+    return f"{backfill_command(skipped)} --include-skipped"
 
 
 def cell(value: object) -> str:

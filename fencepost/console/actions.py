@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
 from fencepost.client import api
-from fencepost.client.formatting import plural
+from fencepost.client.formatting import backfill_command, plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
 from fencepost.console import attestation, bulk
 from fencepost.console.bulk import dependants_data, run_timeout_ms
@@ -272,6 +272,13 @@ def _describe_disable(result: ScheduleSwitched) -> str:
     return f"{runs} can still start, continue or be retried. To prevent that, use Hold on the schedule’s page."
 
 
+def _describe_enable(result: ScheduleSwitched) -> str:
+    if not result.skipped:
+        return ""
+    left_out = plural(result.skipped.count, "occurrence")
+    return f"The pause left out {left_out}. To run that work: `{backfill_command(result.skipped)}`."
+
+
 def _describe_drain(result: Drained) -> str:
     """Return a sentence that gives only the worker's number of unfinished attempts."""
     return f"The worker has {plural(result.open_attempts, 'unfinished attempt')}."
@@ -315,7 +322,7 @@ ACTIONS: Final[Sequence[AnyAction]] = (
     Action("disable", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
     Action("hold", DISABLE_SCHEDULE, _disable_body, describe=_describe_disable),
     Action("disable-all", DISABLE_SCHEDULE, _disable_body, _load_schedules, bulk_field="schedule"),
-    Action("enable", ENABLE_SCHEDULE, _enable_body),
+    Action("enable", ENABLE_SCHEDULE, _enable_body, describe=_describe_enable),
     Action("enable-all", ENABLE_SCHEDULE, _enable_body, _load_schedules, bulk_field="schedule"),
     Action("endpoint-on", ENABLE_ENDPOINT, lambda form: ScheduleName(*_split_name(form["endpoint"]))),
     Action("drain", DRAIN, lambda form: WorkerBody(form["worker"]), describe=_describe_drain),

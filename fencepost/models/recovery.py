@@ -83,7 +83,7 @@ class AttestedAttempt(Struct):
 
 
 class SkippedMeanwhile(Struct, rename={"first": "from", "last": "to"}):
-    """Occurrences skipped while an attested run was open; a backfill with `include_skipped` runs them."""
+    """Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with `include_skipped` runs them."""
 
     schedule: str
     first: str

@@ -8,6 +8,7 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Launch, Name, Overlap, RunStateName, ScheduleName, Source
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
 from fencepost.models.params import ParamValues
+from fencepost.models.recovery import SkippedMeanwhile
 from fencepost.models.resolutions import ResolutionForm
 
 ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
@@ -268,6 +269,7 @@ class ScheduleSwitched(Decided):
         unchanged: it was already in this state.
         pending_runs: how many of `open_runs` wait for their first or next attempt.
         held: none of its runs starts until it is enabled.
+        skipped: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted if none.
     """
 
     schedule_id: str
@@ -277,6 +279,7 @@ class ScheduleSwitched(Decided):
     until: str | UnsetType = UNSET
     pending_runs: int | UnsetType = UNSET
     held: bool | UnsetType = UNSET
+    skipped: SkippedMeanwhile | UnsetType = UNSET
 
 
 class ScheduleDeleted(Decided):

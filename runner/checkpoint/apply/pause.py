@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, SetEnabled
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import After
@@ -47,6 +47,8 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
         detail["until"] = format_timestamp(resume_ms)
     if (schedule.enabled, schedule.resume_ms, schedule.is_held) == (op.enabled, resume_ms, held):
         return OpResult("done", detail={**detail, "unchanged": True})
+    if op.enabled and commit.has(Feature.RECORDED_DEPENDANTS):
+        detail |= _left_out(commit, schedule)
     # Occurrences that fell due while it was disabled are planned only on request.
     from_ms = (schedule.pruned_before_ms or 0) if op.catch_up or not op.enabled else commit.now_ms
     _store_enabled(commit, schedule, from_ms, resume_ms, enabled=op.enabled, held=held)
@@ -55,6 +57,17 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
     fact = Fact("schedule", reason, op.namespace, op.name, until=detail.get("until"))
     commit.audit(Cause(op.operation.principal, action, fact=fact), to_state=f"{action}d")
     return OpResult("done", detail={**detail, "unchanged": False})
+
+
+def _left_out(commit: Commit, schedule: Schedule) -> dict[str, Any]:
+    """Return the result's field `skipped`, if the pause that is ending left out occurrences of a dependant."""
+    first_ms, last_ms, count = coverage.left_by_pause_since(
+        commit.tables, schedule.schedule_id, schedule.paused_ms or 0
+    )
+    if not count:
+        return {}
+    span = {"from": format_timestamp(first_ms), "to": format_timestamp(last_ms)}
+    return {"skipped": {"schedule": schedule.spec.qualified_name, **span, "count": count}}
 
 
 def end_pause(commit: Commit, op: EndPause) -> OpResult:

@@ -15,7 +15,7 @@ from msgspec import Struct
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications, overlap, rule_edits, value_changes
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
-from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_waiting_occurrences
+from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import Handover, record_handover
 from fencepost.runner.checkpoint.apply.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
@@ -122,10 +122,9 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
                 relabelled.append((spec.schedule_id, *edit.labels, commit.revision))
                 commit.mark_changed(f"schedule:{spec.schedule_id}")
             continue
-        if stored is not None:
-            skip_waiting_occurrences(commit, db, stored, spec)
+        handover = Handover() if stored is None else record_handover(commit, db, stored, spec)
         digest = digest_of(edit.target)
-        rows.append(_row(commit, spec, edit, digest))
+        rows.append(_row(commit, spec, edit, digest, handover))
         if stored is None or stored.digest != digest:
             targets[digest] = edit.target
             replaced += () if stored is None else (stored.digest,)
@@ -157,7 +156,7 @@ def _write_in_batches(commit: Commit, statement: str, rows: Sequence[tuple[objec
         execute_for_rows(commit.db, statement, rows)
 
 
-def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str) -> tuple[object, ...]:
+def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str, handover: Handover) -> tuple[object, ...]:
     """Return the values of `_COLUMNS`."""
     stored = edit.stored
     current = None if stored is None or stored.deleted_ms is not None else stored
@@ -174,7 +173,7 @@ def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str) -> tuple[o
         edit.left_out_ms,
         edit.had_predecessor,
         *(
-            occurrence.coverage_after(spec, stored, commit.now_ms)
+            occurrence.coverage_after(spec, stored, commit.now_ms, has_recorded_pause=handover.has_recorded_pause)
             if commit.has(Feature.COVERAGE)
             else (None, None, None)
         ),

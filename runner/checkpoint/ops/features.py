@@ -204,4 +204,4 @@ class Feature(Enum):
     RESOLUTIONS = 7
     """A person can resolve work as done or not needed."""
     RECORDED_DEPENDANTS = 7
-    """A dependant records what a pause leaves out, queues after a catch-up, and does not repeat a replaced schedule's work."""
+    """A dependant records what a pause leaves out, queues after a catch-up, and repeats no replaced schedule's work."""

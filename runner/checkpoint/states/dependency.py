@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
     is_decided,
     lost_history_reason,
 )
+from fencepost.runner.checkpoint.states.resolution import is_resolved
 
 
 class Upstream(Struct, frozen=True, kw_only=True):
@@ -95,7 +96,7 @@ def needs_verdict(dependant: Schedule, upstream: Upstream) -> bool:
 
 def decide(head: Head, dependant: Schedule, upstream: Upstream, records: Records, version: int) -> Decision:
     """Return what happens to a dependent occurrence, by the rules of a cluster version."""
-    if not is_followed(dependant, upstream, version):
+    if not is_followed(dependant, upstream, version) or _is_resolved(records):
         return _NOTHING
     if _may_replay(dependant, upstream, records, version):
         return Decision(Action.REPLAY)
@@ -130,6 +131,12 @@ def is_followed(dependant: Schedule, upstream: Upstream, version: int) -> bool:
         return False
     # A cancelled or withdrawn rerun returns to the earlier success, which must start nothing.
     return not upstream.is_earlier_success
+
+
+def _is_resolved(records: Records) -> bool:
+    """Return whether a person has closed the occurrence, so that no upstream success may start it."""
+    spanning = None if records.verdict is None else records.verdict.record
+    return is_resolved(records.skip) or is_resolved(spanning)
 
 
 def _may_replay(dependant: Schedule, upstream: Upstream, records: Records, version: int) -> bool:

@@ -342,11 +342,16 @@ def coverage_of(schedule: Schedule) -> Coverage:
     return Coverage(created_ms=min(id_created_ms, edited_ms), retimed_ms=edited_ms, served_until_ms=edited_ms)
 
 
-def coverage_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> Coverage:
+def coverage_after(
+    spec: ScheduleSpec, stored: Schedule | None, now_ms: int, *, has_recorded_pause: bool = False
+) -> Coverage:
     """Return a schedule's coverage once `spec` has replaced the `stored` definition, if it had one.
 
     It is stored with the definition. A backfill needs `force` for unrecorded times in the served period, unless they
     were left out, so a `served_until_ms` that is too early could repeat work.
+
+    Args:
+        has_recorded_pause: the stored definition is a stopped dependant with skips for the time since it stopped.
     """
     if stored is None:
         return Coverage(created_ms=now_ms, retimed_ms=now_ms, served_until_ms=now_ms)
@@ -355,6 +360,8 @@ def coverage_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> 
         # The old definition planned nothing while it was paused or deleted, so that period stays open to a backfill.
         stop_times_ms = (stored.paused_ms, stored.deleted_ms, now_ms)
         stopped_ms = min(at_ms for at_ms in stop_times_ms if at_ms is not None)
+        if has_recorded_pause:
+            stopped_ms = now_ms  # or a backfill would run those days twice, at the old times and at the new
         served_until_ms = max(coverage.served_until_ms, stopped_ms)
         coverage = coverage._replace(retimed_ms=now_ms, served_until_ms=served_until_ms)
     if stored.spec.shadow and not spec.shadow:

@@ -58,11 +58,16 @@ _NEIGHBOURS_CREATED: Final = (
     f"SELECT ({_NEIGHBOUR} < :at ORDER BY scheduled_for_ms DESC LIMIT 1),"
     f" ({_NEIGHBOUR} > :at ORDER BY scheduled_for_ms LIMIT 1)"
 )
+_IS_LEFT_BY_PAUSE: Final = f"""resolution IS NULL AND (reason = '{DISABLED}'
+    OR (reason = '{NOT_SUCCEEDED}' AND (SELECT state FROM runs WHERE run_id = skips.blocked_by) = 'Succeeded'))"""
 _LEFT_BY_PAUSE: Final = f"""
-    SELECT first_ms FROM skips WHERE schedule_id = ? AND first_ms BETWEEN ? AND ? AND (
-        reason = '{DISABLED}'
-        OR (reason = '{NOT_SUCCEEDED}' AND (SELECT state FROM runs WHERE run_id = skips.blocked_by) = 'Succeeded'))
+    SELECT first_ms FROM skips WHERE schedule_id = ? AND first_ms BETWEEN ? AND ? AND {_IS_LEFT_BY_PAUSE}
     ORDER BY first_ms LIMIT ?"""
+# An upstream run for an earlier time counts if it succeeded during the pause.
+_LEFT_BY_PAUSE_SINCE: Final = f"""
+    SELECT IFNULL(MIN(first_ms), 0), IFNULL(MAX(first_ms), 0), COUNT(*) FROM skips
+    WHERE schedule_id = :id AND {_IS_LEFT_BY_PAUSE}
+        AND (first_ms >= :since OR (SELECT ended_ms FROM runs WHERE run_id = skips.blocked_by) >= :since)"""
 _SKIPPED: Final = f"""
     SELECT IFNULL(MIN(first_ms), 0), IFNULL(MAX(last_ms), 0), IFNULL(SUM(count), 0) FROM (
         SELECT first_ms, last_ms, count FROM skips WHERE schedule_id = :id AND last_ms > :after
@@ -240,6 +245,23 @@ def skips_within(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_m
 def times_left_by_pause(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int, limit: int) -> list[int]:
     """Return the times of a dependant's skips that wait for no upstream run and that no policy caused, oldest first."""
     return [at_ms for (at_ms,) in db.execute(_LEFT_BY_PAUSE, (schedule_id, first_ms, last_ms, limit))]
+
+
+def left_by_pause_since(db: sqlite3.Connection, schedule_id: str, since_ms: int) -> tuple[int, int, int]:
+    """Return the first time, last time and count of the `times_left_by_pause` that arose since then; zeros if none."""
+    found: tuple[int, int, int] = db.execute(_LEFT_BY_PAUSE_SINCE, {"id": schedule_id, "since": since_ms}).fetchone()
+    return found
+
+
+def successes_since(db: sqlite3.Connection, schedule_id: str, first_ms: int, ended_ms: int, limit: int) -> list[Run]:
+    """Return the scheduled runs from `first_ms` on that succeeded at or after `ended_ms`, oldest first."""
+    query = (
+        "SELECT run_id FROM runs INDEXED BY runs_of_schedule WHERE schedule_id = ? AND state = 'Succeeded'"
+        " AND run_id >= ? AND ended_ms >= ? AND scheduled_for_ms IS NOT NULL ORDER BY run_id LIMIT ?"
+    )
+    values = (schedule_id, RunCursor(first_ms, 0, "").first_run_id, ended_ms, limit)
+    runs = (queries.run(db, run_id) for (run_id,) in db.execute(query, values).fetchall())
+    return [run for run in runs if run is not None]
 
 
 def run_times_within(

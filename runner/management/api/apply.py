@@ -32,6 +32,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.apply_preview import preview
 from fencepost.runner.management.api.apply_review import find_other_namespaces, read_retiming, with_retiming
+from fencepost.runner.management.api.apply_revivals import repeated_revival_warnings, revival_warnings
 from fencepost.runner.management.api.apply_sources import reused_name_warnings, source_warnings, with_source
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.ended_schedules import stays_ended
@@ -207,10 +208,12 @@ def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:
     except Problem:  # another request under this key, or one that only an earlier release accepted
         return _change(_EMPTY, [])
     outcomes = stored.detail.get("schedules", ())
-    edited = {(each["namespace"], each["name"]) for each in outcomes if each["outcome"] != "unchanged"}
+    outcome_of = {(each["namespace"], each["name"]): each["outcome"] for each in outcomes}
 
     def repeat(_: sqlite3.Connection, fleet: Fleet) -> Read:
-        query = partial(_repeat_warnings, specs=op.schedules, edited=edited, warnings=_check_calls(body, fleet, None))
+        query = partial(
+            _repeat_warnings, specs=op.schedules, outcome_of=outcome_of, warnings=_check_calls(body, fleet, None)
+        )
         return Read(query, needs_diagnosis=True)
 
     return Read(repeat, needs_fleet=True)
@@ -245,7 +248,7 @@ def _grouped_warnings(affected: Mapping[str, Sequence[str]]) -> list[str]:
 def _repeat_warnings(
     db: sqlite3.Connection,
     specs: Sequence[ScheduleSpec],
-    edited: Container[tuple[str, str]],
+    outcome_of: Mapping[tuple[str, str], str],
     warnings: Sequence[str],
     diagnose: DiagnoseTarget,
 ) -> Steps[Change | Read]:
@@ -254,12 +257,14 @@ def _repeat_warnings(
     found = [*warnings, *_check_targets(pairs, diagnose, lambda *_: False)]
     found += [each for each in calendar_warnings(specs[:SLICE], queries.head(db).now_ms) if each not in warnings]
     for spec, row in pairs:
-        if row is not None and (spec.namespace, spec.name) in edited and _is_unchanged(spec, row):
+        outcome = outcome_of.get(spec.full_name, "unchanged")
+        if row is not None and outcome != "unchanged" and _is_unchanged(spec, row):
             found += _past_warnings(spec, row, _applied_past_times(db, row))
+            found += repeated_revival_warnings(db, row) if outcome == "revived" else ()
 
     def steps() -> Steps[Change | Read]:
         yield
-        rest = partial(_repeat_warnings, specs=specs[SLICE:], edited=edited, warnings=found)
+        rest = partial(_repeat_warnings, specs=specs[SLICE:], outcome_of=outcome_of, warnings=found)
         return Read(rest, needs_diagnosis=True) if specs[SLICE:] else _change(_EMPTY, found)
 
     return steps()
@@ -327,6 +332,7 @@ def _check_slice(
         check_repeated_one_shot(db, commit.head, *each, bounded=op.bounded) for each in pairs
     ):
         op = replace(op, force=False)  # a set field keeps it from cluster version 1, which would run it again
+    found += [warning for spec, row in pairs for warning in revival_warnings(commit, spec, row)]
     declared = {each.full_name: each for each in op.schedules}
     retimings = [read_retiming(commit, each, checks.plan, declared) for each in specs]
 

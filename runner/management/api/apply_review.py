@@ -3,7 +3,6 @@
 import sqlite3
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -14,7 +13,7 @@ from fencepost.runner.calendar.retiming import Gap, History, Repeat, compare_cal
 from fencepost.runner.checkpoint.apply.deployment.former_names import declared_former_names, source_of
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
-from fencepost.runner.checkpoint.apply.new_runs.first_watermark import planning_start
+from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Finding, Review
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
@@ -22,10 +21,7 @@ from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.params import default_target
-from fencepost.runner.schedule_spec import After, AnyOf, Cron, Every, FullName, ScheduleSpec, effect_of, program_of
-
-_RECURRING: Final = (Cron, Every, AnyOf)
-"""Whoever replaces these by `at` or `manual` has stated every run."""
+from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, FullName, ScheduleSpec, effect_of, program_of
 
 
 def find_other_namespaces(
@@ -71,6 +67,7 @@ class Retiming:
 
     Attributes:
         last: the newest run or skip of `row`.
+        overdue_ms: the first past `at` time that the new definition still runs, if any.
     """
 
     spec: ScheduleSpec
@@ -78,6 +75,7 @@ class Retiming:
     old: Timing
     new: Timing
     last: Run | SkipRange | None
+    overdue_ms: int | None = None
 
 
 def read_retiming(
@@ -95,11 +93,20 @@ def read_retiming(
         return None
     old = _calendar_of(commit, row.spec.full_name, {}, {row.spec.full_name: row})
     new = _calendar_of(commit, spec.full_name, declared, plan.rows)
-    if old is None or new is None or not isinstance(new.trigger, _RECURRING):
+    if old is None or new is None or not _has_periods(old, new):
         return None
     times = coverage.recorded_times(commit.tables, row.schedule_id, (0, commit.now_ms), 1, newest=True)
     last = queries.run_or_skip_at(commit.tables, row.schedule_id, max(times)) if times else None
-    return Retiming(spec, row, old, new, last)
+    overdue_ms = min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None)
+    return Retiming(spec, row, old, new, last, overdue_ms)
+
+
+def _has_periods(old: Timing, new: Timing) -> bool:
+    """Return whether the new trigger stands for recurring work, whose periods can be compared with the old one's."""
+    if isinstance(new.trigger, At):
+        # A single time that replaces another trigger asks for exactly that run. A list holds dates such as paydays.
+        return any(isinstance(each, At) and len(each.instants_ms) > 1 for each in (old.trigger, new.trigger))
+    return isinstance(new.trigger, Cron | Every | AnyOf)
 
 
 def _calendar_of(
@@ -150,6 +157,8 @@ def _finding_of(spec: ScheduleSpec, found: Repeat | Gap, from_ms: int, until_ms:
 def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None:
     row = retiming.row
     history = _history_of(retiming, head, now_ms)
+    if retiming.overdue_ms is not None:
+        now_ms = retiming.overdue_ms - 1  # that run is still to come
     found = compare_calendars(retiming.old, retiming.new, history, now_ms)
     if not isinstance(found, Gap):
         return found

@@ -71,6 +71,8 @@ def _word_caution(caution: Caution) -> _Wording:
             wording = _Wording(problem, "apply again", f"compare them with the runs in `fencepost why {new}`")
         case "repeated_period":
             wording = _word_repeat(caution)
+        case "redefined":
+            wording = _word_redefined(caution)
         case _:
             wording = _word_gap(caution)
     return wording
@@ -84,6 +86,20 @@ def _word_repeat(caution: Caution) -> _Wording:
     # A schedule that runs after another has no `start`.
     after = f"to leave that run out, run `fencepost disable {caution.schedule} --until {caution.start}`"
     return _Wording(problem, f"to leave that run out, apply after {caution.new_time}", after)
+
+
+def _word_redefined(caution: Caution) -> _Wording:
+    is_single = caution.last_missed in {None, caution.old_time}
+    times = caution.old_time if is_single else f"{caution.old_time} to {caution.last_missed}"
+    problem = f"it no longer waits for {caution.other}, which is unfinished, and skips {times} (redefined)"
+    after = f"if that work is needed, run `fencepost trigger {caution.schedule}` once {caution.other} has succeeded"
+    if caution.first_missed is not None:
+        span = f"--from {caution.first_missed} --to {caution.last_missed}"
+        after = (
+            f"unless the new trigger does that work, run `fencepost backfill {caution.schedule} {span} --include-skipped`"
+            f" once {caution.other} has succeeded"
+        )
+    return _Wording(problem, f"to keep that work, apply after {caution.other} has finished", after)
 
 
 def _word_gap(caution: Caution) -> _Wording:

@@ -189,7 +189,7 @@ def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:
         return None
     if record is not None and row.spec.is_delivery and verdict.reason == MISSED_WINDOW:
         return None  # `redeliver` sends it
-    replays = record is not None or isinstance(row.spec.trigger, After)
+    replays = verdict.reason != DISABLED and (record is not None or isinstance(row.spec.trigger, After))
     return f"fencepost backfill {schedule_name(row)} {{span}}{' --include-skipped' if replays else ''}"
 
 

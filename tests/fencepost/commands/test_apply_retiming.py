@@ -165,3 +165,39 @@ async def test_times_that_another_apply_changes_after_the_check(site, monkeypatc
     assert reply.get("code") == code
     assert [each["kind"] for each in reply.get("cautions", ())] == kinds
     assert ("another apply" in str(reply.get("warnings"))) is bool(kinds)
+
+
+def paydays(*hours):
+    return hourly("tick", "pay", at=[at(hour) for hour in hours])
+
+
+@pytest.fixture
+def listed(tmp_path):
+    """A job with a list of times two weeks apart, at 10:00 on the day of its first run."""
+    site = Site(tmp_path)
+    site.deploy(file=[paydays(9, 345, 681)])
+    site.advance(9, work=True)
+    site.clock.now_ms += 3_600_000
+    return site
+
+
+@pytest.mark.parametrize("first", [14, 9.99, 33], ids=["later today", "just past", "tomorrow"])
+def test_a_list_of_times_is_not_moved_into_a_period_that_has_run(listed, first):
+    moved = paydays(first, 350, 686)
+    message = listed.refused(file=[moved], options="--strict")
+    assert f"ran at {at(9)}, and will run again in the same period at {at(first)}" in message
+    listed.deploy(file=[moved | advised_keys(message)], options="--strict")
+    listed.advance(10, 14, 33, 350, work=True)
+    assert listed.launched["tick"] == [9, 350]
+
+
+@pytest.mark.parametrize("hours", [(9, 14, 345, 681), (345, 681), (345, 681, 1_017), (9, 350, 686), (9, 681)])
+def test_times_can_be_added_to_a_list_and_removed_and_future_ones_moved(listed, hours):
+    listed.deploy(file=[paydays(*hours)], options="--strict")
+
+
+def test_a_single_time_can_be_set_again(tmp_path):
+    site = Site(tmp_path)
+    site.deploy(file=[paydays(9)])
+    site.advance(9, work=True)
+    site.deploy(file=[paydays(14)], options="--strict")

@@ -6,6 +6,7 @@ from fencepost.runner.checkpoint.apply.deployment.inventory import read_inventor
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.rules import plan_deployment
 from fencepost.runner.checkpoint.apply.deployment.version5 import matching as version5
+from fencepost.runner.checkpoint.apply.deployment.waiting_work import check_waiting_work
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
@@ -19,11 +20,11 @@ def match_rows(commit: Commit, op: Apply) -> Deployment | OpResult:
 
 
 def check_before_proposing(commit: Commit, op: Apply) -> Deployment | OpResult:
-    """Like `match_rows`, but with today's refusals and cautions also while the cluster version is 5."""
+    """Like `match_rows`, but with today's refusals and cautions also while the cluster version is 5 or 6."""
     matched = match_rows(commit, op)
-    if commit.has(Feature.CHECKED_DEPLOYMENTS) or not commit.has(Feature.DEPLOYMENTS):
+    if commit.has(Feature.RECORDED_DEPENDANTS) or not commit.has(Feature.DEPLOYMENTS):
         return matched
-    plan = plan_deployment(op, read_inventory(commit.tables, op), commit.now_ms)
+    plan = _plan_by_current_rules(commit, op)
     if isinstance(plan, OpResult):
         return plan
     if isinstance(matched, OpResult):
@@ -31,7 +32,14 @@ def check_before_proposing(commit: Commit, op: Apply) -> Deployment | OpResult:
     return replace(matched, unsourced=plan.unsourced, replaced=plan.replaced, cautions=plan.cautions)
 
 
+def _plan_by_current_rules(commit: Commit, op: Apply) -> Deployment | OpResult:
+    plan = plan_deployment(op, read_inventory(commit.tables, op), commit.now_ms)
+    return plan if isinstance(plan, OpResult) else check_waiting_work(commit, op, plan)
+
+
 def _match_rows(commit: Commit, op: Apply) -> Deployment | OpResult:
+    if commit.has(Feature.RECORDED_DEPENDANTS):
+        return _plan_by_current_rules(commit, op)
     if commit.has(Feature.CHECKED_DEPLOYMENTS):
         return plan_deployment(op, read_inventory(commit.tables, op), commit.now_ms)
     if commit.has(Feature.DEPLOYMENTS):
