@@ -5249,13 +5249,14 @@ components:
       properties:
         kind:
           description: '`inferred_rename`, `repeated_period`, `skipped_period`, `lost_restraint`, `moved_work`,
-            `possible_copy`, `other_namespace`, `overwritten` or `concurrent_retiming`. Later releases may add kinds.'
+            `possible_copy`, `other_namespace`, `overwritten`, `concurrent_retiming` or `redefined`. Later releases
+            may add kinds.'
           type: string
         schedule:
           type: string
         other:
           description: the schedule that this one replaces or may copy; for `repeated_period`, the one that it runs
-            after.
+            after; for `redefined`, the one whose unfinished run it stops waiting for.
           type:
           - string
           - 'null'
@@ -5641,6 +5642,23 @@ components:
         resolution:
           description: present if a person has resolved it.
           $ref: '#/components/schemas/ResolutionForm'
+    DependantForm:
+      description: A direct or indirect dependant that a successful rerun concerns.
+      type: object
+      required:
+      - schedule
+      - starts
+      - is_newer
+      properties:
+        schedule:
+          description: NAMESPACE/NAME.
+          type: string
+        starts:
+          description: it runs for the same occurrence; false if it does not because another schedule had its target.
+          type: boolean
+        is_newer:
+          description: it was created after the occurrence, whose work may therefore have been done in another way.
+          type: boolean
     DisableBody:
       description: Body of POST /v1/disable.
       type: object
@@ -6493,6 +6511,11 @@ components:
           type: array
           items:
             type: string
+        dependants:
+          description: the schedules that the success of its rerun concerns; omitted if there are none.
+          type: array
+          items:
+            $ref: '#/components/schemas/DependantForm'
       required:
       - run_id
       - job
@@ -6894,6 +6917,11 @@ components:
           description: present if a cancellation matches a live or triggered run that queued behind a backfill or
             rerun.
           type: boolean
+        dependants:
+          description: the schedules that the success of its rerun concerns; omitted if there are none.
+          type: array
+          items:
+            $ref: '#/components/schemas/DependantForm'
       required:
       - run
       - job
@@ -8465,11 +8493,16 @@ components:
         state:
           type: string
         warnings:
-          description: why no connected worker can start a rerun, or that it keeps an earlier definition; omitted
-            if there are none.
+          description: why no connected worker can start a rerun, that it keeps an earlier definition, or that a
+            dependant is newer than the occurrence; omitted if there are none.
           type: array
           items:
             type: string
+        dependants:
+          description: the schedules that the success of a rerun concerns; omitted if there are none.
+          type: array
+          items:
+            $ref: '#/components/schemas/DependantForm'
     ScheduleBody:
       description: 'One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after` and `manual`, and exactly
         one target.'
@@ -9008,6 +9041,10 @@ components:
         held:
           description: none of its runs starts until it is enabled.
           type: boolean
+        skipped:
+          description: the occurrences of a dependant that the pause left out, which a plain backfill runs; omitted
+            if none.
+          $ref: '#/components/schemas/SkippedMeanwhile'
     SecretName:
       description: A reference to a secret, which the worker reads from `secrets/NAMESPACE/NAME`. Its value is never
         stored or shown.
@@ -9222,8 +9259,14 @@ components:
         definition_changed:
           description: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
           type: boolean
+        dependants:
+          description: the schedules that a successful rerun would concern; omitted if there are none.
+          type: array
+          items:
+            $ref: '#/components/schemas/DependantForm'
     SkippedMeanwhile:
-      description: Occurrences skipped while an attested run was open; a backfill with `include_skipped` runs them.
+      description: Occurrences skipped while an attested run was open, or a dependant was paused; a backfill with
+        `include_skipped` runs them.
       type: object
       required:
       - schedule

@@ -94,13 +94,17 @@ def _format_fields(result: Result[Struct]) -> Page:
         lines.append(f"to rerun the work that you know was not done: {rerun_command(value)}")
     if isinstance(value, Backfilled):
         lines += _backfill_hints(value.left)
-    if isinstance(value, ScheduleSwitched) and value.skipped:
-        lines.append(f"to run them: {backfill_command(value.skipped)}")
-    if isinstance(value, RunMoved):
-        lines += describe_starts(value.dependants or ())
+    lines += _dependant_hints(value)
     if isinstance(value, RunMoved | JobChanged) and value.state in _NOT_CANCELLED:
         lines.append(describe_cancel_reply(value.state))
     return lines
+
+
+def _dependant_hints(value: Struct | None) -> list[str]:
+    """Return the backfill of what a dependant's pause left out, or the dependants that a rerun starts."""
+    if isinstance(value, ScheduleSwitched) and value.skipped:
+        return [f"to run them: {backfill_command(value.skipped)}"]
+    return describe_starts(value.dependants or ()) if isinstance(value, RunMoved) else []
 
 
 def _field_lines(result: Result[Struct]) -> Iterator[str]:

@@ -35,6 +35,7 @@ class Upstream(Struct, frozen=True, kw_only=True):
         is_backfilled: it ran as a backfill or rerun.
         is_delayed: it had to queue because of a backfill, or of a catch-up further upstream.
         is_caught_up: it was planned late, or together with other occurrences.
+        catch_up_policy: its `Run.caught_up`, which a dependent run inherits.
     """
 
     run_id: str
@@ -44,6 +45,7 @@ class Upstream(Struct, frozen=True, kw_only=True):
     is_backfilled: bool = False
     is_delayed: bool = False
     is_caught_up: bool = False
+    catch_up_policy: str | None = None
 
 
 class Records(Struct, frozen=True, kw_only=True):

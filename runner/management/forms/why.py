@@ -77,8 +77,8 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
                 waited += "; it can be backfilled once that run has succeeded"
             return WhyForm(form.at, skip.reason, skip.blocked_by, waited)
         if skip.reason == DISABLED:
-            message = f"the schedule was disabled or removed when the run of {other} succeeded"
-            return WhyForm(form.at, skip.reason, skip.blocked_by, message)
+            stopped = f"the schedule was disabled or removed when the run of {other} succeeded"
+            return WhyForm(form.at, skip.reason, skip.blocked_by, stopped)
         if skip.reason == NOT_SUCCEEDED:
             if resolution := resolution_form(blocker):
                 since = f"is {resolution.summary}"

@@ -11,7 +11,6 @@ PAYOUT = hourly("payout", after="tick")
 CHECK = hourly("check", after="tick")
 LATER = hourly("later", cron="30 * * * *")
 STRICT = "--prune --yes --strict"
-DIFFERS = Exit.DIFFERS
 
 
 @pytest.fixture
@@ -153,7 +152,7 @@ def test_a_change_of_after_warns_before_it_skips_a_waiting_occurrence(site, vers
     release = [LOAD, CHECK, PAYOUT | {"after": "check"}]
     problem = f"demo/payout: it no longer waits for demo/tick, which is unfinished, and skips {at(1)} (redefined)"
     assert problem in site.refused(file=release, options=STRICT)
-    assert problem in site.deploy(file=release, options="--dry-run", status=DIFFERS)
+    assert problem in site.deploy(file=release, options="--dry-run", status=Exit.CHANGES)
     output = site.deploy(file=release)
     assert output.count(problem) == 1
     site.finish(attempt)
@@ -180,7 +179,7 @@ def test_a_rollback_names_what_the_pruned_schedule_missed(site, payout):
     site.deploy(file=[LOAD])
     site.advance(2, 3, 3.5, work=True)
     warning = f"demo/payout: it missed the occurrences from {at(2)} to {at(3)} while it was pruned"
-    assert warning in site.deploy(file=[LOAD, payout], options=f"{STRICT} --dry-run", status=DIFFERS)
+    assert warning in site.deploy(file=[LOAD, payout], options=f"{STRICT} --dry-run", status=Exit.CHANGES)
     options = f"{STRICT} --key {site.key()}"
     assert warning in site.deploy(file=[LOAD, payout], options=options)
     retried = site.deploy(file=[LOAD, payout], options=options)

@@ -51,6 +51,7 @@ def _read_upstream(commit: Commit, run: Run) -> Upstream:
         is_backfilled=run.backlog in BACKFILLED,
         is_delayed=run.backlog == "delayed",
         is_caught_up=succeeded and _is_caught_up(commit, run),
+        catch_up_policy=run.caught_up,
     )
 
 
@@ -99,20 +100,19 @@ def _carry_out(
         if not records.has_run:  # a Skipped run was counted when it was created
             _count_toward_max_runs(commit, schedule)
         return ()
-    caught_up = action is Action.CATCH_UP
-    delayed = caught_up or upstream.is_delayed
-    return _create_or_skip_run(commit, schedule, at_ms, fact, delayed=delayed, caught_up=caught_up)
+    return _create_or_skip_run(commit, schedule, upstream, fact, caught_up=action is Action.CATCH_UP)
 
 
 def _create_or_skip_run(
-    commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delayed: bool, caught_up: bool
+    commit: Commit, schedule: Schedule, upstream: Upstream, fact: Fact, *, caught_up: bool
 ) -> tuple[str, ...]:
     """Create or skip a dependent run under the overlap policy, with its window from now; return cancelled runs.
 
     It never cancels a later run, nor any run while the cluster is frozen.
     A created run counts toward `max_runs`.
     """
-    schedule_id, slot = schedule.schedule_id, slot_state_of(commit, schedule, at_ms, delayed=delayed)
+    schedule_id, at_ms = schedule.schedule_id, upstream.at_ms
+    slot = slot_state_of(commit, schedule, at_ms, delayed=caught_up or upstream.is_delayed)
     cancelled: tuple[str, ...] = ()
     if slot.cancels_previous:
         keeps_previous = commit.head.frozen or slot_queue.has_later_open_run(commit.tables, schedule_id, at_ms)
@@ -122,7 +122,8 @@ def _create_or_skip_run(
             else cancel_previous(commit, schedule, commit.voter, Fact("superseded", run_id=fact.run_id))
         )
         slot, cancelled = slot.after_displacing(displaced), displaced.cancelled
-    decision = slot.place_next(caught_up=caught_up)
+    # Behind an Unknown or Cancelling run, the slot is not delayed, and the policy applies after all.
+    decision = slot.place_next(caught_up=caught_up and slot.delayed is not None)
     if decision.skipped is not None:
         insert_skip(commit, schedule, (at_ms, at_ms, 1), decision.skipped, blocking_run(commit, schedule_id))
         return cancelled
@@ -131,6 +132,7 @@ def _create_or_skip_run(
         holds_slot=decision.holds_slot,
         concurrent=decision.concurrent,
         overlap_exempt=decision.overlap_exempt,
+        caught_up=upstream.catch_up_policy if caught_up and not decision.overlap_exempt else None,
         start_ms=start_at_once_ms(commit, at_ms),
         counts_from_ms=commit.now_ms,
         backlog=decision.backlog,
