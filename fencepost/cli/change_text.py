@@ -51,6 +51,7 @@ _OMITTED: Final = {
     "resolved_not_needed": "resolved as not needed",
 }
 _UNLISTED: Final = ("again", "before_creation", "cautions", "created", "dependants", "may_have_run", "queued")
+_MAX_FOLLOW_UPS: Final = 20
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})
 """The states other than Cancelled that a cancellation returns. A rerun or a rescheduling returns none of them."""
 _LABELS: Final = {"resolved": "passed over, because resolved", "left": "omitted"}
@@ -87,11 +88,10 @@ def _format_fields(result: Result[Struct]) -> Page:
                 f"{plural(queue.count, 'queued run')} of {cell(queue.schedule)} can now start:",
                 *name_runs(queue),
             ]
+        lines += _follow_up_commands(value)
     if isinstance(value, Triggered) and value.queued_behind:
         withdraw = f"fencepost cancel {value.run_id} --pending"
         lines.append(f"queued: it starts after the schedule's earlier runs have finished; to withdraw it: {withdraw}")
-    if isinstance(value, HostAttested):
-        lines.append(f"to rerun the work that you know was not done: {rerun_command(value)}")
     if isinstance(value, Backfilled):
         lines += _backfill_hints(value.left)
     lines += _dependant_hints(value)
@@ -105,6 +105,20 @@ def _dependant_hints(value: Struct | None) -> list[str]:
     if isinstance(value, ScheduleSwitched) and value.skipped:
         return [f"to run them: {backfill_command(value.skipped)}"]
     return describe_starts(value.dependants or ()) if isinstance(value, RunMoved) else []
+
+
+def _follow_up_commands(value: Attested | IncarnationAttested | HostAttested) -> Iterator[str]:
+    """Yield the commands that close each attested run, whichever way its work turns out."""
+    attempts: Sequence[Attested | AttestedAttempt] = [value] if isinstance(value, Attested) else value.attested
+    run_ids = list(dict.fromkeys(each.run_id for each in attempts if each.run_state == "Quiesced"))
+    if not run_ids:
+        return
+    yield "next: find out whether each run's work was done; a rerun needs an operator credential"
+    for run_id in run_ids if len(run_ids) <= _MAX_FOLLOW_UPS else ["RUN"]:
+        yield f"if it was: fencepost resolve {cell(run_id)} --done --because TEXT"
+        yield f"if it was not: fencepost rerun {cell(run_id)}"
+    if isinstance(value, HostAttested) and len(run_ids) > 1:
+        yield f"to rerun all that you have not resolved: {rerun_command(value)}"
 
 
 def _field_lines(result: Result[Struct]) -> Iterator[str]:

@@ -8,7 +8,7 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 from fencepost.client import api
 from fencepost.client.formatting import backfill_command, plural
 from fencepost.client.records import describe_cancel_reply, may_be_complete
-from fencepost.console import attestation, bulk
+from fencepost.console import attestation, bulk, resolving
 from fencepost.console.bulk import dependants_data, run_timeout_ms
 from fencepost.console.context import PageContext
 from fencepost.console.filters import since_presets, to_utc
@@ -30,6 +30,7 @@ from fencepost.models.common import ScheduleName
 from fencepost.models.deliveries import ENABLE_ENDPOINT, REDELIVER, RedeliverBody, Redelivered
 from fencepost.models.jobs import CANCEL_JOB, JobChanged, JobName
 from fencepost.models.recovery import ATTEST, ATTEST_HOST
+from fencepost.models.resolutions import RESOLVE, RESOLVE_RANGE
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunMoved
 from fencepost.models.schedules import (
     BACKFILL_SCHEDULE,
@@ -65,6 +66,7 @@ class Action(Generic[B, T]):
         not_run: explains why a committed change launched nothing; returns "" if it did.
         awaits_stop: whether a committed change has only asked running work to stop.
         bulk_field: a form field of comma-separated values, each of which becomes a separate change.
+        other_role: the role whose token the dialog asks for, if the user's own may not make the change.
     """
 
     name: str
@@ -75,6 +77,7 @@ class Action(Generic[B, T]):
     not_run: Callable[[T], str] = lambda _: ""
     awaits_stop: Callable[[T], bool] = lambda _: False
     bulk_field: str | None = None
+    other_role: str | None = None
 
 
 @dataclass(frozen=True)
@@ -291,14 +294,40 @@ def _describe_freeze(result: Frozen) -> str:
     return "No new runs start until the cluster is unfrozen." if result.frozen else "Due runs start now."
 
 
+RERUN_RUN: Final = Action("rerun", RERUN, _rerun_body, _load_run, _describe_rerun, other_role="operator")
+RESOLVE_RUN: Final = Action("resolve", RESOLVE, resolving.run_body, _load_run, resolving.describe_run)
 ACTIONS: Final[Sequence[AnyAction]] = (
     Action("cancel", CANCEL_RUN, _cancel_body, _load_run, _describe_cancel, awaits_stop=_is_cancelling),
     SelectionAction("cancel-all", "cancel"),
     Action("cancel-job", CANCEL_JOB, _job_name, None, _describe_cancel, awaits_stop=_is_cancelling),
-    Action("attest", ATTEST, attestation.attempt_body, attestation.load_attempt, attestation.describe_attempt),
-    Action("attest-host", ATTEST_HOST, attestation.host_body, attestation.load_host, attestation.describe_host),
-    Action("rerun", RERUN, _rerun_body, _load_run, _describe_rerun),
+    Action(
+        "attest",
+        ATTEST,
+        attestation.attempt_body,
+        attestation.load_attempt,
+        attestation.describe_attempt,
+        other_role="recovery",
+    ),
+    Action(
+        "attest-host",
+        ATTEST_HOST,
+        attestation.host_body,
+        attestation.load_host,
+        attestation.describe_host,
+        other_role="recovery",
+    ),
+    RERUN_RUN,
     SelectionAction("rerun-all", "rerun"),
+    RESOLVE_RUN,
+    SelectionAction("resolve-all", "resolve"),
+    Action(
+        "resolve-range",
+        RESOLVE_RANGE,
+        resolving.range_body,
+        resolving.load_range,
+        resolving.describe_range,
+        not_run=resolving.describe_empty_range,
+    ),
     Action("redeliver", REDELIVER, lambda form: RedeliverBody(form["run_id"]), _load_run),
     Action("redeliver-all", REDELIVER, _redeliver_all_body, _load_redelivery, _describe_redelivery),
     Action[ManualBody, Triggered](

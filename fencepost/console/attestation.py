@@ -6,7 +6,7 @@ from typing import Final
 
 from fencepost.client import api
 from fencepost.client.formatting import plural
-from fencepost.client.lost_hosts import attested_rows, format_row, preview_host, rerun_command
+from fencepost.client.lost_hosts import attested_rows, format_row, preview_host
 from fencepost.client.queued_runs import distinct_queues
 from fencepost.conditions import health
 from fencepost.console.context import PageContext
@@ -109,13 +109,19 @@ def host_body(form: Mapping[str, str]) -> AttestHostBody:
     )
 
 
+def review_query(result: Attested | HostAttested) -> Mapping[str, str] | None:
+    """Return the query that selects an attestation's runs on the review page; None if its run is not finished."""
+    if isinstance(result, HostAttested):
+        return {"host": result.host, "ended_since": result.at}
+    return {"run": result.run_id} if result.run_state == "Quiesced" else None
+
+
 def describe_attempt(result: Attested) -> str:
     return f"Your attestation is recorded, and the run is {result.run_state}."
 
 
 def describe_host(result: HostAttested) -> str:
     covered = f"Your attestation is recorded for {plural(len(result.attested), 'attempt')} on {result.host}."
-    covered += f" To rerun the work that you know was not done: `{rerun_command(result)}`."
     if not result.remaining:
         return covered
     return f"{covered} {plural(result.remaining, 'other attempt remains', 'other attempts remain')} unconfirmed there."

@@ -1,4 +1,4 @@
-"""Reruns or cancels every match of a page's filter. Each request sends one batch, so the dialog can show progress."""
+"""Reruns, cancels or resolves every match of a page's filter. Each request sends one batch, so the dialog can show progress."""
 
 import json
 from collections import Counter
@@ -10,15 +10,17 @@ from fencepost.console.account import Account
 from fencepost.console.context import PageContext
 from fencepost.console.filters import selection_filter
 from fencepost.console.form_keys import FormKey
+from fencepost.console.resolving import decision
 from fencepost.duration import parse_duration_ms
 from fencepost.errors import Failure
-from fencepost.models.bulk import CANCEL_BATCH, RERUN_BATCH, BatchResult, BulkAction, MatchesForm
+from fencepost.models.bulk import CANCEL_BATCH, RERUN_BATCH, RESOLVE_BATCH, BatchResult, BulkAction, MatchesForm
 from fencepost.models.calls import Change, Read
 from fencepost.models.runs import DependantForm
 
 MAX_COUNTED_PAGES: Final = 100
 """The dialog counts no further. The action itself has no limit."""
 MAX_NAMED: Final = 10
+_BATCHES: Final = {"rerun": RERUN_BATCH.path, "cancel": CANCEL_BATCH.path, "resolve": RESOLVE_BATCH.path}
 
 
 def _selection(action: BulkAction, form: Mapping[str, str]) -> Read[MatchesForm]:
@@ -80,6 +82,7 @@ class BulkRun:
         states: the number of changed runs in each resulting state.
         left: the number of refused runs by reason.
         warnings: the number of reruns that no worker can start, by reason.
+        commands: the backfills that run the dependants of resolved runs, as keys.
     """
 
     def __init__(self, action: BulkAction, form: Mapping[str, str]) -> None:
@@ -88,12 +91,14 @@ class BulkRun:
         self._after, self._batch = form.get("after") or None, form.get("batch", "").encode()
         self.states, self.left = _counts(form.get("states", "{}")), _counts(form.get("left", "{}"))
         self.warnings = _counts(form.get("warnings", "{}"))
+        self.commands = _counts(form.get("commands", "{}"))
+        self._outcome = decision(form) if action == "resolve" else None
 
     @property
     def fields(self) -> dict[str, str]:
         """The form of the next request. It includes an unconfirmed batch, whose runs may no longer match."""
         position = {"after": self._after or "", "batch": self._batch.decode()}
-        counts = {"states": self.states, "left": self.left, "warnings": self.warnings}
+        counts = {"states": self.states, "left": self.left, "warnings": self.warnings, "commands": self.commands}
         return {**self._form, **position, **{name: json.dumps(each) for name, each in counts.items()}}
 
     async def advance(self, key: FormKey, account: Account) -> bool:
@@ -105,14 +110,16 @@ class BulkRun:
                 raise Failure(fetched.error or "No owner is reachable.")
             page = bulk.selected(selection, fetched.value)
             self._after = page.next
-            self._batch = next((call.body for call in bulk.batches(selection, page.matches, self._timeout_ms)), b"")
+            calls = bulk.batches(selection, page.matches, self._timeout_ms, self._outcome)
+            self._batch = next((call.body for call in calls), b"")
             self.left.update(each.refusal.message for each in page.unselected if each.refusal is not None)
         if self._batch:
-            path = (RERUN_BATCH if self._action == "rerun" else CANCEL_BATCH).path
+            path = _BATCHES[self._action]
             because = self._form.get("because", "").strip()
             results = (await account.change(Change(path, BatchResult, body=self._batch), key, because)).value.results
             self.states.update(str(each.state) for each in results if each.refusal is None)
             self.left.update(each.refusal.message for each in results if each.refusal is not None)
             self.warnings.update(each.warning for each in results if each.warning)
+            self.commands.update(command for each in results for command in each.commands or ())
             self._batch = b""
         return self._after is not None

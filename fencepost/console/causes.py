@@ -31,6 +31,7 @@ class Cause:
         blocked_by: the blocking run, if it is the same for all.
         timezone: None if several schedules are affected.
         ended_at: when the latest occurrence finished, or was due if it never started.
+        resolved_as: the outcome with which a person resolved them, if any.
     """
 
     at: str
@@ -44,6 +45,7 @@ class Cause:
     blocked_by: str | None
     timezone: str | None
     ended_at: str
+    resolved_as: str | None = None
 
 
 def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
@@ -54,7 +56,7 @@ def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
     groups: dict[tuple[object, ...], list[AnyRun]] = {}
     for row in sorted(rows, key=last_due, reverse=True):
         if row.reason not in INTENTIONAL:
-            groups.setdefault(_group_key(row), []).append(row)
+            groups.setdefault((*_group_key(row), _resolved_as(row)), []).append(row)
     return sorted(map(_summarize_cause, groups.values()), key=lambda cause: cause.state == "Skipped")
 
 
@@ -99,7 +101,12 @@ def _summarize_cause(group: Sequence[AnyRun]) -> Cause:
         blocked_by=blocking_run(newest) if len(set(map(blocking_run, group))) == 1 else None,
         timezone=newest.timezone if len(schedules) == 1 else None,
         ended_at=_ended_at(newest),
+        resolved_as=_resolved_as(newest),
     )
+
+
+def _resolved_as(run: AnyRun) -> str | None:
+    return run.resolution.outcome.replace("_", " ") if run.resolution else None
 
 
 def _ended_at(run: AnyRun) -> str:

@@ -9,7 +9,8 @@ from typing import Final
 
 from fencepost.client.formatting import plural
 from fencepost.client.records import value_changes
-from fencepost.models.facts import ValueChange
+from fencepost.models.facts import Fact, ValueChange
+from fencepost.models.resolutions import UNDO
 from fencepost.models.runs import EventForm
 
 _VERBS: Final = MappingProxyType(
@@ -39,7 +40,7 @@ _VERBS: Final = MappingProxyType(
         "unfreeze": "unfroze the cluster",
     }
 )
-_RUN_OPERATIONS: Final = frozenset({"attest", "backfill", "cancel", "redeliver", "rerun", "trigger"})
+_RUN_OPERATIONS: Final = frozenset({"attest", "backfill", "cancel", "redeliver", "rerun", "resolve", "trigger"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,15 +87,20 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
         what = f"from {first.from_state}" if first.from_state and first.from_state != first.to_state else ""
     elif count > 1:
         what = _count_applied(group) if op == "apply" else f"{count} {'runs' if is_about_runs else 'objects'}"
+    verb = (
+        "rewound the clock"
+        if first.fact and first.fact.code == "clock_rewound"
+        else _VERBS.get(op, op.replace("_", " "))
+    )
+    if op == "resolve" and first.fact:
+        verb, what = _describe_resolution(first.fact, what)
     reasons = (row.evidence for row in reversed(group) if count == 1 or _object_kind(row) != "pools")
     named = (row.schedule if is_about_runs else row.why for row in reversed(group))
     return Change(
         revision=first.revision,
         at=first.at,
         who=actor_name(first),
-        verb="rewound the clock"
-        if first.fact and first.fact.code == "clock_rewound"
-        else _VERBS.get(op, op.replace("_", " ")),
+        verb=verb,
         what=what,
         names=tuple(dict.fromkeys(name for name in named if name)) if count > 1 else (),
         run_id=first.run_id if is_about_runs and count == 1 else None,
@@ -104,6 +110,14 @@ def _summarize_change(group: Sequence[EventForm]) -> Change:
             ((row.why or "") if count > 1 else "", value_changes(row)) for row in reversed(group) if value_changes(row)
         ],
     )
+
+
+def _describe_resolution(fact: Fact, runs: str) -> tuple[str, str]:
+    """Return the verb and object for a resolution of `runs` or, if the fact names a schedule, of its range."""
+    what = f"{plural(fact.count or 1, 'occurrence')} of {fact.namespace}/{fact.name}" if fact.name else runs
+    if fact.reason == UNDO:
+        return "removed the resolution of", what
+    return "resolved", f"{what} as {(fact.reason or '').replace('_', ' ')}"
 
 
 def _count_applied(group: Sequence[EventForm]) -> str:

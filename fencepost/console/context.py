@@ -15,6 +15,7 @@ from fencepost.console.sessions import Session
 from fencepost.console.times import Times
 from fencepost.models.calls import Read
 from fencepost.models.cluster import StatusForm
+from fencepost.models.resolutions import RESOLVABLE, RESOLVE
 from fencepost.runner.authorization import MANAGEMENT
 
 T = TypeVar("T")
@@ -79,3 +80,8 @@ class PageContext:
         return self.session.role in access.roles and not (
             access.scope is NamespaceScope.CLUSTER_WIDE and self.session.is_namespace_scoped
         )
+
+    def may_resolve(self, state: str | None) -> bool:
+        """Return whether the user may resolve a run in this state."""
+        states = ("Quiesced",) if self.session.role == "recovery" else RESOLVABLE
+        return state in states and self.may_call("POST", RESOLVE.path)

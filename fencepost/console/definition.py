@@ -42,7 +42,11 @@ def edits(events: Sequence[EventForm], run_events: Sequence[EventForm] = ()) -> 
     """Return a schedule's history rows, newest first, from the audit events of its definition and of its runs."""
     found = [Edit(each.at, each.actor, _describe_edit(each), each.evidence, value_changes(each)) for each in events]
     for each in group_changes(run_events):
-        what = f"its run of {run_time(each.run_id)}" if each.run_id else each.what
+        what = (
+            each.what.replace(str(run_events[0].schedule), f"its run of {run_time(each.run_id)}", 1)
+            if each.run_id
+            else each.what
+        )
         found.append(Edit(each.at, each.who, f"{each.verb} {what}", each.because))
     return sorted(found, key=lambda edit: edit.at, reverse=True)
 
@@ -84,6 +88,9 @@ def timeout_s(definition: ScheduleBody | None) -> float | None:
 
 def _describe_edit(event: EventForm) -> str:
     """Return "changed KEYS", or the action (such as "restored it") if the event lists no keys."""
+    if event.op == "resolve":
+        (change,) = group_changes([event])
+        return f"{change.verb} {change.what}"
     if event.fact and event.fact.keys:
         return f"changed {', '.join(event.fact.keys)}"
     return "restored it" if event.to_state == "revived" else f"{event.to_state} it"

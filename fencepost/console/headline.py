@@ -73,7 +73,7 @@ def findings(
     if interrupted_jobs and "jobs_interrupted" not in names:
         title = f"{plural(interrupted_jobs, 'job was', 'jobs were')} interrupted"
         detail = "Nothing retries such work, and it may be partly or fully done."
-        yield Finding("human", title, detail, "jobs?state=Quiesced", "Show them")
+        yield Finding("human", title, detail, "review", "Say whether it was done")
     if unhealthy or (status.troubled and not unknown_runs):
         yield _unhealthy_schedules(unhealthy or status.troubled)
 

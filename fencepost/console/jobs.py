@@ -10,6 +10,7 @@ from fencepost.client import api
 from fencepost.client.records import describe_cancellation
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.models.jobs import JobForm
+from fencepost.models.runs import RunFields, UnknownForm
 from fencepost.runner.ids import is_job, job_id
 
 _NOTES: Final = {
@@ -26,6 +27,11 @@ def split_job_name(full_name: str) -> dict[str, str] | None:
     return {"namespace": namespace, "id": job_id(name)} if is_job(name) else None
 
 
+def work_name(run: RunFields | UnknownForm) -> str:
+    """Return NAMESPACE/NAME of a run's schedule, or NAMESPACE/ID of its job as it was submitted."""
+    return f"{run.namespace}/{job_id(run.schedule) if is_job(run.schedule) else run.schedule}"
+
+
 def job_url(namespace: str, id: str) -> str:  # noqa: A002 -- the API's field name
     """Return the relative URL of a job's page. The ID is in the query, because proxies normalize paths."""
     return f"jobs/show?{urlencode({'namespace': namespace, 'id': id})}"
@@ -40,6 +46,8 @@ def job_note(job: JobForm) -> str:
     """Explain a job's state in a phrase; empty if the state says everything."""
     if job.state == "Cancelled":
         note = describe_cancellation(started=job.started, reported_result=job.reported_result)
+    elif job.state == "Quiesced" and job.resolution:
+        note = "stopped"
     else:
         note = _NOTES.get(job.state) or (job.reason or "").replace("_", " ")
     return "; ".join(filter(None, [note, "may have been delivered" if job.maybe_delivered else ""]))

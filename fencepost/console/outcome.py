@@ -3,20 +3,24 @@
 import asyncio
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, Literal
 
 from fencepost.client.bulk import describe_not_cancelled
 from fencepost.console.account import Account
 from fencepost.console.actions import Action, AnyAction, SelectionAction
+from fencepost.console.attestation import review_query
 from fencepost.console.bulk import BulkRun
 from fencepost.console.form_keys import FormKey
+from fencepost.console.resolving import describe_dependants
 from fencepost.errors import Failure, Unauthenticated, Uncertain
 from fencepost.models.recovery import Attested, HostAttested, SkippedMeanwhile
+from fencepost.models.resolutions import RESOLVE_RANGE
 from fencepost.models.uuid7 import derive_key
 
 CONCURRENCY: Final = 20
 MAX_REASONS: Final = 3
+_PARTICIPLES: Final = {"rerun": "rerun", "cancel": "cancelled", "resolve": "resolved"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +32,7 @@ class Outcome:
         is_final: the outcome is unknown, and a retry cannot settle it.
         fields: the form that continues a bulk action.
         awaits_stop: the change is done, but the work that it asked to stop may still be running.
+        review: after an attestation, the query of the page that asks whether its work was done.
     """
 
     kind: Literal["done", "not_done", "unknown", "running"]
@@ -37,6 +42,7 @@ class Outcome:
     is_final: bool = False
     fields: Mapping[str, str] | None = None
     awaits_stop: bool = False
+    review: Mapping[str, str] | None = None
 
 
 def not_sent(key: FormKey, reason: str) -> Outcome:
@@ -68,7 +74,7 @@ async def perform(action: AnyAction, fields: Mapping[str, str], key: FormKey, ac
 
 
 async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key: FormKey, account: Account) -> Outcome:
-    """Take one step of a bulk rerun or cancellation, and report the totals so far."""
+    """Take one step of a bulk action, and report the totals so far."""
     try:
         run = BulkRun(action.verb, fields)
     except (TypeError, ValueError) as error:
@@ -78,6 +84,8 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
     def progress() -> str:
         if action.verb == "rerun":
             return f"Queued {run.states.total()}{of_total} for rerun"
+        if action.verb == "resolve":
+            return f"Resolved {run.states.total()}{of_total}"
         return "; ".join((f"Cancelled {run.states['Cancelled']}{of_total}", *describe_not_cancelled(run.states)))
 
     try:
@@ -98,9 +106,10 @@ async def _perform_batch(action: SelectionAction, fields: Mapping[str, str], key
 
 def _finished_batches(action: SelectionAction, run: BulkRun, progress: str) -> Outcome:
     warnings = [f"Warning: {count} cannot start: {reason}." for reason, count in run.warnings.most_common()]
-    detail = " ".join([*warnings, *(f"{count} left: {reason}." for reason, count in run.left.most_common())])
+    left = [f"{count} left: {reason}." for reason, count in run.left.most_common()]
+    detail = " ".join([*warnings, *left, describe_dependants(list(run.commands))]).rstrip()
     if run.left and not run.states:
-        return Outcome("not_done", f"Nothing was {'rerun' if action.verb == 'rerun' else 'cancelled'}.", detail)
+        return Outcome("not_done", f"Nothing was {_PARTICIPLES[action.verb]}.", detail)
     return Outcome("done", f"{progress}.", detail, awaits_stop="Cancelling" in run.states)
 
 
@@ -139,11 +148,13 @@ async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key:
     except Uncertain as error:
         return Outcome("unknown", "Outcome unknown.", str(error), is_final=error.is_final)
     if result and (reason := action.not_run(result)):
-        return Outcome("not_done", "Not run.", reason)
+        return Outcome("not_done", "Not done." if action.mutation is RESOLVE_RANGE else "Not run.", reason)
     if result and action.awaits_stop(result):
         return Outcome("done", "Stop requested.", action.describe(result), awaits_stop=True)
-    skipped = (result.skipped or ()) if isinstance(result, Attested | HostAttested) else ()
-    return Outcome("done", "Done.", action.describe(result) if result else "", skipped)
+    outcome = Outcome("done", "Done.", action.describe(result) if result else "")
+    if isinstance(result, Attested | HostAttested):
+        outcome = replace(outcome, skipped=result.skipped or (), review=review_query(result))
+    return outcome
 
 
 def _refused(error: Failure) -> Outcome:

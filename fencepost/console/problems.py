@@ -59,6 +59,8 @@ class Problem:
         """The path and label of each page that shows the cause, unless the message links to it."""
         first = self.causes[0].finding
         links = [(f"runs/{first.run_id}", "Show the run")] if first.run_id and len(self.causes) == 1 else []
+        if self.name == "jobs_interrupted":
+            links.insert(0, ("review", "Say whether the work was done"))
         if state := _JOB_STATES.get(self.name):
             task = {"namespace": first.namespace, "task": first.subject} if len(self.causes) == 1 else {}
             links.append(("jobs?" + urlencode({**task, "state": state}), "Show these jobs"))

@@ -12,8 +12,9 @@ from markupsafe import Markup
 
 from fencepost.client.formatting import plural, replay_command
 from fencepost.console.causes import run_time
-from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name
+from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name, work_name
 from fencepost.console.output import plain
+from fencepost.console.run_rows import describe_contradiction
 from fencepost.console.tasks import task_bars, task_url
 from fencepost.console.times import duration
 from fencepost.runner.ids import is_job
@@ -56,7 +57,8 @@ class Renderer:
         self._templates.globals.update(
             job_arguments=job_arguments, job_note=job_note, job_url=job_url, split_job_name=split_job_name
         )
-        self._templates.globals.update(task_bars=task_bars, task_url=task_url)
+        self._templates.globals.update(task_bars=task_bars, task_url=task_url, contradiction=describe_contradiction)
+        self._templates.filters["work_name"] = work_name
         self._templates.filters["plain"] = plain
         self._templates.tests["job"] = is_job
 

@@ -21,6 +21,7 @@ from fencepost.client.records import (
 )
 from fencepost.conditions import health
 from fencepost.models.cluster import StatusForm
+from fencepost.models.resolutions import ResolutionForm
 from fencepost.models.runs import RangeForm, RunForm
 from fencepost.models.schedules import WAITING, ExplainedForm
 from fencepost.runner.management.forms.fact_text import loss_reason
@@ -39,7 +40,16 @@ SKIP_REASONS: Final = MappingProxyType(
         "shadow": "shadow mode",
         "superseded": "replaced by a later run",
         "unresolved": "stop requested but not confirmed",
+        "unrecorded": "no run was recorded",
         "withdrawn": "its rerun was withdrawn",
+    }
+)
+_CONTRADICTIONS: Final = MappingProxyType(
+    {
+        "succeeded": "that the work succeeded",
+        "failed": "that the work failed",
+        "not_started": "that the work never started",
+        "alive": "that the work is still running",
     }
 )
 
@@ -70,6 +80,7 @@ class RunRow:
     code: str | None
     run_id: str | None
     blocked_by: str | None
+    resolution: ResolutionForm | None = None
 
 
 def run_rows(rows: Iterable[AnyRun], status: StatusForm | None = None) -> list[RunRow]:
@@ -134,9 +145,14 @@ def upcoming_rows(rows: Sequence[ExplainedForm], limit: int | None) -> list[Upco
     return merged[::-1]
 
 
-def _cause_key(row: RunRow) -> tuple[str | None, str | None, str]:
-    """Return the reason code, blocking run and explanation, for comparing rows."""
-    return row.code, row.blocked_by, row.why
+def _cause_key(row: RunRow) -> tuple[object, ...]:
+    """Return what must be equal for two rows to be merged."""
+    return row.code, row.blocked_by, row.why, row.resolution
+
+
+def describe_contradiction(resolution: ResolutionForm) -> str:
+    """Return what a worker reported against a resolution, as the object of "reported"."""
+    return _CONTRADICTIONS.get(resolution.contradiction or "", "something else")
 
 
 def is_interrupted(run: AnyRun) -> bool:
@@ -175,6 +191,7 @@ def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
         code=run.reason if run.reason in SKIP_REASONS else None,
         run_id=run.run_id,
         blocked_by=blocking_run(run),
+        resolution=run.resolution or None,
     )
 
 
@@ -187,7 +204,7 @@ def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
     if result := describe_failure(run) or describe_cancelled_work(run):
         yield result
     elif run.state == "Quiesced":
-        yield "confirmed stopped; result unknown"
+        yield "confirmed stopped" if run.resolution else "confirmed stopped; result unknown"
     elif run.reason:
         yield SKIP_REASONS.get(run.reason) or loss_reason(run.reason)
     if host := unconfirmed_host(run):

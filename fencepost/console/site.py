@@ -30,10 +30,12 @@ from fencepost.console.outcome import Outcome, not_sent, perform
 from fencepost.console.pages import FILES, PAGES
 from fencepost.console.pages.page import File, Page
 from fencepost.console.rendering import STATIC, Renderer, changed_regions, sse_message
+from fencepost.console.review import ANSWERS, Submission
 from fencepost.console.sessions import Session
 from fencepost.console.sign_in import MALFORMED, UNRECOGNIZED, Authenticator, SignInResult, is_invitation
 from fencepost.console.times import Times
 from fencepost.errors import Failure, InputError, Unauthenticated, Uncertain
+from fencepost.models.runs import RERUN
 
 UPDATE_INTERVAL_S: Final = 1.0
 PROXIED_UPDATES: Final = 60
@@ -87,6 +89,7 @@ class Site:
         add("POST", "/link", self._create_sign_in_link)
         add("GET", "/enter", self._guarded(self._redeem_sign_in_link))
         add("POST", "/zone", self._authenticated(self._set_zone))
+        add("POST", "/review", self._authenticated(self._submit_answers))
         for page in PAGES:
             add("GET", f"/{page.path}", self._authenticated(partial(self._serve_page, page)))
         for file in FILES:
@@ -194,7 +197,13 @@ class Site:
         if status.error is None and not build_frame(status, self._now()).live:  # a long search is not an outage
             status = await ctx.read(api.status())
         now = self._now()
-        frame_data = {"ctx": ctx, "frame": build_frame(status, now), "here": page.path, "query": request.query}
+        frame_data: dict[str, object] = {
+            "ctx": ctx,
+            "frame": build_frame(status, now),
+            "here": page.path,
+            "query": request.query,
+        }
+        frame_data["issue_key"] = self.keys.issue
         return {**self._common_data(request), **frame_data, **data, "times": ctx.times}
 
     def _context(self, request: web.Request, session: Session, form: Mapping[str, str] | None = None) -> PageContext:
@@ -245,6 +254,26 @@ class Site:
         }
         data["ctx"] = self._context(request, session)
         return _html_response(self.renderer.render("outcome.html", {**self._common_data(request), **data}))
+
+    async def _submit_answers(self, request: web.Request, session: Session) -> web.StreamResponse:
+        """Resolve or rerun each run as answered, and render what took effect and the questions that remain."""
+        form, ctx = await _read_form(request), self._context(request, session)
+        key = self.keys.use(form.pop("key", ""), is_resent=bool(form.pop("resent", "")))
+        credential = form.pop("credential", "")
+        operator = session.account if ctx.may_call("POST", RERUN.path) else self.auth.account(credential)
+        questions = await Submission(form, key, session.account, operator).send()
+        # The old key would replay a refusal, but only it can settle an unknown outcome.
+        keeps_key = any(each.outcome and each.outcome.kind == "unknown" for each in questions)
+        data = {
+            "ctx": ctx,
+            "questions": questions,
+            "answers": ANSWERS,
+            "because": form.get("because", ""),
+            "key": key.text if keeps_key else self.keys.issue(),
+            "is_resent": keeps_key,
+            "is_submitted": True,
+        }
+        return _html_response(self.renderer.render("review_form.html", {**self._common_data(request), **data}))
 
     async def _perform_action(
         self, action: AnyAction, form: Mapping[str, str], key: FormKey, session: Session, credential: str | None

@@ -10,6 +10,7 @@ from fencepost.client.records import AnyRun, duration_s, last_attempt
 from fencepost.console.changes import actor_name
 from fencepost.console.output import last_line
 from fencepost.console.times import duration
+from fencepost.models.resolutions import UNDO
 from fencepost.models.runs import AttemptInFull, EventForm, ShowForm
 from fencepost.runner.management.forms.fact_text import loss_reason
 
@@ -23,6 +24,7 @@ _TRANSITIONS: Final = MappingProxyType(
         "attest": "Attested",
         "cancel": "Cancelled",
         "close": "Expired",
+        "contradict": "Contradicted",
         "displace": "Displaced",
         "hand_over": "Handed over",
         "redeliver": "Redelivered",
@@ -77,6 +79,9 @@ def timeline(run: ShowForm, pool_problem: str | None = None) -> list[Step]:
             claimant = (event.fact and event.fact.worker) or (attempt.worker if attempt else None)
             title = _comma_join(f"Attempt {event.attempt}", claimant)
             steps.append(Step(event.at, title, _describe_backoff(attempts.get((event.attempt or 0) - 1), event)))
+        elif event.op == "resolve":
+            title = "Resolution removed" if event.fact and event.fact.reason == UNDO else f"Resolved as {event.why}"
+            steps.append(Step(event.at, title, f"by {event.actor}", event.evidence or ""))
         elif event.op in _JOB_REQUESTS:
             steps.append(Step(event.at, _JOB_REQUESTS[event.op], f"by {event.actor}", event.evidence or ""))
         else:

@@ -81,7 +81,7 @@ def trigger(cluster):
 
 def add_recovery_staff(cluster):
     """Run the command of "Go to production", and return the configuration that it writes."""
-    (line,) = commands(PAGE, "Recover from a crash")
+    line, _ = commands(PAGE, "Recover from a crash")
     words = line.partition(" | ")[0].replace("/etc/fencepost", str(cluster.dir)).replace("shop ", "test ").split()
     folder = cluster.folder / "shop-recovery"
     assert join(folder, invited(cluster, *words[1:])).returncode == 0

@@ -9,6 +9,7 @@ from fencepost.console.pages.deliveries import deliveries
 from fencepost.console.pages.jobs import job, jobs
 from fencepost.console.pages.now import now
 from fencepost.console.pages.page import File, Page
+from fencepost.console.pages.review import review
 from fencepost.console.pages.run import run, run_output
 from fencepost.console.pages.runs import runs
 from fencepost.console.pages.schedule import schedule
@@ -18,6 +19,7 @@ from fencepost.console.pages.unknown import unknown
 PAGES: Final = (
     Page("", "now.html", now, "Now"),
     Page("unknown", "unknown.html", unknown, "Unknown"),
+    Page("review", "review.html", review),
     Page("schedules", "schedules.html", schedules, "Schedules"),
     Page("schedules/{namespace}/{name}", "schedule.html", schedule),
     Page("runs", "runs.html", runs, "Runs"),

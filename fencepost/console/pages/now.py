@@ -120,7 +120,7 @@ async def _load_failures(ctx: PageContext, since: str) -> PageData:
     skipped, failed, quiesced = searches
     causes = group_by_cause([*skipped.rows, *failed.rows, *filter(is_interrupted, quiesced.rows)])
     interrupted = sum(each.interrupted.count for each in tasks.rows) + sum(
-        split_job_name(schedule_of(run)) is not None for run in quiesced.rows
+        split_job_name(schedule_of(run)) is not None for run in quiesced.rows if not run.resolution
     )
     return {
         **await _load_problems(ctx, interrupted),

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import Final
 
 from fencepost.client import api
@@ -36,6 +37,7 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
         "gone": await _load_unlisted(ctx, run_id) if run_id and not chosen and fetched.value is not None else None,
         "restore_warning": RESTORE_WARNING if status and status.generation > 1 else None,
         "lost_hosts": _lost_hosts(rows),
+        "has_questions": await _has_questions(ctx, status),
         "chosen": chosen,
         "is_elsewhere": chosen is not None and runs_elsewhere(chosen),
         "advice": chosen and recovery_advice(chosen),
@@ -45,6 +47,14 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
     }
     pinned = f"{chosen.run_id}/{chosen.attempt}" if chosen else ctx.param("top")
     return {**data, "top": pinned} if pinned else data
+
+
+async def _has_questions(ctx: PageContext, status: StatusForm | None) -> bool:
+    """Return whether a run stopped without a result in the last day, and is neither resolved nor rerun."""
+    since = f"{ctx.now - timedelta(days=1):%Y-%m-%dT%H:%M:00Z}"
+    call = api.runs(state="Quiesced", limit=ROWS).with_query(ended_since=since)
+    stopped = await ctx.read(call, fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
+    return any(not each.resolution for each in stopped.rows)
 
 
 def _lost_hosts(rows: list[UnknownForm]) -> list[tuple[str, int]]:

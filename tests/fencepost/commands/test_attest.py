@@ -156,6 +156,9 @@ def test_attest_prints_the_listed_attempts_and_attests_exactly_those(
         "incarnation: a4",
         "attested: attempt 1 of run r1 is Quiesced, the run Quiesced",
         "attesting_does_not: cancel a permit",
+        "next: find out whether each run's work was done; a rerun needs an operator credential",
+        "if it was: fencepost resolve r1 --done --because TEXT",
+        "if it was not: fencepost rerun r1",
     ]
 
 

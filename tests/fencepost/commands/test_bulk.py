@@ -138,7 +138,7 @@ def test_a_restore_needs_force_and_invalidates_the_key(shop):
     assert shop.ids("Pending") == ["a"]
 
 
-def test_a_host_attestation_prints_a_command_that_reruns_exactly_its_runs(shop):
+def test_a_host_attestation_prints_commands_that_resolve_and_rerun_exactly_its_runs(shop):
     shop.run(shop.submit("shop/failed"))
     rows = []
     for name in ("earlier", "a", "b", "c"):
@@ -151,9 +151,12 @@ def test_a_host_attestation_prints_a_command_that_reruns_exactly_its_runs(shop):
     for attempts in (rows[:1], rows[1:]):
         shop.owner.clock.now_ms += 3_600_000
         reply = shop.post("/v1/attest/host", statement | {"attempts": attempts}, principal=RECOVERY)
-    (command,) = re.findall(r"fencepost rerun .*", "\n".join(format_outcome(Result(decoded(reply), HostAttested))))
-    shop.cli(command)
-    assert (shop.ids("Pending"), shop.ids("Quiesced")) == (["a", "b", "c"], ["earlier"])
+    printed = "\n".join(format_outcome(Result(decoded(reply), HostAttested)))
+    resolve_a, _, _ = re.findall(r"fencepost resolve .*", printed)
+    *_, rerun_the_rest = re.findall(r"fencepost rerun .*", printed)
+    shop.cli(resolve_a)
+    shop.cli(rerun_the_rest)
+    assert (shop.ids("Pending"), shop.ids("Quiesced")) == (["b", "c"], ["a", "earlier"])
 
 
 def test_scheduled_jobs_are_cancelled_before_pending_and_active_ones(shop):

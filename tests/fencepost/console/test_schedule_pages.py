@@ -113,7 +113,7 @@ async def test_an_unknown_run_is_not_described_as_held(scenario: incident.Incide
     """The word is reserved for `disable --hold`."""
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
-        assert "Unresolved runs" in await site.get()
+        assert "Unknown runs <small>" in await site.get()
         for path in ("", "schedules", "schedules/ops/nightly-backup", "unknown", f"runs/{scenario.runs['unknown']}"):
             visible = re.sub(r"<[^>]+>", " ", await site.get(path))
             assert not re.search(r"\bheld\b", visible, re.IGNORECASE), path

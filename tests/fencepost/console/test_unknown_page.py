@@ -179,7 +179,7 @@ async def test_an_operator_supplies_a_recovery_credential_for_one_attestation(
 async def test_a_run_that_was_settled_meanwhile_says_so(scenario: incident.IncidentDriver) -> None:
     async with console(incident.voters(scenario.db)) as site:
         await site.sign_in()
-        assert "This run is resolved." in await site.get(f"unknown?run={scenario.runs['failed']}")
+        assert "This run is Failed." in await site.get(f"unknown?run={scenario.runs['failed']}")
 
 
 async def test_a_run_within_its_stop_deadline_is_neither_resolved_nor_attestable(
@@ -212,7 +212,7 @@ async def test_an_open_page_stops_offering_attest_once_the_case_is_resolved(
         scenario.attest(read.run_id, read.n)
         async with site.http.get(f"{site.url}unknown?live=1&top={top}") as stream:
             event = (await stream.content.readuntil(b"\n\n")).decode()
-        assert "This run is resolved." in event
+        assert "This run is Quiesced." in event
         assert "ops/nightly-backup next runs at" in event
         assert "act/attest" not in event, "the next case is not slipped under somebody's hand"
         for part in ("known", "todo", "word"):

@@ -1,0 +1,70 @@
+"""The dialogs that resolve one run or a schedule's range: their data, request bodies and result messages."""
+
+from collections.abc import Mapping, Sequence
+from typing import get_args
+
+from fencepost.client import api
+from fencepost.client.formatting import plural
+from fencepost.console.context import PageContext
+from fencepost.console.filters import to_utc
+from fencepost.models.resolutions import (
+    Decision,
+    OccurrencesForm,
+    RangeResolved,
+    ResolveBody,
+    Resolved,
+    ResolveRangeBody,
+)
+
+
+def decision(form: Mapping[str, str]) -> Decision:
+    """Return the form's `outcome`, which has no default. Raises ValueError."""
+    found: list[Decision] = [each for each in get_args(Decision) if each == form.get("outcome")]
+    if not found:
+        raise ValueError("choose whether the work was done or is not needed")
+    return found[0]
+
+
+def run_body(form: Mapping[str, str]) -> ResolveBody:
+    return ResolveBody(form["run_id"], decision(form))
+
+
+def range_body(form: Mapping[str, str]) -> ResolveRangeBody:
+    """Build the request for a range, converting its times from the zone `in` to UTC."""
+    namespace, _, name = form["schedule"].partition("/")
+    first, last = (to_utc(form[each], form.get("in")) for each in ("from", "to"))
+    return ResolveRangeBody(namespace, name, first=first, last=last, outcome=decision(form))
+
+
+async def load_range(ctx: PageContext) -> Mapping[str, object]:
+    """Fetch the preview, once the range and the outcome are chosen."""
+    if not (ctx.param("from") and ctx.param("to") and ctx.param("outcome") in get_args(Decision)):
+        return {"needs_range": True}
+    preview = await ctx.fetch(api.preview_resolution(range_body(ctx.params)))
+    count = _count(preview.value.changed) if preview.value else 0
+    return {"needs_range": False, "preview": preview.value, "count": count, "error": preview.error}
+
+
+def describe_run(result: Resolved) -> str:
+    removed = "" if result.resolution else "The resolution is removed."
+    return removed or describe_dependants(result.commands)
+
+
+def describe_range(result: RangeResolved) -> str:
+    left = f" {plural(_count(result.left), 'other is', 'others are')} unchanged." if result.left else ""
+    changed = plural(_count(result.changed), "occurrence is", "occurrences are")
+    return f"{changed} updated.{left} {describe_dependants(result.commands)}".rstrip()
+
+
+def describe_empty_range(result: RangeResolved) -> str:
+    return "" if result.changed else "No occurrence in this period could be changed."
+
+
+def describe_dependants(commands: Sequence[str]) -> str:
+    """Return the commands that run the dependants of work that is done; empty if there are none."""
+    listed = " and ".join(f"`{each}`" for each in commands)
+    return listed and f"Its dependants do not start by themselves. To run them: {listed}."
+
+
+def _count(occurrences: Sequence[OccurrencesForm]) -> int:
+    return sum(each.count for each in occurrences)

@@ -1,0 +1,133 @@
+"""Asks whether the work of stopped runs was done, and resolves or reruns each as answered.
+
+An answer applies only to the run as the person saw it. So a form that is sent twice, from an old tab or by two people,
+never reruns work that has had another attempt since, and never replaces a resolution.
+"""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from fencepost.client import api
+from fencepost.client.records import may_be_complete
+from fencepost.console.account import Account
+from fencepost.console.actions import RERUN_RUN, RESOLVE_RUN, Action
+from fencepost.console.form_keys import FormKey
+from fencepost.console.outcome import CONCURRENCY, Outcome, not_sent, perform
+from fencepost.console.sign_in import UNRECOGNIZED
+from fencepost.errors import Unauthenticated
+from fencepost.models.resolutions import DONE, NOT_NEEDED
+from fencepost.models.runs import ShowForm
+from fencepost.models.uuid7 import derive_key
+
+MAX_QUESTIONS: Final = 50
+NOT_DONE: Final = "not_done"
+NOT_KNOWN: Final = "not_known"
+ANSWERS: Final = {DONE: "Done", NOT_DONE: "Not done: rerun it", NOT_NEEDED: "Not needed", NOT_KNOWN: "Not known"}
+NEEDS_OPERATOR: Final = "A rerun needs an operator credential. Enter one below, and submit again."
+_DONE_TITLES: Final = {DONE: "Resolved as done.", NOT_DONE: "Queued for rerun.", NOT_NEEDED: "Resolved as not needed."}
+
+
+@dataclass(frozen=True, slots=True)
+class Question:
+    """One run of the form.
+
+    Attributes:
+        seen: the `version_of` the run when the question was asked.
+        run: None if it could not be read.
+        answer: a key of `ANSWERS`, or "" while there is none.
+        outcome: of sending the answer; None if it was not sent, because it changes nothing.
+        is_settled: the answer took effect or the run has moved on, so the question is not asked again.
+    """
+
+    run_id: str
+    seen: str
+    run: ShowForm | None
+    answer: str = ""
+    outcome: Outcome | None = None
+    is_settled: bool = False
+
+    @property
+    def needs_override(self) -> bool:
+        """Whether a rerun needs a confirmation that only the run's own page asks for."""
+        return self.run is not None and bool(self.run.restored or self.run.endpoint or may_be_complete(self.run))
+
+
+def is_open(run: ShowForm) -> bool:
+    """Return whether a run has stopped without a result, and nobody has resolved it."""
+    return run.state == "Quiesced" and not run.resolution
+
+
+def version_of(run: ShowForm) -> str:
+    """Identify what an answer is about. A rerun that launches changes it, even if the run is Quiesced again."""
+    return str(max((attempt.n for attempt in run.attempts), default=0))
+
+
+@dataclass(frozen=True, slots=True)
+class Submission:
+    """A submitted form, with the fields `seen.RUN`, `answer.RUN` and `because`.
+
+    Attributes:
+        account: the user's own, which reads and resolves.
+        operator: the account that reruns; None if the user has none.
+    """
+
+    form: Mapping[str, str]
+    key: FormKey
+    account: Account
+    operator: Account | None
+
+    async def send(self) -> Sequence[Question]:
+        """Act on every answer. Raises `Unauthenticated` only for the user's own credential."""
+        run_ids = [name.removeprefix("seen.") for name in self.form if name.startswith("seen.")]
+        semaphore = asyncio.Semaphore(CONCURRENCY)
+
+        async def send_limited(run_id: str) -> Question:
+            async with semaphore:
+                return await self._send_answer(run_id)
+
+        return await asyncio.gather(*map(send_limited, run_ids[:MAX_QUESTIONS]))
+
+    async def _send_answer(self, run_id: str) -> Question:
+        seen, answer = self.form[f"seen.{run_id}"], self.form.get(f"answer.{run_id}", "")
+        fetched = await self.account.fetch(api.run(run_id))
+        run = fetched.value
+        if run is not None and not (is_open(run) and version_of(run) == seen):
+            return Question(run_id, seen, run, answer, _moved_on(run), is_settled=True)
+        if answer not in _DONE_TITLES:
+            return Question(run_id, seen, run, answer if answer in ANSWERS else "")
+        key = FormKey(derive_key(self.key.text, f"{run_id}/{answer}"), self.key.sent_before)
+        if run is None or fetched.stale:
+            return Question(run_id, seen, run, answer, not_sent(key, fetched.error or "No owner is reachable."))
+        outcome = await self._act(run_id, answer, key)
+        if outcome.kind == "done":
+            outcome = Outcome("done", _DONE_TITLES[answer], outcome.detail)
+        return Question(run_id, seen, run, answer, outcome, is_settled=outcome.kind == "done")
+
+    async def _act(self, run_id: str, answer: str, key: FormKey) -> Outcome:
+        """Resolve or rerun one run, without any override."""
+        action: Action[Any, Any] = RERUN_RUN if answer == NOT_DONE else RESOLVE_RUN
+        account = self.operator if answer == NOT_DONE else self.account
+        if account is None:
+            return not_sent(key, NEEDS_OPERATOR)
+        fields = {"run_id": run_id, "outcome": answer, "because": self.form.get("because", "")}
+        try:
+            return await perform(action, fields, key, account)
+        except Unauthenticated:
+            if account is self.account:
+                raise
+            return not_sent(key, UNRECOGNIZED)
+
+
+def _moved_on(run: ShowForm) -> Outcome:
+    """Report what became of a run since the question was asked, perhaps through an earlier copy of the same form."""
+    if resolution := run.resolution:
+        title = f"Already resolved as {resolution.outcome.replace('_', ' ')}, by {resolution.by}."
+    elif is_open(run):
+        return Outcome(
+            "not_done", "It ran again, and stopped without a result.", "Reload this page to answer for that."
+        )
+    else:
+        title = f"It has changed since you were asked, and is now {run.state}."
+    return Outcome("done", title, "Nothing more was sent.")
