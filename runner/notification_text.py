@@ -41,6 +41,7 @@ _TEXTS: Final = {
         "It will not be retried automatically. See `fencepost show {run_id}`.",
     ),
     "recovered": ("{name} recovered: the run scheduled for {at} succeeded", ""),
+    "recovered:resolved": ("{name} recovered: the work scheduled for {at} was resolved by a person", ""),
     "succeeded": ("{name} succeeded: run scheduled for {at}", ""),
     "unknown": (
         "{name} has an unknown outcome{cause}{on_host}: run scheduled for {at}",

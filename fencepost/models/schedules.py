@@ -158,7 +158,7 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
         blocked: the condition that blocks it, if any.
         last: result of the latest finished or Unknown run.
         last_success: time of the latest retained success.
-        troubled_by: its problem since the last success; null if there is none.
+        troubled_by: what keeps it unhealthy; null if there is none.
         stalled: present while an earlier run blocks its occurrences, or they fall behind.
         planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
         pruned_until: runs and skips up to this time may have been pruned.

@@ -28,16 +28,30 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Overdue,
     WorkStranded,
 )
-from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleUpdates
+from fencepost.runner.checkpoint.records import (
+    BACKFILLED,
+    Attempt,
+    Endpoint,
+    Run,
+    RunState,
+    Schedule,
+    ScheduleUpdates,
+    SkipRange,
+)
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.endpoint import health_of
 from fencepost.runner.checkpoint.states.resolution import is_resolved
+from fencepost.runner.checkpoint.tables import open_failures
 from fencepost.runner.checkpoint.tables.alerts import LOG, MEMBER_COLUMNS, event_subject, paged_names, stored_key
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.schedule_spec import CONDITION, STRANDED, OnEvents, ScheduleSpec
+from fencepost.runner.schedule_spec import CONDITION, LATENESS_MS, STRANDED, After, OnEvents, ScheduleSpec
 from fencepost.worker.protocol import INTERRUPTED, TaskTarget
 
 FAILED: Final = "failed"
+UNTOLD: Final = "untold"
+"""The problem of a schedule that has failed, and whose next failure is notified nonetheless."""
+RESOLVED: Final = "resolved"
+"""The reason of a `recovered` event that a resolution caused."""
 
 _KINDS: Final[dict[RunState, tuple[EventType, str | None]]] = {
     RunState.SUCCEEDED: ("succeeded", None),
@@ -77,18 +91,114 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt], before
 
 
 def on_success(commit: Commit, run: Run) -> None:
-    """Restart the `expect` deadline of a run's schedule, mark it healthy, and notify matching rules."""
+    """Update the health of a successful run's schedule, and notify matching rules.
+
+    A live success shows that the schedule works. Any other settles only its own occurrence.
+    """
     schedule = commit.cache.schedule_of(run)
+    remaining = None
+    if schedule.problem is not None and _lists_failures(commit, schedule) and not _is_live(run, schedule):
+        open_failures.remove(commit.tables, schedule.schedule_id, run.run_id)
+        remaining = open_failures.remaining_problem(commit.tables, schedule.schedule_id)
+    if remaining is None:
+        _mark_healthy(commit, schedule, run)
+    else:
+        # The `expect` deadline stays too: a long backfill would otherwise postpone the page for failing live runs.
+        _keep_unhealthy(commit, schedule, remaining)
+    for rule in commit.cache.rules(run.namespace):
+        if isinstance(rule.spec.trigger, OnEvents) and "succeeded" in rule.spec.trigger.kinds:  # few rules do
+            _notify(commit, schedule, _run_event(commit, run, (), "succeeded"))
+            break
+
+
+def on_resolved(commit: Commit, schedule: Schedule, records: Sequence[Run | SkipRange]) -> None:
+    """Update a schedule's health after the resolutions of these records were stored or removed."""
+    resolved = [each for each in records if is_resolved(each)]
+    for record in records:
+        if not is_resolved(record):
+            _restore_problem(commit, record)
+    if not resolved:
+        return
+    schedule = commit.cache.schedule(schedule.schedule_id) or schedule
+    if not _lists_failures(commit, schedule):
+        _mark_healthy(commit, schedule, resolved[-1])
+        return
+    db, schedule_id = commit.tables, schedule.schedule_id
+    was_listed = [open_failures.remove(db, schedule_id, each.run_id) for each in resolved if isinstance(each, Run)]
+    _, success_ms, _ = open_failures.newest_success(db, schedule_id)
+    # Closing work that a later success has left behind says nothing about the schedule's present state.
+    if not any(was_listed) and max(map(_due_ms, resolved)) <= success_ms:
+        return
+    remaining = open_failures.remaining_problem(db, schedule_id)
+    if remaining is None:
+        _mark_healthy(commit, schedule, resolved[-1])
+    elif schedule.problem is not None:
+        _keep_unhealthy(commit, schedule, remaining)
+
+
+def _restore_problem(commit: Commit, record: Run | SkipRange) -> None:
+    """Raise the problem of work whose resolution was removed again, unless a later occurrence has succeeded since."""
+    schedule = commit.cache.schedule(record.schedule_id)
+    assert schedule is not None, "a schedule's row outlives its history"
+    _, success_ms, success_ended_ms = open_failures.newest_success(commit.tables, record.schedule_id)
+    is_overtaken = _due_ms(record) < success_ms
+    if isinstance(record, SkipRange):
+        if record.reason == run_states.MISSED_WINDOW and not is_overtaken:
+            on_missed(commit, schedule, record.first_ms, record.last_ms, record.count)
+        return
+    if is_overtaken and (record.ended_ms or 0) < success_ended_ms:
+        return
+    is_interrupted = record.state is RunState.QUIESCED and not record.cancelled
+    run = replace(record, reason=INTERRUPTED) if is_interrupted else record
+    if (kind := _event_kind(run)) is not None:
+        _mark_unhealthy(commit, schedule, _run_event(commit, run, commit.cache.attempts(run.run_id), kind))
+
+
+def _due_ms(record: Run | SkipRange) -> int:
+    """Return when a run, or the last occurrence of a skip range, was due."""
+    return record.last_ms if isinstance(record, SkipRange) else record.scheduled_for_ms or record.triggered_ms or 0
+
+
+def _lists_failures(commit: Commit, schedule: Schedule) -> bool:
+    """Return whether `open_failures` applies. A job has only one run, and any delivery shows that a rule works."""
+    return commit.has(Feature.LASTING_FAILURES) and not schedule.spec.is_job and not schedule.spec.is_rule
+
+
+def _is_live(run: Run, schedule: Schedule) -> bool:
+    """Return whether a run was triggered or planned on time, and has not been rerun or redelivered."""
+    if run.backlog in BACKFILLED or run.reopened_after or run.caught_up is not None:
+        return False
+    # A webhook that is caught up, or redelivered after it was missed, has no such mark.
+    if run.is_delivery and run.scheduled_for_ms is not None and not isinstance(schedule.spec.trigger, After):
+        return run.created_ms - run.scheduled_for_ms <= LATENESS_MS
+    return True
+
+
+def _keep_unhealthy(commit: Commit, schedule: Schedule, problem: str) -> None:
+    """Store the problem that remains after one occurrence was settled. The next failure is notified again."""
+    stored = UNTOLD if problem == FAILED else problem
+    if stored != schedule.problem:
+        _update_schedule(commit, schedule, problem=stored)
+
+
+def _mark_healthy(commit: Commit, schedule: Schedule, cause: Run | SkipRange) -> None:
+    """Restart a schedule's `expect` deadline and clear its problem, because of a success or a resolution."""
     if schedule.overdue_ms is not None or schedule.spec.expect_s is not None:
         updates = expect_deadline(schedule.spec, commit.now_ms, enabled=schedule.enabled)
         _update_schedule(commit, schedule, **updates)
     if schedule.problem is not None or schedule.unlisted_problem is not None:
         _update_schedule(commit, schedule, problem=None, unlisted_problem=None)
-        _emit_and_notify(commit, schedule, _run_event(commit, run, (), "recovered"))
-    for rule in commit.cache.rules(run.namespace):
-        if isinstance(rule.spec.trigger, OnEvents) and "succeeded" in rule.spec.trigger.kinds:  # few rules do
-            _notify(commit, schedule, _run_event(commit, run, (), "succeeded"))
-            break
+        if _lists_failures(commit, schedule):
+            open_failures.clear(commit.cache.db, schedule.schedule_id)
+        _emit_and_notify(commit, schedule, _recovery_event(commit, cause))
+
+
+def _recovery_event(commit: Commit, cause: Run | SkipRange) -> NotificationEvent:
+    if isinstance(cause, Run) and cause.state is RunState.SUCCEEDED:
+        return _run_event(commit, cause, (), "recovered")
+    run_id = cause.run_id if isinstance(cause, Run) else None
+    subject = (cause.namespace, cause.schedule)
+    return NotificationEvent("recovered", *subject, commit.now_ms, run_id, _due_ms(cause), reason=RESOLVED)
 
 
 def expect_deadline(spec: ScheduleSpec, healthy_ms: int, *, enabled: bool) -> ExpectColumns:
@@ -265,6 +375,11 @@ def _mark_unhealthy(commit: Commit, schedule: Schedule, event: NotificationEvent
     The event is always emitted. An earlier problem stays recorded, unless the new one is a failure.
     """
     before = schedule.problem
+    if _lists_failures(commit, schedule):
+        if before is None:  # reviving the schedule, or a clock rewind, cleared its last problem but not the list
+            open_failures.clear(commit.cache.db, schedule.schedule_id)
+        if event.run_id is not None and event.kind in {FAILED, "unknown"}:
+            open_failures.add(commit.cache.db, schedule.schedule_id, event.run_id, event.kind)
     is_new_problem = before is None or (event.kind == FAILED and before != FAILED)
     if is_new_problem and not schedule.spec.is_job:
         _update_schedule(commit, schedule, problem=event.kind)

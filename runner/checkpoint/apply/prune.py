@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import RunState, Schedule
-from fencepost.runner.checkpoint.tables import events, payloads, rows
+from fencepost.runner.checkpoint.tables import events, open_failures, payloads, rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
 
@@ -27,7 +27,7 @@ _DELETE_SKIPS: Final = (
 )
 _DELETE_SCHEDULE: Final = tuple(
     f"DELETE FROM {table} WHERE schedule_id = ?"  # noqa: S608 -- constants only
-    for table in ("notices", "queued_events", "schedules")
+    for table in ("notices", "queued_events", "open_failures", "schedules")
 )
 
 
@@ -66,6 +66,8 @@ def delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) 
     commit.finished_runs += [run for run in released if run is not None and run.scheduled_for_ms is not None]
     db, ids_json = commit.tables, _json_list([run.run_id for run in runs])
     events.delete_of_runs(db, [run.run_id for run in runs])
+    if schedule.problem is not None:
+        open_failures.merge_pruned(db, schedule.schedule_id, [run.run_id for run in runs])
     for statement in _DELETE_RUNS:
         db.execute(statement, (ids_json,))
     rows.add_to_run_totals(

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.models.resolutions import UNDO, Decision
+from fencepost.runner.checkpoint.apply import notifications
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -77,7 +78,7 @@ def store_resolution(commit: Commit, run: Run, resolution: Resolution | None) ->
 
 def after_change(commit: Commit, schedule: Schedule, records: Sequence[Run | SkipRange]) -> None:
     """Update what is derived from resolutions, after those of these records of one schedule were stored or removed."""
-    del records
+    notifications.on_resolved(commit, schedule, records)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 

@@ -205,3 +205,5 @@ class Feature(Enum):
     """A person can resolve work as done or not needed."""
     RECORDED_DEPENDANTS = 7
     """A dependant records what a pause leaves out, queues after a catch-up, and repeats no replaced schedule's work."""
+    LASTING_FAILURES = 7
+    """A rerun, backfill or catch-up of another occurrence does not clear a schedule's failure."""

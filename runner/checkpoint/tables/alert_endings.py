@@ -9,6 +9,7 @@ from typing import Final
 from fencepost.models.conditions import JobOutcome
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
 from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.states.resolution import is_resolved
 from fencepost.runner.checkpoint.tables import queries, schedule_lists, unsuccessful_jobs
 from fencepost.runner.checkpoint.tables.stalls import SOON_MS
 
@@ -16,7 +17,7 @@ STABLE_SUCCESSES: Final = 3
 """Consecutive successes after which a frequent schedule counts as fixed."""
 _RECENT: Final = (
     "SELECT state, scheduled_for_ms FROM runs WHERE schedule_id = ? AND scheduled_for_ms BETWEEN ? AND ?"
-    " AND ended_ms IS NOT NULL ORDER BY scheduled_for_ms DESC LIMIT ?"
+    " AND ended_ms IS NOT NULL AND resolution IS NULL ORDER BY scheduled_for_ms DESC LIMIT ?"
 )
 
 
@@ -46,6 +47,7 @@ def _of_schedule(db: sqlite3.Connection, schedule_id: str, member: AlertMember, 
     else:
         has_since = newest.at_ms >= member.seen_ms or named is None or named.state is RunState.SUCCEEDED
         is_fixed = newest.state is RunState.SUCCEEDED and has_since
+    is_fixed |= is_resolved(named) or (newest is not None and is_resolved(queries.run(db, newest.run_id)))
     if _inactivity(row) or not is_fixed or row.problem:
         return _inactivity(row)
     recent = db.execute(_RECENT, (schedule_id, now_ms - 2 * SOON_MS, now_ms, STABLE_SUCCESSES)).fetchall()

@@ -91,6 +91,12 @@ CREATE TABLE rollbacks (
 _TIME_JUMPS: Final = """
 CREATE TABLE time_jumps (from_ms INTEGER PRIMARY KEY, to_ms INTEGER NOT NULL) STRICT, WITHOUT ROWID"""
 
+# `kind` is the run's event: `failed` or `unknown`. See `open_failures.py`.
+_OPEN_FAILURES: Final = """
+CREATE TABLE open_failures (
+    schedule_id TEXT NOT NULL, run_id TEXT NOT NULL, kind TEXT NOT NULL, PRIMARY KEY (schedule_id, run_id)
+) STRICT, WITHOUT ROWID"""
+
 _LOST_SUCCESSES: Final = "CREATE TABLE lost_successes (run_id TEXT PRIMARY KEY) STRICT, WITHOUT ROWID"
 
 _PAYLOADS: Final = """
@@ -455,6 +461,7 @@ STATEMENTS: Final = (
     _TALLIES,
     _STORED,
     _TIME_JUMPS,
+    _OPEN_FAILURES,
     _LOST_SUCCESSES,
     _QUEUED_EVENTS,
     *_INDEXES,

@@ -16,7 +16,7 @@ from fencepost.runner.calendar.timing import next_run
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.evidence import exception_class
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
-from fencepost.runner.checkpoint.tables import queries, schedule_lists, stalls
+from fencepost.runner.checkpoint.tables import open_failures, queries, schedule_lists, stalls
 from fencepost.runner.checkpoint.tables.schema import FACT_NAME, PAUSED
 from fencepost.runner.checkpoint.tables.stalls import SLOWER, SOON_MS, Stall
 from fencepost.runner.checkpoint.tables.time_jumps import BEFORE_NOW
@@ -49,9 +49,9 @@ _LAST_SUCCESS: Final = (
     f"SELECT run_id, ended_ms, IFNULL(scheduled_for_ms, triggered_ms) {_RUNS} 'Succeeded' ORDER BY run_id DESC LIMIT 1"
 )
 _FIRST_AND_LAST: Final = "SELECT " + ", ".join(
-    f"(SELECT {end}(run_id) {_RUNS} '{state.value}' AND run_id > :after)"
+    f"(SELECT run_id {_RUNS} '{state.value}' AND run_id > :after AND resolution IS NULL ORDER BY run_id {order} LIMIT 1)"
     for state in _PROBLEMS
-    for end in ("MIN", "MAX")
+    for order in ("ASC", "DESC")
 )
 _NEXT_RECORDED: Final = (
     "SELECT MIN(at_ms) FROM (SELECT MIN(scheduled_for_ms) AS at_ms FROM runs WHERE schedule_id = :id AND"
@@ -142,10 +142,12 @@ class _Review:
         )
 
     def _unsuccessful_runs(self, after_id: str) -> list[Run]:
-        """Return the first and the last run of each unsuccessful state after a run, oldest first."""
+        """Return the first and the last run of each unsuccessful state after a run, and of the open failures; oldest first."""
         ids = self.db.execute(_FIRST_AND_LAST, {"id": self.row.schedule_id, "after": after_id}).fetchone()
-        runs = (queries.run(self.db, each) for each in sorted({*ids} - {None}))
-        return [run for run in runs if run and (run.state is not RunState.SKIPPED or run.reason == MISSED_WINDOW)]
+        listed = open_failures.first_and_last(self.db, self.row.schedule_id)
+        runs = (queries.run(self.db, each) for each in sorted({*ids, *listed} - {None}))
+        unsuccessful = (run for run in runs if run and run.state in _PROBLEMS)  # a listed run may await its rerun
+        return [run for run in unsuccessful if run.state is not RunState.SKIPPED or run.reason == MISSED_WINDOW]
 
     def _awaits_next_occurrence(self, runs: list[Run], success_due_ms: int) -> bool:
         """Return whether the occurrence after the first problem or a pause was due soon, and may still succeed."""

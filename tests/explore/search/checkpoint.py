@@ -50,7 +50,7 @@ TABLES = {
 }
 TOO_LARGE = "beyond the bounds"
 REPORTS = (ReportOp, LoseOp)
-IGNORED_TABLES = ("events", "routine_events", "operations", "lost_successes")
+IGNORED_TABLES = ("events", "routine_events", "operations", "lost_successes", "open_failures")
 Rows = tuple[tuple[tuple[object, ...], ...], ...]
 
 

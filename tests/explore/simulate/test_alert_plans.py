@@ -51,6 +51,18 @@ def test_open_alerts_follow_their_rules_to_a_new_address():
         assert run_plan(replace(plan, actions=(*plan.actions, move))).violations == []
 
 
+def test_the_success_of_another_occurrence_hides_no_failure():
+    assert run("backfill", "other_rerun").violations == []
+
+
+@pytest.mark.extended
+def test_a_backfill_hides_its_failure_under_cluster_version_6():
+    plan = plan_of(0, ["backfill"])
+    with logs_silenced():
+        result = run_plan(replace(plan, actions=plan.actions[:-1], version=6))
+    assert result.violations[0].startswith("invariant 25: no page for a lasting problem")
+
+
 def test_routine_events_page_nobody():
     result = run(*ROUTINE)
     assert (result.violations, result.oracle.alerts) == ([], {})

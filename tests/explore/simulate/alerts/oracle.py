@@ -41,6 +41,7 @@ class Schedule:
     names: set[str]
     succeeded_s: float
     failures: int = 0
+    failed_runs: set[str] = field(default_factory=set)
 
 
 @dataclass
@@ -82,12 +83,15 @@ class Oracle:
             elif behaviour == "is slow" and late_s > schedule.every_s:
                 self._begin(work, "schedules", 180)
 
-    def finished(self, work, run_id, outcome, late_s):
+    def finished(self, work, run_id, outcome, late_s, *, is_live=True):
         if outcome == "fails":
             self.first_failures.setdefault(work, self._now_s())
         if (schedule := self.schedules.get(work)) is None:
             self._job_finished(work, run_id, outcome)
+        elif outcome == "succeeds" and not is_live:
+            self.settled(work, run_id)
         elif outcome == "succeeds":
+            schedule.failed_runs.clear()
             schedule.failures, schedule.succeeded_s = 0, self._now_s()
             if late_s <= 2 * schedule.every_s:
                 self.ended(work, "Resolved")
@@ -95,9 +99,17 @@ class Oracle:
             self._begin(work, "schedules").names = {HOST, *schedule.names}
         elif outcome != "cancelled":
             schedule.failures += 1
+            schedule.failed_runs.add(run_id)
             is_tolerated = schedule.failures == 1 or self._now_s() < schedule.succeeded_s + schedule.expect_s
             if not (schedule.every_s <= FREQUENT_S and is_tolerated) and not self._lasting(work):
                 self._begin(work, "schedules")
+
+    def settled(self, work, run_id):
+        """A rerun, backfill or resolution ends a schedule's problem only if no other run has failed."""
+        failed_runs = self.schedules[work].failed_runs
+        if failed_runs == {run_id}:
+            self.ended(work, "Resolved")
+        failed_runs.discard(run_id)
 
     def _job_finished(self, work, run_id, outcome):
         failed = self._failed_jobs.setdefault(work, set())

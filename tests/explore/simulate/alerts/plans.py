@@ -21,6 +21,21 @@ def _daily(random, name):
     yield random.choice(((LASTS_S, "run", name, "succeeds"), (LASTS_S, "pause", name), (LASTS_S, "delete", name)))
 
 
+def _backfill(random, name):
+    """A later day of the backfill succeeds at once."""
+    yield 0, "schedule", name, DAILY_S, {"cron": "0 0 * * *", "expect_s": 2 * DAILY_S}
+    yield 1, "backfill", name, "succeeds", "fails", "succeeds"
+    yield LASTS_S, random.choice(("rerun_oldest", "resolve_oldest")), name
+
+
+def _other_rerun(random, name):
+    """Two runs fail, and only the first is settled at once."""
+    yield 0, "schedule", name, DAILY_S, {"overlap": "queue_all"}
+    yield from ((at_s, "run", name, "fails") for at_s in (1, 6))
+    yield 15, random.choice(("rerun_oldest", "rerun_oldest", "resolve_oldest")), name
+    yield random.choice(((LASTS_S, "rerun_oldest", name), (LASTS_S, "run", name, "succeeds")))
+
+
 def _mass_failure(random, name):
     """All but one recover soon, and then one of those fails again."""
     names = [f"{name}x{n}" for n in range(8)]
@@ -122,7 +137,7 @@ PROBLEMS = {
     each.__name__[1:]: each
     for each in (
         *(_daily, _mass_failure, _shared_task, _frequent, _hang, _falls_behind),
-        *(_missing_task, _lost, _relapse, _rollout, _expiry, _flood),
+        *(_missing_task, _lost, _relapse, _rollout, _expiry, _flood, _backfill, _other_rerun),
     )
 }
 ROUTINE = {each.__name__[1:]: each for each in (_blip, _tolerated, _usual_overlap, _cancellation, _few_failures)}

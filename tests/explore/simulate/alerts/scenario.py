@@ -9,12 +9,14 @@ from itertools import count, cycle
 from msgspec import structs
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.condition_monitor import monitor_conditions
 from fencepost.worker.protocol import Accept, Interruption, PollReply, Quiet, WebhookTarget
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.explore.simulate.alerts import bodies
 from tests.explore.simulate.alerts.inbox import Inbox
 from tests.explore.simulate.alerts.oracle import CANNOT_START_S, CLOSE_WITHIN_S, HOST, Oracle
+from tests.explore.simulate.alerts.plans import DAILY_S
 from tests.explore.simulate.jobs.deployment import TIMING, Deployment, endpoint
 from tests.explore.simulate.operations.cluster import Cluster, Worker
 from tests.explore.simulate.operations.scenario import STATEMENT
@@ -22,6 +24,8 @@ from tests.support.runner import FakeWorker
 
 RULES = {"all": "*", "tenant": "shop"}
 SLOW_S, OUTAGE_S, DEADLINE_S = 100, 30, 60
+BACKFILLED_S = DAILY_S // 2
+"""Only a backfilled run is this late."""
 
 
 class MonitoredCluster(Cluster):
@@ -44,13 +48,15 @@ class ScriptedWorker(Worker):
     Attributes:
         works: the name in the plan, by NAMESPACE/NAME of a schedule or job.
         inboxes: by the name of their rule.
+        failed: the IDs of failed runs by name in the plan, oldest first.
+        reruns: the IDs of the schedules' runs that were rerun.
     """
 
     def __init__(self, cluster, oracle, note, tasks):
         super().__init__(cluster, oracle, note)
         self._client = FakeWorker(cluster, slots=200, reserve=4, host=HOST, tasks=list(map(TaskForm, tasks)))
         self.works, self.behaviours, self.hanging, self.latest, self.down_until_s = {}, {}, {}, {}, 0
-        self.inboxes = {}
+        self.inboxes, self.failed, self.reruns = {}, {}, set()
 
     async def run(self):
         async with asyncio.TaskGroup() as self._jobs:
@@ -109,7 +115,10 @@ class ScriptedWorker(Worker):
         elif outcome == "is slow":
             outcome = await asyncio.sleep(SLOW_S, "succeeds")
         self._note(f"{work} {outcome}")
-        self._oracle.finished(work, run_id, outcome, now_ms() / 1000 - due_s)
+        if outcome == "fails":
+            self.failed.setdefault(work, []).append(run_id)
+        is_live = run_id not in self.reruns and now_ms() / 1000 - due_s < BACKFILLED_S
+        self._oracle.finished(work, run_id, outcome, now_ms() / 1000 - due_s, is_live=is_live)
         return {
             "interrupted": Quiet(**attempt, interrupted=Interruption("unknown", now_ms())),
             "proved": Quiet(**attempt),
@@ -185,7 +194,8 @@ class AlertScenario(Deployment):
         (namespace, name), options = work.split("/"), dict(options)
         is_missing, task = options.pop("is_missing", False), options.pop("task", name)
         call = {"task": f"old.{task}" if is_missing else task, "timeout_ms": 10**7 + next(self._ids)}  # no two alike
-        settings = {"every_s": every_s, "call": call, "on_unknown": "prove", "retry": {"attempts": 1}}
+        trigger = {} if "cron" in options else {"every_s": every_s}
+        settings = trigger | {"call": call, "on_unknown": "prove", "retry": {"attempts": 1}}
         self._definitions[work] = {"namespace": namespace, "name": name} | settings | options
         await self._apply(work)
         self.oracle.defined(work, every_s, options.get("expect_s", 0), can_start=not is_missing)
@@ -208,6 +218,29 @@ class AlertScenario(Deployment):
     async def do_run(self, work, behaviour):
         self.do_behave(work, behaviour)
         await self._require("trigger", self._name(work))
+
+    async def do_backfill(self, work, *behaviours):
+        """Backfill one past day for each behavior."""
+        self.do_behave(work, *behaviours)
+        last_ms = self.cluster.clock.wall_ms() - BACKFILLED_S * 1000
+        span = {"from": format_timestamp(last_ms - len(behaviours) * DAILY_S * 1000), "to": format_timestamp(last_ms)}
+        reply = await self._require("backfill", self._name(work) | span)
+        assert len(reply["runs"]) == len(behaviours), reply
+
+    async def do_rerun_oldest(self, work):
+        if self._worker.failed.get(work):
+            self.do_behave(work, "succeeds")
+            self._worker.reruns.add(run_id := self._worker.failed[work].pop(0))
+            await self._require("rerun", {"run_id": run_id})
+
+    async def do_resolve_oldest(self, work):
+        if self._worker.failed.get(work):
+            run_id = self._worker.failed[work].pop(0)
+            body = json.dumps({"run_id": run_id, "outcome": "done"}).encode()
+            headers = {"idempotency-key": self.cluster.new_key()}
+            status, reply = await self.cluster._request("POST", "/v1/resolve", {"because": "paid"}, body, headers)
+            assert status == 200, reply
+            self.oracle.settled(work, run_id)
 
     async def do_pause(self, work):
         await self._require("disable", self._name(work))
