@@ -8934,7 +8934,7 @@ components:
           - string
           - 'null'
         troubled_by:
-          description: its problem since the last success; null if there is none.
+          description: what keeps it unhealthy; null if there is none.
           anyOf:
           - enum:
             - failed

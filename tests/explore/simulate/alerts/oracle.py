@@ -11,6 +11,8 @@ from math import inf
 PAGE_WITHIN_S = 240
 CANNOT_START_S = 300
 """More for work that no worker can run, which may be a deployment in progress."""
+REVIEW_S = 900
+"""More for an attested run, while the attester finds out whether its work was done."""
 CLOSE_WITHIN_S = 900
 FREQUENT_S = 900
 HOST = "rack7"
@@ -125,7 +127,7 @@ class Oracle:
     def attested(self, work):
         if self._lasting(work):
             self.ended(work, "Stopped")
-            self._begin(work, "schedules")
+            self._begin(work, "schedules", REVIEW_S)
 
     def ended(self, work, ending):
         for each in self._lasting(work):
