@@ -286,9 +286,9 @@ class Call:
             self._next_report.set_result(StillRunning(escape(why)))
 
     def poll_subprocesses(self) -> None:
-        """Notice the subprocesses that have exited, so that a later shutdown is not blamed for their errors."""
+        """Notice the subprocesses that have exited, so that a later shutdown is not blamed for them."""
         if self._tracker.exits is not None:
-            self._tracker.exits.poll()
+            self._tracker.exits.forget_old_exits()
 
     def report_if_blocking(self, culprit: "asyncio.Task[object]", location: str) -> None:
         """If `culprit` belongs to this call, warn and keep `location` for its outcome. Runs in the watchdog thread."""

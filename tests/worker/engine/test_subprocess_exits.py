@@ -71,6 +71,50 @@ async def test_errors_long_before_and_after_the_signal_do_not_count(launch, stop
     assert (await outcome).succeeded
 
 
+@each_starter
+async def test_a_sigterm_long_before_the_shutdown_does_not_count(launch, stopping, shell):
+    died = threading.Event()
+
+    def work():
+        shell("kill $$")
+        died.set()
+        stopping.wait(30)
+
+    call, outcome = await launch(work)
+    await until(died.is_set)
+    call.poll_subprocesses()
+    stopping.set()
+    assert (await outcome).succeeded
+
+
+@each_starter
+@pytest.mark.parametrize("script", ["kill $$", "exit 20"])
+async def test_an_exit_counts_although_a_blocked_loop_delays_the_signal(launch, stopping, shell, script, monkeypatch):
+    now_s = [0.0]
+    monkeypatch.setattr(subprocess_exits, "monotonic", lambda: now_s[0])
+
+    async def work():
+        shell(script)
+        now_s[0] += 60
+        asyncio.get_running_loop().call_soon(stopping.set)  # the loop's signal handler
+
+    _, outcome = await launch(work)
+    assert (await outcome).reason == "interrupted"
+
+
+@pytest.mark.parametrize("status", [-signal.SIGTERM, 143, 1])
+@pytest.mark.parametrize(("shutdown_s", "counts"), [(0.5, True), (1.5, False)])
+def test_an_exit_counts_if_the_shutdown_follows_within_a_second(monkeypatch, status, shutdown_s, counts):
+    now_s = 0.0
+    monkeypatch.setattr(subprocess_exits, "monotonic", lambda: now_s)
+    exits = subprocess_exits.SubprocessExits(lambda: now_s >= shutdown_s)
+    exits.record(status, preceded_shutdown=True)
+    for tick in range(600):
+        now_s = tick / 10
+        exits.forget_old_exits()
+    assert exits.may_have_been_signalled() == counts
+
+
 async def test_the_tasks_own_signal_and_a_completed_subprocess_do_not_count(launch, stopping):
     def work():
         with subprocess.Popen(["sleep", "600"]) as child, subprocess.Popen(["cat"], stdin=subprocess.PIPE):
