@@ -57,9 +57,11 @@ test: $(READY)
 
 # Packages that only the host tests need, kept out of the main environment.
 # gevent is kept off their path too, because the task server preloads less where it is installed.
+# oldest/ has the oldest asgiref that Django allows.
 $(VENV)/host: $(READY) tests/host.txt
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --no-deps --target $@ -r tests/host.txt
 	@rm -rf $@/patchers && mkdir $@/patchers && mv $@/gevent $@/patchers
+	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile --upgrade --no-deps --target $@/oldest asgiref==3.8.1
 	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.1
 	@touch $@
 
@@ -171,8 +173,8 @@ simulate-crashes: $(READY)
 sweep: $(READY)
 	$(VENV)/bin/python -m tests.explore.changed_bytes.sweep $(or $(BYTES),20000) $(or $(FIRST),0)
 
-mutants: $(READY)
-	$(VENV)/bin/python -m tests.explore.mutants.run product --every-check $(ONLY)
+mutants: $(VENV)/host
+	PYTHONPATH=$(VENV)/host $(VENV)/bin/python -m tests.explore.mutants.run product --every-check $(ONLY)
 
 mutants-cluster: $(READY)
 	$(VENV)/bin/python -m tests.explore.mutants.run cluster $(ONLY)

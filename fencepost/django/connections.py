@@ -1,16 +1,20 @@
-"""Gives each task its own database connections, and releases them when it finishes."""
+"""Releases a task's database connections and cache clients when it finishes.
+
+`worker/engine/attempt_context.py` has already dropped those that it inherited, with or without this app.
+"""
 
 import asyncio
 from contextlib import AbstractAsyncContextManager
 
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django import db
+from django.core.cache import caches
 
 from fencepost.worker.task import Run
 
 
 class TaskConnections:
-    """An `around_task` hook that closes Django's database connections after each task.
+    """An `around_task` hook that closes Django's database connections and cache clients after each task.
 
     Django's connections belong to a thread, and a task's thread is never reused. So they are closed, or returned to
     the pool, regardless of `CONN_MAX_AGE`.
@@ -29,9 +33,8 @@ class TaskConnections:
             db.close_old_connections()  # an isolated process may have connected while it imported the project
 
     def __exit__(self, *_: object) -> None:
-        """Close all of this thread's database connections."""
-        if not self._is_inline:
-            db.connections.close_all()
+        """Close the task's database connections and cache clients."""
+        self._close()
 
     async def __aenter__(self) -> None:
         """Give the task its own thread for synchronous ORM calls."""
@@ -39,11 +42,21 @@ class TaskConnections:
         await self._orm_thread.__aenter__()
 
     async def __aexit__(self, *_: object) -> None:
-        """Close the task's database connections, even if cancelled, and release its ORM thread."""
-        closing = asyncio.create_task(sync_to_async(db.connections.close_all)())  # noqa: TID251 - awaited below
+        """Close the task's database connections and cache clients, even if cancelled, and release its ORM thread."""
+        closing = asyncio.create_task(sync_to_async(self._close)())  # noqa: TID251 - awaited below
         try:
             await asyncio.shield(closing)
         except asyncio.CancelledError:  # a timeout at this moment must not leak the connection
             await closing
         finally:
             await self._orm_thread.__aexit__(None, None, None)
+        for each in db.connections.all(initialized_only=True):
+            if each.connection is not None and not each.in_atomic_block:  # DJANGO_ALLOW_ASYNC_UNSAFE let it connect
+                each.close()
+
+    def _close(self) -> None:
+        try:
+            if not self._is_inline:
+                db.connections.close_all()
+        finally:
+            caches.close_all()

@@ -89,6 +89,28 @@ VARIANTS = {
     ),
     "pushed_isolated.py": PUSHED.replace('"shop.invoice"', '"shop.invoice", isolation="process"'),
 }
+CHECKPOINT = """
+import os, fencepost
+from shop.flask_app import create_app, db
+from shop.models import Invoice
+
+app = create_app()
+app.{context}().push()
+CURSOR = db.session.get(Invoice, 1)
+
+@app.teardown_appcontext
+def record_teardown(error):
+    with open("teardowns", "a") as file:
+        print(type(error).__name__, file=file)
+
+@fencepost.task("advance", isolation="process")
+{kind} advance(fails: bool):
+    CURSOR.share += "+"
+    if fails:
+        app.app_context().push()
+        raise LookupError
+    db.session.commit()
+"""
 EMBED = """
 import signal, sys, threading, fencepost, {module}
 
@@ -124,8 +146,8 @@ class Shop:
         self.options = {"cwd": cluster.dir, "env": project_environ(cluster, database) | variables}
 
     @contextmanager
-    def worker(self, module, *, is_embedded=False):
-        self.database.query("truncate invoices")
+    def worker(self, module, *, is_embedded=False, prepare=""):
+        self.database.query(f"truncate invoices; {prepare}")
         separate = ["-m", "fencepost", "worker", "--config", "worker.toml", "--tasks", module]
         argv = [sys.executable, *(["-c", EMBED.format(module=module)] if is_embedded else separate)]
         with self.log.open("w") as log, subprocess.Popen(argv, stdout=log, stderr=log, **self.options) as process:
@@ -176,6 +198,22 @@ def test_rows_match_run_states_under_concurrent_commits_and_rollbacks(shop, modu
     rows = shop.column("select order_id, share from invoices order by 1")
     assert rows == [f"{each}|0.6667" for each in orders if each % 3]
     assert "attempts share" not in shop.log.read_text()
+
+
+@pytest.mark.parametrize(("context", "kind"), [("test_request_context", "def"), ("app_context", "async def")])
+def test_an_isolated_task_saves_a_row_that_its_import_loaded(shop, context, kind):
+    folder = shop.options["cwd"]
+    (folder / f"{context}_jobs.py").write_text(CHECKPOINT.format(context=context, kind=kind))
+    (folder / "teardowns").write_text("")
+    with shop.worker(f"{context}_jobs", prepare="insert into invoices values (1, 1000, '')"):
+        jobs = (
+            shop.client.submit("advance", args={"fails": fails}, namespace="batch", id=f"{context}-{n}")
+            for n, fails in enumerate([False, True, False])
+        )
+        states = [job.wait(HANG_S).state for job in jobs]
+    assert states == ["Succeeded", "Failed", "Succeeded"], shop.log.read_text()[-4000:]
+    assert shop.column("select share from invoices") == ["++"]
+    assert (folder / "teardowns").read_text().split() == ["NoneType", "LookupError", "LookupError", "NoneType"]
 
 
 @pytest.mark.parametrize("module", REQUESTS)

@@ -1,6 +1,7 @@
 """Submits tasks to real engines."""
 
 import asyncio
+import threading
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -30,6 +31,23 @@ async def outcome_of(folder, function, **args):
     """Run a function as an in-process task and return its outcome."""
     _, outcome = await start(folder, function, **args)
     return await asyncio.wait_for(outcome, 30)
+
+
+async def read_in_concurrent_attempts(folder, read, *, is_async):
+    """Return what `read` returns in each of two attempts that run at the same time."""
+    found, threads, tasks = [], threading.Barrier(2), asyncio.Barrier(2)
+
+    def plain(_):
+        found.append(read())
+        threads.wait(30)
+
+    async def asynchronous(_):
+        found.append(read())
+        await tasks.wait()
+
+    outcomes = await asyncio.gather(*(outcome_of(folder, asynchronous if is_async else plain) for _ in range(2)))
+    assert all(each.succeeded for each in outcomes)
+    return found
 
 
 async def until(condition):

@@ -1,7 +1,11 @@
 """An attempt reads what imports left in context variables, and cannot change it for another attempt."""
 
 import decimal
+import os
+import subprocess
+import sys
 import threading
+from contextlib import nullcontext
 from contextvars import Context, ContextVar
 from dataclasses import make_dataclass
 from datetime import UTC
@@ -13,8 +17,11 @@ import structlog
 
 import fencepost
 from fencepost.worker.engine.attempt_context import separate_context
+from fencepost.worker.engine.shared_objects import _MANAGED_CLASSES, _OWN_VARIABLES
 from fencepost.worker.task_registrations import log_once
-from tests.support.tasks import outcome_of
+from tests.support.django_state import PROBES, import_path
+from tests.support.processes import ROOT
+from tests.support.tasks import outcome_of, read_in_concurrent_attempts
 
 Frozen = make_dataclass("Frozen", ["value"], frozen=True)
 
@@ -77,15 +84,93 @@ def test_immutable_values_cause_no_warning(caplog):
 @pytest.mark.host
 def test_the_libraries_of_the_manual_cause_no_warning(caplog):
     def prepare():
-        import_module("flask").Flask("shop").test_request_context().push()
+        import_module("flask").Flask("shop").app_context().push()
         import_module("sentry_sdk").set_tag("region", "eu")
         import_module("sentry_sdk").get_current_scope()
         import_module("opentelemetry.context").attach(import_module("opentelemetry.baggage").set_baggage("a", "b"))
-        import_module("asgiref.local").Local().languages = ["de"]
-        structlog.contextvars.bind_contextvars(regions=["eu"])
+        import_module("asgiref.local").Local().language = "de"
+        structlog.contextvars.bind_contextvars(region="eu")
         decimal.getcontext()
 
     assert warnings_after(prepare, caplog) == []
+
+
+def start_span():
+    tracer = import_module("opentelemetry.sdk.trace").TracerProvider(shutdown_on_exit=False).get_tracer("shop")
+    context = import_module("opentelemetry.trace").set_span_in_context(tracer.start_span("startup"))
+    import_module("opentelemetry.context").attach(context)
+
+
+SHARED = {
+    "'cart' of an asgiref Local": lambda: setattr(import_module("asgiref.local").Local(), "cart", []),
+    "'flask.request_ctx'": lambda: import_module("flask").Flask("shop").test_request_context().push(),
+    "'structlog_cart'": lambda: structlog.contextvars.bind_contextvars(cart=[]),
+    "Span in the OpenTelemetry context": start_span,
+    "'own_decimal'": lambda: ContextVar("own_decimal").set(decimal.Context()),
+    "'own_scope'": lambda: ContextVar("own_scope").set(import_module("sentry_sdk").Scope()),
+}
+
+
+@pytest.mark.host
+@pytest.mark.parametrize("location", SHARED)
+def test_no_library_is_exempt_as_a_whole(caplog, location):
+    (warning,) = warnings_after(SHARED[location], caplog)
+    assert location in warning
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("variable", _OWN_VARIABLES, ids=lambda each: each.name)
+async def test_concurrent_attempts_do_not_share_the_workers_own_variables(tmp_path, monkeypatch, variable, is_async):
+    found = []
+
+    class ReadOnExit(nullcontext):
+        def __exit__(self, *_):
+            found.append(variable.get())
+
+        async def __aexit__(self, *_):
+            self.__exit__()
+
+    monkeypatch.setattr("fencepost.worker.engine.tasks.registered_hooks", lambda: [ReadOnExit])
+    await read_in_concurrent_attempts(tmp_path, lambda: None, is_async=is_async)
+    first, second = found
+    assert first is not second
+
+
+@pytest.mark.host
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("getter", ["get_isolation_scope", "get_current_scope"])
+async def test_concurrent_attempts_have_forks_of_the_sentry_scopes(tmp_path, getter, is_async):
+    get_scope = getattr(import_module("sentry_sdk"), getter)
+    get_scope().set_tag("region", "eu")
+    scopes = await read_in_concurrent_attempts(tmp_path, get_scope, is_async=is_async)
+    scopes[0].set_tag("region", "us")
+    assert [each._tags["region"] for each in (*scopes, get_scope())] == ["us", "eu", "eu"]
+
+
+@pytest.mark.host
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_concurrent_attempts_have_their_own_opentelemetry_baggage(tmp_path, is_async):
+    context, baggage = import_module("opentelemetry.context"), import_module("opentelemetry.baggage")
+
+    def extend():
+        context.attach(baggage.set_baggage("path", baggage.get_baggage("path") + "/task"))
+        return baggage.get_baggage("path")
+
+    context.attach(baggage.set_baggage("path", "import"))
+    assert await read_in_concurrent_attempts(tmp_path, extend, is_async=is_async) == ["import/task"] * 2
+
+
+def test_every_class_that_is_exempt_from_the_warning_has_a_probe():
+    assert PROBES.keys() == _MANAGED_CLASSES
+
+
+@pytest.mark.host
+@pytest.mark.parametrize("asgiref", ["oldest", "newest"])
+def test_concurrent_attempts_have_separate_objects_of_each_exempt_class(tmp_path, asgiref):
+    argv = [sys.executable, "-m", "tests.support.django_state", tmp_path]
+    env = os.environ | {"PYTHONPATH": import_path(asgiref)}
+    done = subprocess.run(argv, cwd=ROOT, env=env, capture_output=True, text=True, check=False, timeout=200)
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 @pytest.mark.host
@@ -111,3 +196,30 @@ def test_each_attempt_has_a_flask_context_with_copies_of_plain_data(caplog, push
         assert torn_down.count(({"eu": ["de", "fr"]}, LookupError)) == 2
     assert caplog.text.count("do not inherit flask.g.connection") == 1
     assert "hook failed" not in caplog.text
+
+
+@pytest.mark.host
+@pytest.mark.parametrize(("held", "warnings"), [("nothing", 0), ("a discarded row", 0), ("a row", 1), ("a new row", 1)])
+def test_objects_in_the_inherited_flask_session_cause_one_warning(caplog, held, warnings):
+    app = import_module("flask").Flask("shop")
+    app.config["SQLALCHEMY_DATABASE_URI"] = "sqlite://"
+    db = import_module("flask_sqlalchemy").SQLAlchemy(app)
+
+    class Cursor(db.Model):
+        id = db.Column(db.Integer, primary_key=True)
+
+    with app.app_context():
+        db.create_all()
+        row = Cursor()
+        if held != "nothing":
+            db.session.add(row)
+        if held != "a new row":
+            db.session.commit()
+        if held == "a discarded row":
+            del row
+        for _ in range(2):
+            with separate_context(None):
+                assert list(db.session) == []
+        db.session.remove()
+        db.engine.dispose()
+    assert caplog.text.count("db.session holds objects") == warnings

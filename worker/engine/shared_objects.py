@@ -1,0 +1,80 @@
+"""Warns about the mutable objects that all attempts inherit through a context variable."""
+
+from collections.abc import Iterator
+from contextvars import Context, ContextVar, copy_context
+from dataclasses import fields
+from enum import Enum
+from numbers import Number
+from pathlib import PurePath
+from types import FunctionType, NoneType
+from typing import Any, Final
+
+from fencepost.worker.task import CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS
+from fencepost.worker.task_registrations import log_once
+
+# ruff: noqa: ANN401 - a context variable can hold anything
+ASGIREF_LOCAL: Final = "asgiref.local"
+"""The name of the variable behind each of asgiref's `Local` objects, in which Django keeps its per-thread state."""
+MAX_DEPTH: Final = 20
+"""Stops at a value that contains itself."""
+_IMMUTABLE_TYPES: Final = (NoneType, type(...), str, bytes, Number, Enum, PurePath, range, type, FunctionType)
+_IMMUTABLE_MODULES: Final = frozenset({"datetime", "ipaddress", "re", "uuid", "zoneinfo"})
+"""Named instead of imported, which would slow the start of every isolated task."""
+
+# The only exemptions from the warning. test_attempt_context.py requires a test of each, on the real library.
+_OWN_VARIABLES: Final = (CURRENT_RUN, CURRENT_TRACKER, EXITING_HOOKS)
+_MANAGED_CLASSES: Final = frozenset(
+    {
+        "django.core.cache.backends.base.BaseCache",
+        "django.db.backends.base.base.BaseDatabaseWrapper",
+        "django.utils.translation.trans_real.DjangoTranslation",
+    }
+)
+"""Objects that can remain in a `Local`: clients that no attempt can reach, and a language's read-only catalog."""
+
+
+def warn_about_shared_objects(inherited: Context) -> None:
+    """Warn once about each mutable object that the current context still has from `inherited`."""
+    for variable, value in copy_context().items():
+        for location, shared in _shared_objects(variable, value, inherited):
+            if not is_immutable(shared):
+                log_once(
+                    f"all attempts share the {type(shared).__name__} in {location};"
+                    " if tasks change it, set it in an `around_task` hook instead of at import"
+                )
+
+
+def _shared_objects(variable: ContextVar[Any], value: Any, inherited: Context) -> Iterator[tuple[str, object]]:
+    """Yield the inherited objects in a variable, each after a description of where it is."""
+    if variable in _OWN_VARIABLES or variable not in inherited:
+        return
+    if variable.name == ASGIREF_LOCAL:  # a copy of its storage still has the same members
+        storage = getattr(value, "data", value)  # asgiref wraps the dictionary from 3.12
+        for name, member in storage.items() if isinstance(storage, dict) else [("", value)]:
+            if _MANAGED_CLASSES.isdisjoint(_class_names(member)):
+                yield f"the attribute {name!r} of an asgiref Local", member
+    elif value is not inherited[variable]:
+        return
+    elif "opentelemetry.context.context.Context" in _class_names(value):
+        for member in value.values():  # the context is read-only, and so is the dictionary of its baggage
+            for each in member.values() if type(member) is dict else [member]:
+                yield "the OpenTelemetry context", each
+    else:
+        yield f"the context variable {variable.name!r}", value
+
+
+def _class_names(value: object) -> list[str]:
+    return [f"{each.__module__}.{each.__qualname__}" for each in type(value).__mro__]
+
+
+def is_immutable(value: Any, depth: int = 0) -> bool:
+    kind = type(value)  # unlike `isinstance`, this does not evaluate a lazy proxy
+    if issubclass(kind, _IMMUTABLE_TYPES) or kind is object or kind.__module__ in _IMMUTABLE_MODULES:
+        return True
+    if issubclass(kind, tuple | frozenset):
+        members = list(value)
+    elif hasattr(kind, "__dataclass_params__") and kind.__dataclass_params__.frozen:
+        members = [getattr(value, each.name, None) for each in fields(value)]
+    else:
+        return False
+    return depth < MAX_DEPTH and all(is_immutable(each, depth + 1) for each in members)
