@@ -25,6 +25,7 @@ from bench.scenarios import (
     idle_workers,
     listing,
     next_run,
+    outstanding,
     overload,
     path,
     pods,
@@ -71,7 +72,7 @@ TARGET_SCENARIOS = (
     "undelayed",
     "realistic",
 )
-SCALING_SCENARIOS = ("filtered-lists", "blocked-work", "submit-scaling", "large-burst")
+SCALING_SCENARIOS = ("filtered-lists", "blocked-work", "submit-scaling", "large-burst", "outstanding")
 SUBMISSION_SCENARIOS = ("submit-cost", "submit-many", "submit-to-result")
 OPTIONAL_SCENARIOS = (
     "submissions",
@@ -174,6 +175,7 @@ def _add_target_arguments(parser: ArgumentParser) -> None:
     names = ", ".join(fault.value for fault in outages)
     parser.add_argument("--outages", nargs="+", type=failover.Fault, default=outages, help=f"failover: any of {names}")
     parser.add_argument("--blocked", type=int, default=100_000, help="blocked-work: waiting jobs of another task")
+    parser.add_argument("--outstanding", type=int, default=100_000, help="outstanding: failed required runs")
     parser.add_argument("--stall", type=float, default=1.0, help="disk-stall, embedded: seconds")
     parser.add_argument(
         "--conditions",
@@ -295,6 +297,7 @@ def _measure_scaling(options: Namespace, folder: Path) -> None:
     build, rounds = _builds(options)[0], options.rounds
     runs = {
         "filtered-lists": lambda: filtered_lists.run(folder, rounds),
+        "outstanding": lambda: outstanding.run(folder, rounds, options.outstanding),
         "blocked-work": lambda: blocked_work.run(folder, rounds, options.blocked),
         "submit-scaling": lambda: submit_cost.run_scaling(folder, rounds, build, options.jobs),
         "large-burst": lambda: schedule_burst.run_scaling(folder, rounds, build, options.burst),

@@ -179,6 +179,7 @@ class ScheduleSpec(Struct, frozen=True):
         expect_s: the schedule is overdue this long after its last success.
         shadow: record occurrences without running them, while another scheduler does.
         params: declared parameters. `target` excludes their values; see `fencepost.runner.params`.
+        required: its occurrences can be outstanding; see `checkpoint.states.outstanding`. It is never False.
     """
 
     namespace: str
@@ -208,6 +209,7 @@ class ScheduleSpec(Struct, frozen=True):
     expect_s: Annotated[int, Meta(ge=1)] | None = None
     shadow: bool = False
     params: dict[str, Param] | UnsetType = UNSET
+    required: bool | UnsetType = UNSET
 
     @property
     def full_name(self) -> FullName:

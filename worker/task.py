@@ -202,6 +202,7 @@ def task(
     retry_on: type[BaseException] | tuple[type[BaseException], ...] | None = None,
     timeout: Duration | None = None,
     aliases: str | Collection[str] = (),
+    required: bool = False,
 ) -> Callable[[F], F]:
     """Register a function under the name that schedules call it by, and return it unchanged.
 
@@ -215,6 +216,8 @@ def task(
         retry_on: retry only these exceptions and `RetryLater`; by default any confirmed failure is retried.
         timeout: the default limit on each attempt.
         aliases: earlier names, by which stored jobs and schedules may still call it.
+        required: by default, a job or occurrence that fails or is skipped stays outstanding until it succeeds or is
+            resolved.
 
     Raises:
         ValueError: an argument is invalid, or another function has the name.
@@ -225,7 +228,7 @@ def task(
     names = _checked_names(name, aliases)
     if isolation not in {None, "process"}:
         raise ValueError(f'task {name}: invalid isolation {isolation!r}; use "process" or leave it out')
-    policy = build_policy(name, retry, retry_on, timeout)
+    policy = build_policy(name, retry, retry_on, timeout, required=required)
 
     def register(function: F) -> F:
         """Register and return the function; reject a generator or a name used elsewhere."""

@@ -1,7 +1,7 @@
-"""The retry policy and timeout that a task declares.
+"""The retry policy, timeout and `required` setting that a task declares.
 
-`retry` and `timeout` are copied into each job and schedule by the process that defines it, so the cluster stores and shows
-the policy that applies. The worker evaluates `retry_on`, unless the call replaces it with class names.
+They are copied into each job and schedule by the process that defines it, so the cluster stores and shows the policy
+that applies. The worker evaluates `retry_on`, unless the call replaces it with class names.
 """
 
 import math
@@ -54,21 +54,26 @@ class TaskPolicy:
     retry: Mapping[str, object] = field(default_factory=dict)
     retry_on: Exceptions | None = None
     timeout: str | None = None
+    required: bool = False
 
     @property
     def defaults(self) -> tuple[str, ...]:
         """The names of the defaults that it has for jobs and schedules."""
-        return tuple(name for name, value in (("retry", self.retry), ("timeout", self.timeout)) if value)
+        return tuple(name for name in ("retry", "timeout", "required") if getattr(self, name))
 
 
 _NO_POLICY: Final = TaskPolicy()
 _policies: Final[dict[str, TaskPolicy]] = {}
 
 
-def build_policy(task: str, retry: object, retry_on: object, timeout: object) -> TaskPolicy:
+def build_policy(
+    task: str, retry: object, retry_on: object, timeout: object, *, required: object = False
+) -> TaskPolicy:
     """Check the types of `@task`'s arguments, or raise TypeError or ValueError. Ranges are checked on submission."""
     if not isinstance(retry, Mapping | None):
         raise TypeError(f'task {task}: retry must be a dictionary, such as {{"attempts": 5}}, not {retry!r}')
+    if not isinstance(required, bool):
+        raise TypeError(f"task {task}: required must be True or False, not {required!r}")
     table = dict(retry or {})
     for key, value in table.items():
         if key not in _RETRY_KEYS:
@@ -78,9 +83,8 @@ def build_policy(task: str, retry: object, retry_on: object, timeout: object) ->
         elif type(value) not in ({int} if key == "attempts" else {int, float}) or value < 1:
             raise ValueError(f"task {task}: retry {key} is {value!r}; use a number of at least 1")
     timeout_text = None if timeout is None else _duration_text(f"task {task}: timeout", timeout)
-    return TaskPolicy(
-        table, None if retry_on is None else _exception_classes(f"task {task}: retry_on", retry_on), timeout_text
-    )
+    exceptions = None if retry_on is None else _exception_classes(f"task {task}: retry_on", retry_on)
+    return TaskPolicy(table, exceptions, timeout_text, required)
 
 
 def set_policy(task: str, policy: TaskPolicy) -> None:
@@ -94,7 +98,7 @@ def policy_of(task: object) -> TaskPolicy:
 
 
 def with_task_defaults(definition: Any) -> Any:  # noqa: ANN401 - not validated yet
-    """Return a job or schedule with its task's `timeout` and `retry` keys, wherever it does not set them itself."""
+    """Return a job or schedule with its task's `timeout`, `required` and `retry` keys, wherever it does not set them."""
     call = definition.get("call") if isinstance(definition, Mapping) else None
     if not isinstance(call, Mapping):
         return definition
@@ -103,6 +107,8 @@ def with_task_defaults(definition: Any) -> Any:  # noqa: ANN401 - not validated 
         merged["call"] = {key: each for key, each in call.items() if key != "timeout_ms"} | {"timeout": policy.timeout}
     if policy.retry and isinstance(own := definition.get("retry") or {}, Mapping):
         merged["retry"] = {**{key: each for key, each in policy.retry.items() if f"{key}_ms" not in own}, **own}
+    if policy.required and definition.get("required") is None:
+        merged["required"] = True
     return merged
 
 

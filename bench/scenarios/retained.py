@@ -111,14 +111,14 @@ class CheckpointDriver:
             start_s = time.perf_counter()
             self.read_turn()
             read_s += time.perf_counter() - start_s
-            op = claim if step == 0 else self._report_op(run_id) if step == 2 else self._permit_op(run_id)  # noqa: PLR2004 -- three
+            op = claim if step == 0 else self._report_op(run_id) if step == 2 else self.permit_op(run_id)  # noqa: PLR2004 -- three
             start_s = time.perf_counter()
             result = self.commit(op)
             elapsed_s.append(time.perf_counter() - start_s)
             assert result.kind == ("claimed", "granted", "recorded")[step], result
         return [*elapsed_s, read_s]
 
-    def _permit_op(self, run_id: str) -> AdmitOp:
+    def permit_op(self, run_id: str) -> AdmitOp:
         """Read the run's only attempt and return the operation that requests its launch permit."""
         run, (attempt,) = queries.run(self.db, run_id), queries.attempts(self.db, run_id)
         assert run is not None

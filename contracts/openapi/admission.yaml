@@ -2230,8 +2230,8 @@ components:
           maxItems: 100
           default: []
         defaults:
-          description: which of `retry` and `timeout` it declares, so that the owner can warn of calls that lack
-            them.
+          description: which of `retry`, `timeout` and `required` it declares, so that the owner can warn of calls
+            without them.
           type: array
           items:
             type: string

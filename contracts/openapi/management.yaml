@@ -769,6 +769,14 @@ paths:
           Only work that finished at or after this time.
         schema:
           type: string
+      - name: outstanding
+        in: query
+        required: false
+        description: Only required work that has neither succeeded nor been resolved. Runs are then listed oldest
+          first.
+        schema:
+          type: boolean
+          default: false
       - name: schedule
         in: query
         required: false
@@ -2078,6 +2086,14 @@ paths:
           Only work that finished at or after this time.
         schema:
           type: string
+      - name: outstanding
+        in: query
+        required: false
+        description: Only required work that has neither succeeded nor been resolved. Runs are then listed oldest
+          first.
+        schema:
+          type: boolean
+          default: false
       - name: state
         in: query
         required: false
@@ -2698,6 +2714,14 @@ paths:
           Only work that finished at or after this time.
         schema:
           type: string
+      - name: outstanding
+        in: query
+        required: false
+        description: Only required work that has neither succeeded nor been resolved. Runs are then listed oldest
+          first.
+        schema:
+          type: boolean
+          default: false
       - name: action
         in: query
         required: true
@@ -6616,6 +6640,9 @@ components:
             - release
           - type: 'null'
           default: null
+        required:
+          description: if the job ends without success, it stays outstanding until it succeeds or is resolved.
+          type: boolean
     JobChanged:
       description: A job as of the commit of a submission, rescheduling or cancellation; see `JobForm`.
       type: object
@@ -6653,6 +6680,10 @@ components:
           items:
             type: string
         maybe_delivered:
+          type: boolean
+        required:
+          description: present, and false, if the submission is required but the job that already had its ID is
+            not.
           type: boolean
     JobCount:
       description: The number of a task's retained jobs in one state.
@@ -6783,6 +6814,12 @@ components:
         resolution:
           description: present if a person has resolved it.
           $ref: '#/components/schemas/ResolutionForm'
+        required:
+          description: present if the job is required.
+          type: boolean
+        outstanding:
+          description: present while the job is outstanding.
+          $ref: '#/components/schemas/OutstandingForm'
     JobName:
       description: Identifies a job. Body of POST /v1/jobs/cancel.
       type: object
@@ -7258,6 +7295,144 @@ components:
           type:
           - string
           - 'null'
+    OutstandingForm:
+      description: An outstanding run, or a range of outstanding occurrences that have no run.
+      type: object
+      required:
+      - namespace
+      - schedule
+      - job_id
+      - task
+      - run_id
+      - at
+      - until
+      - count
+      - state
+      - reason
+      - may_have_run
+      - note
+      - run_command
+      - resolve_command
+      properties:
+        namespace:
+          type: string
+        schedule:
+          description: its name; null for a one-off job.
+          type:
+          - string
+          - 'null'
+        job_id:
+          description: null for a schedule.
+          type:
+          - string
+          - 'null'
+        task:
+          description: null for other targets.
+          type:
+          - string
+          - 'null'
+        run_id:
+          description: null for a range.
+          type:
+          - string
+          - 'null'
+        at:
+          description: when it was due or triggered; the first occurrence of a range.
+          type: string
+        until:
+          description: the last occurrence of a range; null if there is only one.
+          type:
+          - string
+          - 'null'
+        count:
+          type: integer
+        state:
+          description: of the run; `Skipped` for a range.
+          type: string
+        reason:
+          description: reason code for the state.
+          type:
+          - string
+          - 'null'
+        may_have_run:
+          description: the work may be partly or fully done, so check its effects before you run it.
+          type: boolean
+        note:
+          description: what to know or do first, in full sentences; may be empty.
+          type: string
+        run_command:
+          description: runs it; null if it cannot run now, or only with an override.
+          type:
+          - string
+          - 'null'
+        resolve_command:
+          description: records that it was done; null while it cannot be resolved.
+          type:
+          - string
+          - 'null'
+    OutstandingGroupForm:
+      description: The outstanding occurrences of one schedule, or of the one-off jobs of one task, that wait for
+        the same thing.
+      type: object
+      required:
+      - namespace
+      - name
+      - schedule_id
+      - stage
+      - count
+      - latest
+      - revision
+      - upstream
+      - upstream_task
+      - upstream_problem
+      - worker
+      - is_under_review
+      properties:
+        namespace:
+          type: string
+        name:
+          description: the schedule, or the jobs' task or `endpoint:NAME`.
+          type: string
+        schedule_id:
+          description: null for one-off jobs.
+          type:
+          - string
+          - 'null'
+        stage:
+          description: '`ended` if they wait for a person''s decision, `upstream` for the schedule that they run
+            after, `unknown` for an attestation, and `rerunning` for their own rerun or backfill.'
+          type: string
+        count:
+          type: integer
+        latest:
+          description: the one that joined the group last.
+          $ref: '#/components/schemas/OutstandingForm'
+        revision:
+          description: at which it did.
+          type: integer
+        upstream:
+          description: for `upstream`, the schedule whose own problem keeps `latest` from running.
+          type:
+          - string
+          - 'null'
+        upstream_task:
+          description: that schedule's task.
+          type:
+          - string
+          - 'null'
+        upstream_problem:
+          description: '`outstanding`, `unhealthy`, or `running` if it is at work on that occurrence again.'
+          type:
+          - string
+          - 'null'
+        worker:
+          description: for `unknown`, the worker of `latest`, unless that was released.
+          type:
+          - string
+          - 'null'
+        is_under_review:
+          description: a person attested `latest` a short while ago, so it does not page yet.
+          type: boolean
     OwnerView:
       description: One voter's view of who owns the checkpoint.
       type: object
@@ -7751,6 +7926,9 @@ components:
         resolution:
           description: present if a person has resolved them.
           $ref: '#/components/schemas/ResolutionForm'
+        outstanding:
+          description: present while they are outstanding.
+          $ref: '#/components/schemas/OutstandingForm'
     RangePreview:
       description: The result of a dry run, which changes nothing.
       type: object
@@ -8473,6 +8651,9 @@ components:
         resolution:
           description: present if a person has resolved it.
           $ref: '#/components/schemas/ResolutionForm'
+        outstanding:
+          description: present in lists and details while it is outstanding.
+          $ref: '#/components/schemas/OutstandingForm'
         attempts:
           type: array
           items:
@@ -8678,6 +8859,9 @@ components:
           type: object
           additionalProperties:
             $ref: '#/components/schemas/Param'
+        required:
+          description: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
+          type: boolean
         command:
           anyOf:
           - $ref: '#/components/schemas/CommandTarget'
@@ -8899,6 +9083,9 @@ components:
           type: object
           additionalProperties:
             $ref: '#/components/schemas/Param'
+        required:
+          description: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
+          type: boolean
         schedule_id:
           type: string
         enabled:
@@ -9185,6 +9372,9 @@ components:
         resolution:
           description: present if a person has resolved it.
           $ref: '#/components/schemas/ResolutionForm'
+        outstanding:
+          description: present in lists and details while it is outstanding.
+          $ref: '#/components/schemas/OutstandingForm'
         not_before:
           description: earliest time of a claim.
           type: string
@@ -9354,6 +9544,9 @@ components:
       - failing_tasks
       - unsuccessful_jobs
       - failing_workers
+      - outstanding
+      - outstanding_counts
+      - outstanding_groups
       - quotas
       - notifies_conditions
       - checked_at
@@ -9575,6 +9768,22 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/FailingWorkerForm'
+        outstanding:
+          description: the oldest outstanding work in the caller's namespaces; `GET /v1/runs?outstanding=true` lists
+            all.
+          type: array
+          items:
+            $ref: '#/components/schemas/OutstandingForm'
+        outstanding_counts:
+          description: the exact number of outstanding occurrences in each of those namespaces that has some.
+          type: object
+          additionalProperties:
+            type: integer
+        outstanding_groups:
+          description: that work by schedule or task; long lists are truncated.
+          type: array
+          items:
+            $ref: '#/components/schemas/OutstandingGroupForm'
         quotas:
           description: those that are at least half used, of namespaces that have credentials of their own.
           type: array
@@ -9933,6 +10142,7 @@ components:
       - endpoint
       - exception
       - never_launched
+      - is_outstanding
       properties:
         name:
           type: string
@@ -10005,6 +10215,9 @@ components:
           - 'null'
         never_launched:
           description: the ledger of its lost worker shows that the run never launched.
+          type: boolean
+        is_outstanding:
+          description: the occurrence that shows the problem is outstanding.
           type: boolean
     UncalledForm:
       description: An enabled schedule or Pending job (`NAMESPACE/NAME`) whose task no worker can currently run,
@@ -10216,6 +10429,7 @@ components:
       - exception
       - never_launched
       - is_under_review
+      - is_outstanding
       properties:
         namespace:
           type: string
@@ -10270,6 +10484,9 @@ components:
           type: boolean
         is_under_review:
           description: the latest was attested in the last 15 minutes, so notifications wait for the attester.
+          type: boolean
+        is_outstanding:
+          description: the latest is outstanding.
           type: boolean
     UpcomingForm:
       description: A schedule that is due soon, and its next occurrence.

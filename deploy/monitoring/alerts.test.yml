@@ -47,6 +47,22 @@ tests:
           - {labels: 'ALERTS{alertname="FencepostCondition", alertstate="firing", job="fencepost", condition="no_workers", severity="warning"}', value: 1}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 12m}
 
+  - name: A required payout fails, and is resolved ten minutes later.
+    interval: 15s
+    input_series:
+      - *owner
+      - *other
+      - {series: 'fencepost_outstanding_occurrences{job="fencepost", instance="a", namespace="billing"}', values: '1x40 stale'}
+      - {series: 'fencepost_outstanding_occurrences{job="fencepost", instance="b", namespace="billing"}', values: '1x40 stale'}
+      - {series: 'fencepost_condition{job="fencepost", instance="a", condition="outstanding", severity="critical", namespace="billing", subject="payout", symptom="false"}', values: '1x40 stale'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="FencepostOutstandingWork", alertstate="firing", job="fencepost", namespace="billing", severity="critical"}', value: 1}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 12m}
+
   - name: The owner moves.
     interval: 15s
     input_series:

@@ -27,7 +27,7 @@ groups:
         expr: >-
           max by (cluster, job, condition, severity, namespace, exported_namespace, subject) (
           max_over_time(fencepost_condition{symptom="false", severity!="info",
-          condition!~"no_owner|voter_unreachable|not_ready|disk_low|disk_full|overloaded|stranded|long_wait|clock_stepped|clock_behind|clock_skew|certificate|worker_out_of_contact|unresolved|unhealthy_schedules|endpoint|backup_old|frozen"}[1m])
+          condition!~"no_owner|voter_unreachable|not_ready|disk_low|disk_full|overloaded|stranded|long_wait|clock_stepped|clock_behind|clock_skew|certificate|worker_out_of_contact|unresolved|outstanding|unhealthy_schedules|endpoint|backup_old|frozen"}[1m])
           and on (cluster, job, instance) max_over_time(fencepost_owner[1m]) == 1) > 0
         for: 5m
         annotations:
@@ -145,6 +145,16 @@ groups:
           description: >-
             Restart it on its host: `systemctl start fencepost-worker`. It normally reattaches to its running jobs.
             If the host is lost: `fencepost docs recovery`. If the worker was decommissioned, run `fencepost drain {{ $labels.worker }}` or revoke its credential to clear this alert.
+
+      - alert: FencepostOutstandingWork
+        expr: max by (cluster, job, namespace, exported_namespace) (fencepost_outstanding_occurrences) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} occurrences of required work are outstanding in {{ or $labels.exported_namespace $labels.namespace }}."
+          description: >-
+            They stay so until each succeeds or is resolved. `fencepost runs --outstanding` lists the commands for both.
 
       - alert: FencepostUnknownRun
         expr: max by (cluster, job) (fencepost_unresolved_attempts) > 0

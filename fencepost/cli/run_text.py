@@ -6,6 +6,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Table, Verbatim, state
 from fencepost.client.formatting import cell, format_duration, plural
 from fencepost.client.lost_hosts import (
@@ -84,6 +85,8 @@ def _notes(row: AnyRun) -> Iterator[str]:
         yield f"{row.count} times, until {row.scheduled_until}"
     if is_manual(row):
         yield "triggered"
+    if row.outstanding:
+        yield "outstanding"
     if row.resolution and not isinstance(row, ShowForm):  # `show` has rows for it
         yield row.resolution.summary
 
@@ -256,6 +259,9 @@ def run(details: ShowForm, recovery_config: str | None = None) -> Page:
         if not is_attestable(attempt):  # otherwise the explanation above quotes it
             page += _quoted_block(f"Evidence for attempt {attempt.n}", _evidence_text(attempt))
         page += _quoted_block(f"{'Result' if details.endpoint else 'Last output'} of attempt {attempt.n}", attempt.tail)
+    if details.outstanding:
+        page += ["", Bad(f"It is required, and outstanding. {details.outstanding.note}".rstrip())]
+        page += outstanding_text.commands(details.outstanding)
     if details.queued:
         page += ["", *preview_queues([details.queued])]
     for attempt in filter(is_attestable, details.attempts):

@@ -35,7 +35,7 @@ _FILTERS: Final = {
     "ended_since": ("TIME", "only work that finished at or after this time, written as for --since"),
 }
 _TIMES: Final = ("since", "until", "ended_since")
-_SELECTORS: Final = ("schedule", *_FILTERS, "one_off", "state")
+_SELECTORS: Final = ("schedule", *_FILTERS, "outstanding", "one_off", "state")
 BULK_ARGUMENTS: Final = (*_SELECTORS, "dry_run", "as_of")
 
 
@@ -47,11 +47,14 @@ def add_filters(command: Parser) -> None:
     """Add the filters that lists and bulk actions share."""
     for name, (metavar, description) in _FILTERS.items():
         command.add_argument(_option(name), metavar=metavar, type=text_argument, help=description)
+    description = "only required work that has neither succeeded nor been resolved"
+    command.add_argument("--outstanding", action="store_true", help=description)
 
 
 def filters(arguments: Namespace, shell: Shell) -> dict[str, str | None]:
     """Return the options of `add_filters` as query parameters."""
     values = {name: getattr(arguments, name) for name in _FILTERS}
+    values["outstanding"] = "true" if arguments.outstanding else None  # older voters reject the parameter
     return values | {name: query_time(values[name], shell.now_ms(), _option(name)) for name in _TIMES}
 
 

@@ -111,12 +111,14 @@ class Shell:
         """Print a result that the command computed itself: `page`, or `value` with `--json`."""
         return self.show(arguments, Result(to_builtins(value), object), lambda _: page)
 
-    def show_page(self, arguments: Namespace, call: Read[T], format_page: Callable[[T], output.Page]) -> Exit:
+    def show_page(
+        self, arguments: Namespace, call: Read[T], format_page: Callable[[T], output.Page], following: str = "older"
+    ) -> Exit:
         """Print the page selected by `--limit` and `--before`, and the cursor of the next one."""
         result = self.client.read_to_limit(call.with_query(limit=arguments.limit, before=arguments.before), "before")
         self.show(arguments, result, format_page)
         if result.next_page is not None:
-            self.warn(f"for older entries, add --before {result.next_page}")
+            self.warn(f"for {following} entries, add --before {result.next_page}")
         return Exit.DONE
 
     def change(self, arguments: Namespace, call: Change[Struct]) -> Exit:

@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec import UNSET
 
+from fencepost.cli import outstanding_text
 from fencepost.cli.output import Bad, Good, Page, Part, Table, Warn
 from fencepost.client.formatting import format_slots, format_worker_scope
 from fencepost.conditions import find_conditions, health, summarize
@@ -35,6 +36,7 @@ def status(view: StatusForm) -> Page:
     )
     return [
         *headline(view),
+        *outstanding_text.status_section(view),
         "",
         Table(("VOTER", "CONNECTED", "VOTING", "APPLIED INDEX", "DISK"), voters, droppable=("DISK",)),
         "",

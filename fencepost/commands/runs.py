@@ -3,7 +3,7 @@
 from argparse import Namespace
 from functools import partial
 
-from fencepost.cli import run_text, selection
+from fencepost.cli import outstanding_text, run_text, selection
 from fencepost.cli.arguments import schedule_or_job_name
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_paging_options, add_read
@@ -13,7 +13,12 @@ from fencepost.models.common import RUN_STATES
 
 
 def register(commands: Commands) -> None:
-    runs = add_read(commands, "runs", "List runs and skipped occurrences, newest first.", _list_runs)
+    runs = add_read(
+        commands,
+        "runs",
+        "List runs and skipped occurrences, newest first, or outstanding ones oldest first.",
+        _list_runs,
+    )
     runs.add_argument("--schedule", metavar="NS/NAME", help="show only this schedule")
     runs.add_argument(
         "--not", dest="without", action="append", metavar="NS/NAME", help="exclude this schedule; repeatable"
@@ -30,4 +35,6 @@ def _list_runs(arguments: Namespace, shell: Shell) -> Exit:
         state=arguments.state,
     ).with_query(**selection.filters(arguments, shell))
     is_filtered = any(call.query.values()) or arguments.before is not None
+    if arguments.outstanding:
+        return shell.show_page(arguments, call, outstanding_text.listing, following="newer")
     return shell.show_page(arguments, call, partial(run_text.runs, is_filtered=is_filtered))

@@ -30,6 +30,7 @@ class Finding:
         exception: the class that this run raised.
         example: NAMESPACE/NAME of one schedule or job that it affects, whose fate shows how it ended.
         schedule_id: the one schedule that it concerns, which is announced even if another has the same subject.
+        part: tells apart findings with the same subject or schedule that are announced independently.
         may_heal: it is listed, but calls for no page yet.
         began: when its latest part began. If that is after its page, or `size` has grown, it is announced again.
     """
@@ -50,6 +51,7 @@ class Finding:
     size: int = 0
     names: str = ""
     exception: str | None = None
+    part: str = ""
 
 
 Detector = Callable[[StatusForm], Iterable[Finding]]

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from functools import cache, partial
 from typing import Final
 
-from fencepost.conditions import health
+from fencepost.conditions import health, outstanding
 from fencepost.conditions.definition import SOON_S, Catalog, Finding
 from fencepost.conditions.health import WorkerState
 from fencepost.models.cluster import StatusForm, TroubledForm
@@ -52,7 +52,9 @@ def _task_failing(status: StatusForm) -> Iterator[Finding]:
             each.namespace,
             next_step=f"See `fencepost show {each.run_id}`. Once the cause is fixed, run `{_recovery_command(jobs)}`.",
             count=each.failed,
-            explained_by=causes + _failing_worker(jobs[0].worker, each.namespace, each.task, status),
+            explained_by=_outstanding_key(jobs)
+            + causes
+            + _failing_worker(jobs[0].worker, each.namespace, each.task, status),
             detail=_describe_latest(jobs[0]),
             run_id=each.run_id,
             exception=_exception(jobs[0]) if jobs[0].run_id == each.run_id else None,
@@ -79,6 +81,7 @@ def _jobs_failed(status: StatusForm) -> Iterator[Finding]:
                 namespace,
                 next_step=f"See `fencepost show {jobs[0].run_id}`.",
                 count=sum(each.count for each in jobs),
+                explained_by=_outstanding_key(jobs),
                 run_id=jobs[0].run_id,
             )
 
@@ -108,9 +111,16 @@ def _jobs_interrupted(status: StatusForm) -> Iterator[Finding]:
                 detail=_describe_latest(each),
                 run_id=each.run_id,
                 may_heal=each.is_under_review,
+                explained_by=_outstanding_key([each]),
                 began=each.ended_at,
                 size=each.count,
             )
+
+
+def _outstanding_key(jobs: list[UnsuccessfulJobsForm]) -> list[ConditionKey]:
+    """Return the condition that reports the latest of a task's unsuccessful jobs, if they are required."""
+    is_reported = all(each.is_outstanding for each in jobs)
+    return [outstanding.key_of(jobs[0].namespace, jobs[0].task)] if is_reported else []
 
 
 def _failed_jobs_by_task(status: StatusForm) -> dict[tuple[str, str], list[UnsuccessfulJobsForm]]:
@@ -184,6 +194,8 @@ def _unhealthy_schedules(status: StatusForm) -> Iterator[Finding]:
         namespace, _, name = each.name.partition("/")
         never_started = each.state in {None, "Pending", "Skipped"} and (each.problem or each.by) != "failed"
         causes = [*halts(), *_obstacles(each, namespace)] if never_started else _faults(each, namespace, name, status)
+        if each.is_outstanding:
+            causes = [outstanding.key_of(namespace, name), *causes]
         yield Finding(
             "Unhealthy schedules: {}.",
             each.task or name,

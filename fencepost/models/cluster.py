@@ -18,6 +18,7 @@ from fencepost.models.conditions import (
     UnsuccessfulJobsForm,
 )
 from fencepost.models.consoles import ConsoleForm
+from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
 
 ALLOW_POOL_HINT = (
     "run `fencepost worker pools NAME POOL,...` or, for a file-based credential, extend `pools` of its [[principal]] on"
@@ -146,6 +147,7 @@ class TroubledForm(Struct, frozen=True):
         kind: of its target. With `pool`, `user` and `endpoint`, it shows which conditions affect the schedule.
         exception: the class that the run's task raised, without its module.
         never_launched: the ledger of its lost worker shows that the run never launched.
+        is_outstanding: the occurrence that shows the problem is outstanding.
     """
 
     name: str
@@ -167,6 +169,7 @@ class TroubledForm(Struct, frozen=True):
     endpoint: str | None = None
     exception: str | None = None
     never_launched: bool = False
+    is_outstanding: bool = False
 
 
 class HeldUpForm(Struct, frozen=True):
@@ -328,6 +331,9 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         ca: the CA certificates that this voter trusts, in PEM; null without TLS.
         consoles: empty unless remote access is on.
         unresolved_hosts: the attempts of `unresolved` by host, except those in `past_timeout`.
+        outstanding: the oldest outstanding work in the caller's namespaces; `GET /v1/runs?outstanding=true` lists all.
+        outstanding_counts: the exact number of outstanding occurrences in each of those namespaces that has some.
+        outstanding_groups: that work by schedule or task; long lists are truncated.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
         notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
             namespace-restricted caller, or if the cluster version lacks that event.
@@ -382,6 +388,9 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     failing_tasks: list[FailingTaskForm] = []
     unsuccessful_jobs: list[UnsuccessfulJobsForm] = []
     failing_workers: list[FailingWorkerForm] = []
+    outstanding: list[OutstandingForm] = []
+    outstanding_counts: dict[str, int] = {}
+    outstanding_groups: list[OutstandingGroupForm] = []
     quotas: list[QuotaForm] = []
     notifies_conditions: bool | None = None
     checked_at: str | None = None

@@ -89,6 +89,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
         exception: the class that the latest raised, without its module.
         never_launched: the ledger of its lost worker shows that the latest never launched.
         is_under_review: the latest was attested in the last 15 minutes, so notifications wait for the attester.
+        is_outstanding: the latest is outstanding.
     """
 
     namespace: str
@@ -107,6 +108,7 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     exception: str | None = None
     never_launched: bool = False
     is_under_review: bool = False
+    is_outstanding: bool = False
 
 
 class PausedForm(Struct, frozen=True):

@@ -116,6 +116,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
         shadow: record occurrences without launching them.
         manual: replaces the trigger; the schedule runs only when it is triggered manually.
         params: the parameters that a manual trigger may set, by name.
+        required: an occurrence that fails or is skipped stays outstanding until it succeeds or is resolved.
     """
 
     namespace: Name
@@ -147,6 +148,7 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     shadow: bool = False
     manual: bool | UnsetType = UNSET
     params: dict[str, Param] | UnsetType = UNSET
+    required: bool | UnsetType = UNSET
 
 
 class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import JobStateName, Name
 from fencepost.models.definitions import RetryBody
+from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.resolutions import ResolutionForm
 from fencepost.models.uuid7 import derive_key
 from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
@@ -58,6 +59,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
         deadline_s: how long after its due time a task may start or a webhook is retried; null for no limit.
         on_unknown: as in a schedule; null for `hold`. Not valid for webhooks.
         retention_s: how long the finished job is kept and its `id` is deduplicated.
+        required: if the job ends without success, it stays outstanding until it succeeds or is resolved.
     """
 
     call: TaskTarget | None = None
@@ -69,6 +71,7 @@ class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
     retry: RetryBody = RetryBody()
     retention_s: int = DEFAULT_JOB_RETENTION_S
     on_unknown: Literal["hold", "prove", "release"] | None = None
+    required: bool | UnsetType = UNSET
 
 
 class RescheduleBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
@@ -105,6 +108,8 @@ class JobForm(Struct, frozen=True, kw_only=True):
         error: the exception, or the last line of the response, with which its latest attempt failed. Null for a
             credential that may not read job output.
         resolution: present if a person has resolved it.
+        required: present if the job is required.
+        outstanding: present while the job is outstanding.
     """
 
     namespace: str
@@ -128,6 +133,8 @@ class JobForm(Struct, frozen=True, kw_only=True):
     cannot_start: str | None = None
     error: str | None = None
     resolution: ResolutionForm | UnsetType = UNSET
+    required: bool | UnsetType = UNSET
+    outstanding: OutstandingForm | UnsetType = UNSET
 
 
 class JobChanged(Struct, frozen=True, kw_only=True):
@@ -137,6 +144,7 @@ class JobChanged(Struct, frozen=True, kw_only=True):
         created: this request created the job.
         again: this is the stored response to an earlier request with the same Idempotency-Key.
         warnings: why no connected worker could start the new job; omitted if there are none.
+        required: present, and false, if the submission is required but the job that already had its ID is not.
     """
 
     namespace: str
@@ -148,6 +156,7 @@ class JobChanged(Struct, frozen=True, kw_only=True):
     again: bool
     warnings: list[str] | UnsetType = UNSET
     maybe_delivered: bool = False
+    required: bool | UnsetType = UNSET
 
 
 class JobBatchBody(Struct, frozen=True, forbid_unknown_fields=True):

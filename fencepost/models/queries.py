@@ -104,6 +104,7 @@ class FilterQuery(Struct, kw_only=True):
         since: Excludes work that was due earlier.
         until: Excludes work that was due later.
         ended_since: Only work that finished at or after this time.
+        outstanding: Only required work that has neither succeeded nor been resolved. Runs are then listed oldest first.
     """
 
     namespace: str | None = None
@@ -113,6 +114,7 @@ class FilterQuery(Struct, kw_only=True):
     since: PastTime | None = None
     until: Time | None = None
     ended_since: PastTime | None = None
+    outstanding: bool = False
 
 
 class RunsQuery(FilterQuery, kw_only=True):

@@ -11,6 +11,7 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import AuditText, Decided, RunId, RunStateName
 from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
+from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.resolutions import ResolutionForm
 
 
@@ -84,6 +85,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
         reported_result: `succeeded` or `failed`, if a Cancelled or Quiesced run's work reported a result; otherwise null.
             Work that reported success in any attempt may be complete, so a rerun needs `succeeded`.
         resolution: present if a person has resolved it.
+        outstanding: present in lists and details while it is outstanding.
     """
 
     namespace: str
@@ -104,6 +106,7 @@ class RunFields(Struct, frozen=True, kw_only=True):
     started: bool | None = None
     reported_result: str | None = None
     resolution: ResolutionForm | UnsetType = UNSET
+    outstanding: OutstandingForm | UnsetType = UNSET
 
 
 class RunForm(RunFields, frozen=True, kw_only=True):
@@ -118,6 +121,7 @@ class RangeForm(Struct, frozen=True, kw_only=True):
     Attributes:
         blocked_by: the unfinished run that blocked them, if any.
         resolution: present if a person has resolved them.
+        outstanding: present while they are outstanding.
     """
 
     namespace: str
@@ -133,6 +137,7 @@ class RangeForm(Struct, frozen=True, kw_only=True):
     blocked_by: str | None
     attempts: list[AttemptForm] = []
     resolution: ResolutionForm | UnsetType = UNSET
+    outstanding: OutstandingForm | UnsetType = UNSET
 
 
 class SpanForm(Struct, frozen=True):

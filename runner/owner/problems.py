@@ -102,9 +102,10 @@ def parse_ms(timestamp: str) -> int:
 
 
 def problem_id(condition: Condition) -> str:
-    """Return `NAME/SCHEDULE_ID`, which survives a rename or an edit, or else the condition's key."""
-    schedule_id = condition.finding.schedule_id
-    return str(condition.key) if schedule_id is None else f"{condition.name}/{schedule_id}"
+    """Return `NAME/SCHEDULE_ID`, which survives a rename or an edit, or else the condition's key; then any `#PART`."""
+    schedule_id, part = condition.finding.schedule_id, condition.finding.part
+    name = str(condition.key) if schedule_id is None else f"{condition.name}/{schedule_id}"
+    return f"{name}#{part}" if part else name
 
 
 def _notified_causes(

@@ -5,8 +5,11 @@ from collections.abc import Collection, Hashable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.models.cluster import ALLOW_POOL_HINT, SERVE_POOL_HINT, UNLIST_POOLS_HINT
-from fencepost.models.definitions import RetryBody
+from fencepost.models.definitions import RetryBody, ScheduleBody
+from fencepost.models.jobs import JobBody
 from fencepost.runner.ids import is_worker_listed
 from fencepost.runner.workers.contact import Contact
 from fencepost.runner.workers.task_fit import TargetProblem, diagnose_task_call
@@ -83,9 +86,12 @@ class Fleet:
         forms = self.task_forms(task, pool, namespace)
         return {each.name for form in forms for each in form.parameters if each.text_bytes is True} if forms else None
 
-    def describe_missed_defaults(self, call: TaskTarget, retry: RetryBody, pool: str, namespace: str) -> str | None:
+    def describe_missed_defaults(self, call: TaskTarget, body: JobBody | ScheduleBody) -> str | None:
         """Return a warning if a job or schedule lacks a default of its task: its author had not imported the task."""
+        retry, pool, namespace = body.retry, body.pool, body.namespace
         unset = [name for name, value in (("retry", retry.attempts), ("timeout", call.timeout_ms)) if value is None]
+        if body.required is UNSET:
+            unset.append("required")
         if not unset:
             return None
         key = (call.task, pool, namespace)
@@ -98,8 +104,9 @@ class Fleet:
         missed = " and ".join(name for name in unset if name in declared)
         if not missed:
             return None
+        settings = missed.replace("required", "setting `required`")
         return (
-            f"the {missed} that task {call.task} declares will not apply; import the task where you submit or apply it"
+            f"the {settings} that task {call.task} declares will not apply; import the task where you submit or apply it"
             f" (`--tasks MODULE`), or set {missed} there"
         )
 

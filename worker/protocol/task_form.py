@@ -83,7 +83,7 @@ class TaskForm(Struct, frozen=True, cache_hash=True):
     """A registered task: its name and parameters, excluding the run context.
 
     Attributes:
-        defaults: which of `retry` and `timeout` it declares, so that the owner can warn of calls that lack them.
+        defaults: which of `retry`, `timeout` and `required` it declares, so that the owner can warn of calls without them.
     """
 
     name: Name

@@ -103,13 +103,14 @@ class AsyncClient(BaseClient[SessionPool]):
         on_unknown: Literal["hold", "prove", "release"] | None = None,
         pool: str | None = None,
         retention: Duration | None = None,
+        required: bool | None = None,
         key: str | None = None,
     ) -> AsyncJob:
         """Submit a one-off job that calls a task, now or later.
 
         See `Client.submit`.
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key)
+        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required)
         steps = self._operations.submit(
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
         )
@@ -129,13 +130,14 @@ class AsyncClient(BaseClient[SessionPool]):
         on_unknown: Literal["hold", "prove", "release"] | None = None,
         pool: str | None = None,
         retention: Duration | None = None,
+        required: bool | None = None,
         key: str | None = None,
     ) -> dict[str, AsyncJob]:
         """Submit many one-off jobs, 200 per request, and return their handles by ID.
 
         See `Client.submit_many`.
         """
-        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key)
+        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key, required)
         steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
         return self._all_submitted(await self._run(steps))
 
@@ -153,13 +155,14 @@ class AsyncClient(BaseClient[SessionPool]):
         retry: Mapping[str, object] | None = None,
         pool: str | None = None,
         retention: Duration | None = None,
+        required: bool | None = None,
         key: str | None = None,
     ) -> AsyncJob:
         """Submit a one-off job that delivers a webhook at least once.
 
         See `Client.submit_webhook`.
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key)
+        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required)
         return self._submitted(
             await self._run(self._operations.submit_webhook(endpoint, options, body=body, method=method))
         )

@@ -107,6 +107,7 @@ class Client(BaseClient[ConnectionPool]):
         on_unknown: Literal["hold", "prove", "release"] | None = None,
         pool: str | None = None,
         retention: Duration | None = None,
+        required: bool | None = None,
         key: str | None = None,
     ) -> Job:
         """Submit a one-off job that calls a task, now or later.
@@ -125,6 +126,7 @@ class Client(BaseClient[ConnectionPool]):
             on_unknown: as in a schedule. An Unknown job is never retried.
             pool: the worker pool; by default `default`.
             retention: how long the finished job is kept and its `id` deduplicated; by default 7 days.
+            required: unless it succeeds, the job stays outstanding until it is resolved. It overrides the task's.
             key: the idempotency key of an earlier call to repeat.
 
         Raises:
@@ -134,7 +136,7 @@ class Client(BaseClient[ConnectionPool]):
         Example:
             job = client.submit(fencepost.call(charge, order=42), namespace="shop", id="Order-42", delay=60)
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key)
+        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required)
         steps = self._operations.submit(
             task, options, args=args, run_timeout=run_timeout, retry_on=retry_on, on_unknown=on_unknown
         )
@@ -154,6 +156,7 @@ class Client(BaseClient[ConnectionPool]):
         on_unknown: Literal["hold", "prove", "release"] | None = None,
         pool: str | None = None,
         retention: Duration | None = None,
+        required: bool | None = None,
         key: str | None = None,
     ) -> dict[str, Job]:
         """Submit many one-off jobs, 200 per request, and return their handles by ID.
@@ -171,7 +174,7 @@ class Client(BaseClient[ConnectionPool]):
         Example:
             client.submit_many({f"Order-{n}": fencepost.call(charge, order=n) for n in orders}, namespace="shop")
         """
-        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key)
+        options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key, required)
         steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
         return self._all_submitted(self._run(steps))
 
@@ -189,6 +192,7 @@ class Client(BaseClient[ConnectionPool]):
         retry: Mapping[str, object] | None = None,
         pool: str | None = None,
         retention: Duration | None = None,
+        required: bool | None = None,
         key: str | None = None,
     ) -> Job:
         """Submit a one-off job that delivers a webhook at least once.
@@ -198,7 +202,7 @@ class Client(BaseClient[ConnectionPool]):
             body: a `str` or UTF-8 `bytes` is sent verbatim, and any other value as JSON.
             deadline: how long after its due time the webhook is retried. The other options are those of `submit`.
         """
-        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key)
+        options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required)
         return self._submitted(self._run(self._operations.submit_webhook(endpoint, options, body=body, method=method)))
 
     def put_schedule(

@@ -45,6 +45,7 @@ class ScheduleOptions(TypedDict, total=False):
     deadline: Duration | None
     expect: Duration | None
     shadow: bool | None
+    required: bool | None
 
     # Its history
     retention: Duration | None

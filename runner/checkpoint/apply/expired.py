@@ -1,14 +1,20 @@
 """Selects the runs and skip ranges that are past retention. The owner and the state machine share this code.
 
-Three kinds of run never expire: unfinished runs, runs with an unreleased attempt of unknown outcome, and manual runs
-whose idempotency key is still accepted, because the row prevents a second launch.
+Four kinds of run never expire: unfinished runs, outstanding runs, runs with an unreleased attempt of unknown outcome,
+and manual runs whose idempotency key is still accepted, because the row prevents a second launch.
+
+The scans by scheduled time pass over a bounded number of records, so outstanding work would stall them. Once a schedule
+has had such work, its records therefore have a `retained_from_ms`, and a second scan finds them by that alone.
 """
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
+import heapq
 import sqlite3
 from collections.abc import Generator
 from contextlib import closing
+from itertools import chain
+from operator import itemgetter
 from typing import Final
 
 from msgspec import Struct
@@ -20,7 +26,9 @@ from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
+from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.run import TERMINAL as FINISHED
+from fencepost.runner.checkpoint.tables import outstanding
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.ids import NOTIFICATION_PREFIX
 
@@ -34,14 +42,24 @@ _ATTEMPTS: Final = (
 )
 """SQL: a run's number of attempts; NULL if one is still unresolved."""
 _PLANNED: Final = (
-    f"SELECT run_id, state, digest, scheduled_for_ms, ended_ms, ({_ATTEMPTS}) FROM runs"
+    f"SELECT retained_from_ms, run_id, state, digest, scheduled_for_ms, ended_ms, ({_ATTEMPTS}) FROM runs"
     " WHERE schedule_id = ? AND scheduled_for_ms IS NOT NULL AND ended_ms IS NOT NULL"
     " ORDER BY scheduled_for_ms LIMIT ?"
 )
 # UUIDv7 keys sort by time, so expired keys come first.
 _MANUAL: Final = (
-    f"SELECT run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}), trigger_id FROM runs"
+    f"SELECT retained_from_ms, run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}), trigger_id FROM runs"
     " WHERE schedule_id = ? AND trigger_id < ? AND ended_ms IS NOT NULL ORDER BY trigger_id LIMIT ?"
+)
+_BY_RETENTION: Final = (
+    "FROM runs INDEXED BY runs_by_retention WHERE schedule_id = ? AND (trigger_id IS NOT NULL) = ?"
+    f" AND retained_from_ms < {KEPT} AND ended_ms IS NOT NULL ORDER BY retained_from_ms LIMIT ?"
+)
+_PLANNED_BY_RETENTION: Final = (
+    f"SELECT retained_from_ms, run_id, state, digest, scheduled_for_ms, ended_ms, ({_ATTEMPTS}) {_BY_RETENTION}"
+)
+_MANUAL_BY_RETENTION: Final = (
+    f"SELECT retained_from_ms, run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}), trigger_id {_BY_RETENTION}"
 )
 # Notification ids do not sort by time, but run ids do.
 _NOTIFICATIONS: Final = (
@@ -58,6 +76,13 @@ _EARLY: Final = "SELECT COUNT(*) FROM runs WHERE schedule_id = ? AND scheduled_f
 _SKIPS: Final = (
     "SELECT first_ms FROM skips WHERE schedule_id = ? AND first_ms <= ? AND last_ms <= ? ORDER BY first_ms LIMIT ?"
 )
+_SKIPS_OF_KEPT_WORK: Final = f"""
+    SELECT first_ms FROM (
+        SELECT * FROM skips WHERE schedule_id = :id AND first_ms <= :until ORDER BY first_ms LIMIT {MAX_PASSED_OVER}
+    ) WHERE last_ms <= :until AND retained_from_ms IS NULL
+    UNION ALL
+    SELECT first_ms FROM skips INDEXED BY skips_by_retention WHERE schedule_id = :id AND retained_from_ms <= :until
+    LIMIT :limit"""
 
 _HAS_HISTORY: Final = (
     "SELECT EXISTS (SELECT 1 FROM runs WHERE schedule_id = ?) OR EXISTS (SELECT 1 FROM skips WHERE schedule_id = ?)"
@@ -113,8 +138,8 @@ def expired_history(
     if Feature.NOTIFICATIONS_EXPIRE.is_in(version) and schedule.spec.is_rule:
         notifications, budget = _take_within_budget(_expired_notifications(db, schedule, cutoff_ms), budget)
         manual += notifications
-    until_ms = max(cutoff_ms, planned[-1].at_ms) if planned else cutoff_ms
-    skips = tuple(first_ms for (first_ms,) in db.execute(_SKIPS, (schedule.schedule_id, until_ms, until_ms, budget)))
+    until_ms = max([cutoff_ms, *(run.at_ms for run in planned)])
+    skips = _expired_skips(db, schedule, until_ms, budget)
     return ExpiredHistory(until_ms, planned, manual, skips, more=budget == len(skips))
 
 
@@ -130,6 +155,15 @@ def is_tombstone_expired(db: sqlite3.Connection, schedule: Schedule, now_ms: int
         return False
     found: tuple[int] = db.execute(_HAS_HISTORY, (schedule.schedule_id,) * 2).fetchone()
     return not found[0]
+
+
+def _expired_skips(db: sqlite3.Connection, schedule: Schedule, until_ms: int, limit: int) -> tuple[int, ...]:
+    """Return the start times of the skip ranges whose retention began by `until_ms`."""
+    if schedule.has_kept_work:
+        rows = db.execute(_SKIPS_OF_KEPT_WORK, {"id": schedule.schedule_id, "until": until_ms, "limit": limit})
+    else:
+        rows = db.execute(_SKIPS, (schedule.schedule_id, until_ms, until_ms, limit))
+    return tuple(first_ms for (first_ms,) in rows)
 
 
 def _take_within_budget(runs: Generator[ExpiredRun, None, None], budget: int) -> tuple[tuple[ExpiredRun, ...], int]:
@@ -156,12 +190,16 @@ def _expired_scheduled(
     At most `MAX_PASSED_OVER` runs are examined in addition to those beyond `keep`.
     """
     surplus = _runs_beyond_keep(db, schedule, before_ms)
-    found = db.execute(_PLANNED, (schedule.schedule_id, max(surplus, 0) + MAX_PASSED_OVER))
-    for n, (run_id, state, digest, at_ms, ended_ms, attempts) in enumerate(found):
+    limit = max(surplus, 0) + MAX_PASSED_OVER
+    by_time = db.execute(_PLANNED, (schedule.schedule_id, limit))
+    unmarked = ((row[4], *row[1:]) for row in by_time if row[0] is None)
+    marked = db.execute(_PLANNED_BY_RETENTION, (schedule.schedule_id, False, limit)) if schedule.has_kept_work else ()
+    found = heapq.merge(unmarked, marked, key=itemgetter(0))
+    for n, (from_ms, run_id, state, digest, at_ms, ended_ms, attempts) in enumerate(found):
         latest_ms = before_ms if n < surplus else cutoff_ms
-        if at_ms > latest_ms:
+        if from_ms > latest_ms:
             return  # this run and all later ones finished too recently
-        if attempts is not None and ended_ms <= latest_ms:
+        if attempts is not None and max(at_ms, ended_ms) <= latest_ms:
             yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)
 
 
@@ -173,7 +211,10 @@ def _runs_beyond_keep(db: sqlite3.Connection, schedule: Schedule, before_ms: int
     early_runs: int = 0
     if schedule.early_spans is not None:  # they cannot be pruned yet, and must not displace the real ones
         early_runs = db.execute(_EARLY, (schedule.schedule_id, before_ms)).fetchone()[0]
-    return schedule.kept_runs - open_runs - early_runs - schedule.spec.keep
+    outstanding_runs = 0
+    if schedule.has_kept_work:  # nor must these
+        outstanding_runs = outstanding.count_kept_runs(db, schedule.spec.namespace, schedule.schedule_id)
+    return schedule.kept_runs - open_runs - early_runs - outstanding_runs - schedule.spec.keep
 
 
 def _expired_manual(
@@ -186,8 +227,11 @@ def _expired_manual(
     too_old_ms = min(now_ms - RESULT_RETENTION_MS, cutoff_ms)
     stamp = f"{max(too_old_ms, 0):012x}"
     values = (schedule.schedule_id, f"{stamp[:8]}-{stamp[8:]}", MAX_PASSED_OVER)
-    for run_id, state, digest, at_ms, ended_ms, attempts, key in db.execute(_MANUAL, values):
-        old = ended_ms <= cutoff_ms and key_time_ms(key, default_ms=now_ms) < too_old_ms
+    unmarked = (row for row in db.execute(_MANUAL, values) if row[0] is None)
+    of_marked = (schedule.schedule_id, True, MAX_PASSED_OVER)
+    marked = db.execute(_MANUAL_BY_RETENTION, of_marked) if schedule.has_kept_work else ()
+    for from_ms, run_id, state, digest, at_ms, ended_ms, attempts, key in chain(unmarked, marked):
+        old = max(from_ms or 0, ended_ms) <= cutoff_ms and key_time_ms(key, default_ms=now_ms) < too_old_ms
         if attempts is not None and old:
             yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)
 

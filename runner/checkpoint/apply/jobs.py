@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.ops.job_ops import (
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.outstanding import KEPT
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import deliveries, jobs, payloads, queries, routine_events
 from fencepost.runner.checkpoint.tables.cache import Cache
@@ -101,7 +102,7 @@ def _stored_settings(spec: ScheduleSpec, trigger: TriggerSpec) -> dict[str, Any]
         target: Target = replace(spec.target, args={}, defaults=msgspec.UNSET)
     else:
         target = replace(spec.target, body="")
-    return {
+    settings = {
         "catch_up": spec.catch_up,
         "deadline_s": spec.deadline_s,
         "name": spec.name,
@@ -116,6 +117,7 @@ def _stored_settings(spec: ScheduleSpec, trigger: TriggerSpec) -> dict[str, Any]
         "timezone": spec.timezone,
         "trigger": trigger,
     }
+    return settings | {"required": True} if spec.required else settings
 
 
 def _new_row(commit: Commit, job: Job, encoded_spec: bytes, *, has_delay: bool) -> JobRow:
@@ -280,8 +282,8 @@ def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
     before_ms, deleted = min(op.before_ms, commit.now_ms), 0
     for job in jobs.maybe_expired(commit.cache.db, before_ms, max(op.limit, 0)):
         run, retention_ms = commit.cache.run(job.run_id(commit.head.cluster_id)), job.spec.retention_s * 1_000
-        ended_ms = job.cancelled_ms if run is None else run.ended_ms if run.state in TERMINAL else None
-        check_ms = commit.now_ms + max(retention_ms, RECHECK_MS) if ended_ms is None else ended_ms + retention_ms
+        from_ms = _retained_from_ms(job, run)
+        check_ms = commit.now_ms + max(retention_ms, RECHECK_MS) if from_ms is None else from_ms + retention_ms
         if check_ms <= before_ms:
             _delete_job(commit, job)
             deleted += 1
@@ -289,6 +291,20 @@ def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
             commit.cache.db.execute(_POSTPONE, (check_ms, job.spec.schedule_id))
         commit.mark_changed(f"schedule:{job.spec.schedule_id}")
     return OpResult("done", detail={"jobs": deleted})
+
+
+def _retained_from_ms(job: Job, run: Run | None) -> int | None:
+    """Return when a job's retention starts; None if it is unfinished.
+
+    For an outstanding job that is `KEPT`, so it is not examined again until its success or resolution sets a new time.
+    """
+    if run is None:
+        return job.cancelled_ms
+    if run.retained_from_ms == KEPT:
+        return KEPT
+    if run.state not in TERMINAL or run.ended_ms is None:
+        return None
+    return max(run.ended_ms, run.retained_from_ms or 0)
 
 
 def _delete_job(commit: Commit, job: Job) -> None:
@@ -313,7 +329,10 @@ def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
         return None
     if job.digest != digest_of(target_bytes(spec.target)):
         return OpResult("refused", "job_conflict")
-    return _current_result(commit, job)
+    result = _current_result(commit, job)
+    if spec.required and not job.spec.required:
+        return replace(result, detail={**result.detail, "required": False})  # a repeat changes no setting
+    return result
 
 
 def _refusal_reason(commit: Commit, spec: ScheduleSpec, trigger: TriggerSpec, target_size: int) -> str | None:

@@ -49,7 +49,7 @@ from fencepost.runner.checkpoint.apply import (
     schedules,
     short_path,
 )
-from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, materialise, redeliver
+from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, inherited_skips, materialise, redeliver
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.limits import DEFAULT_POOL, DEFAULT_POOL_LIMIT, NO_POOL_LIMIT
 from fencepost.runner.checkpoint.ops import Op
@@ -296,6 +296,8 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
         if cancelled:  # by their overlap policy; the owner must wake the workers that have to stop them
             all_cancelled = [*result.detail.get("cancelled", ()), *cancelled]
             result = replace(result, detail={**result.detail, "cancelled": all_cancelled})
+    if commit.cache.dropped_skips or commit.skips_to_copy:
+        inherited_skips.follow_skips(commit)
     return replace(result, changed=commit.take_changed(), news=commit.take_events())
 
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.models.resolutions import UNDO, Decision
-from fencepost.runner.checkpoint.apply import notifications
+from fencepost.runner.checkpoint.apply import notifications, outstanding
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -79,6 +79,8 @@ def store_resolution(commit: Commit, run: Run, resolution: Resolution | None) ->
 def after_change(commit: Commit, schedule: Schedule, records: Sequence[Run | SkipRange]) -> None:
     """Update what is derived from resolutions, after those of these records of one schedule were stored or removed."""
     notifications.on_resolved(commit, schedule, records)
+    for record in records:
+        outstanding.on_resolution_changed(commit, schedule, record)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 

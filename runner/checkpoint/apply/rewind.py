@@ -14,6 +14,9 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import drop_copies
+from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
+from fencepost.runner.checkpoint.apply.outstanding import without_marks
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -22,6 +25,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.occurrence import DELIBERATE, is_reproducible
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import coverage, time_jumps
 from fencepost.runner.checkpoint.tables.schedule_health import EXPECTED_MS
 from fencepost.runner.checkpoint.tables.schema import NOT_JOB, RUNS_AFTER
@@ -181,7 +185,8 @@ def _reopen_expired_job(commit: Commit, run_id: str, cause: Cause) -> None:
     reopen_run(commit, run, history, run_states.Reopen(run.start_deadline_ms, skipped=True), cause)
     reopened = commit.cache.run(run_id)
     assert reopened is not None, "it was stored a moment ago"
-    commit.cache.put_run(replace(reopened, not_before_ms=run.not_before_ms))
+    # Only the wrong time made it outstanding.
+    commit.cache.put_run(without_marks(commit, replace(reopened, not_before_ms=run.not_before_ms)))
 
 
 def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
@@ -194,8 +199,11 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
     for skip in skips:
         if _is_undone(skip) and (early_ms is None or skip.first_ms < early_ms):
             commit.cache.drop_skip(skip)
+            drop_copies(commit, schedule, skip)
             if _can_plan_again(commit, schedule, skip):
                 watermark_ms = min(watermark_ms, skip.first_ms - 1)
+            elif is_outstanding(skip) and skip.first_ms <= to_ms:
+                _keep_first_occurrence(commit, schedule, skip)
     obsolete_until_ms = watermark_ms
     if commit.has(Feature.LASTING_EARLY_SPANS):
         # Until pruning passes a span again, only the span keeps a backfill from repeating its pruned runs.
@@ -213,6 +221,12 @@ def _rewind_schedule(commit: Commit, schedule_id: str, to_ms: int) -> None:
 def _is_undone(skip: SkipRange) -> bool:
     """Return whether only the wrong time caused a skip. One that a person has resolved must never be planned again."""
     return skip.reason in _UNDONE_SKIPS and skip.resolution is None
+
+
+def _keep_first_occurrence(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
+    """Record again the one time of an outstanding range that is known to be past, since the calendar has changed."""
+    if not commit.cache.has_run(schedule.schedule_id, skip.first_ms):
+        insert_skip(commit, schedule, (skip.first_ms, skip.first_ms, 1), skip.reason)
 
 
 def _first_early_ms(commit: Commit, schedule: Schedule, skips: list[SkipRange], to_ms: int) -> int | None:

@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.apply import notifications
+from fencepost.runner.checkpoint.apply import notifications, outstanding
 from fencepost.runner.checkpoint.apply.new_runs.new_run import retried_exit_codes
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.features import Feature
@@ -88,7 +88,7 @@ def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
     The caller has also established that the occurrence has no run. As a backstop, a duplicate violates the table's
     unique keys, and never replaces the stored run.
     """
-    commit.cache.insert_run(run)
+    commit.cache.insert_run(outstanding.marked_new_run(commit, run))
     commit.mark_changed(f"run:{run.run_id}")
     commit.audit(cause, run_id=run.run_id, to_state=run.state.value)
     if run.holds_slot:
@@ -123,7 +123,7 @@ def write_transition(
         if put_attempt(commit, stored, attempt, cause, run_state=new_state):
             is_audited = True
 
-    _put_run(commit, run, after, status, requested)
+    _put_run(commit, run, after, status, cause, requested=requested)
     # An attempt's event also records the run's new state. Without one, as when a Pending run expires, the change
     # would be missing from the audit log.
     if new_state is not None and not is_audited:
@@ -167,7 +167,9 @@ def _state_label(attempt: Attempt) -> str:
     return state
 
 
-def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, requested: RequestedDelay) -> None:
+def _put_run(
+    commit: Commit, run: Run, history: RunHistory, status: RunStatus, cause: Cause, *, requested: RequestedDelay
+) -> None:
     """Store a run's new status, with its effects on notifications, dependent schedules and the overlap slot."""
     is_pending = status.state is _PENDING
     not_before_ms = run.not_before_ms
@@ -189,6 +191,7 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, r
     )
     if ended and run.resolution is not None and is_replaced_by_rerun(history.attempts, history.reopened_after):
         after = replace(after, resolution=None)
+    after = outstanding.marked_run(commit, run, after, history, cause)
     # This must precede passing the slot on, or a finished run would still be first in the queue.
     commit.cache.put_run(after)
     commit.mark_changed(f"run:{run.run_id}")

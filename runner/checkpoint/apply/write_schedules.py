@@ -16,11 +16,13 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notifications, overlap, rule_edits, value_changes
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import Handover, record_handover
+from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
+from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.apply.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states import occurrence
-from fencepost.runner.checkpoint.tables import payloads
+from fencepost.runner.checkpoint.tables import payloads, queries
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.schema import listens_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -145,10 +147,24 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
     _write_in_batches(commit, _RELABEL, relabelled)
     payloads.replace_all(commit.tables, targets, replaced)
     _notify_again(commit, rules)
+    _record_left_out(commit, edits)
     for edit in edits:
         if edit.spec.is_rule and edit.stored is not None and edit.stored.spec.is_rule and edit.outcome != "unchanged":
             rule_edits.on_rule_edited(commit, edit.stored, principal)
     return outcomes
+
+
+def _record_left_out(commit: Commit, edits: Sequence[Edit]) -> None:
+    """Record as skipped each occurrence of required work that one of these stored edits has left out by a retiming."""
+    for edit in edits:
+        stored, at_ms = edit.stored, edit.left_out_ms
+        if stored is None or at_ms is None or at_ms == stored.left_out_ms:
+            continue
+        schedule = commit.cache.schedule(stored.schedule_id)
+        assert schedule is not None, "it was stored a moment ago"
+        is_needed = schedule.spec.required or has_required_dependant(commit, schedule)
+        if is_needed and queries.run_or_skip_at(commit.tables, stored.schedule_id, at_ms) is None:
+            insert_skip(commit, schedule, (at_ms, at_ms, 1), occurrence.RETIMED)
 
 
 def _write_in_batches(commit: Commit, statement: str, rows: Sequence[tuple[object, ...]]) -> None:

@@ -207,3 +207,5 @@ class Feature(Enum):
     """A dependant records what a pause leaves out, queues after a catch-up, and repeats no replaced schedule's work."""
     LASTING_FAILURES = 7
     """A rerun, backfill or catch-up of another occurrence does not clear a schedule's failure."""
+    REQUIRED_WORK = 7
+    """A schedule or job can be required, which keeps its unsuccessful occurrences outstanding."""

@@ -125,6 +125,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Retry, "jitter_ms"): Feature.TASK_RETRIES,
     (ConfirmStopped, "in_flight"): Feature.WORK_IN_FLIGHT,
     (Quiet, "in_flight"): Feature.WORK_IN_FLIGHT,
+    (ScheduleSpec, "required"): Feature.REQUIRED_WORK,
     FollowEdit: Feature.STRANDED_RUNS_FOLLOW,
     AdoptOp: Feature.ADOPTION,
     AttestHostOp: Feature.HOSTS,

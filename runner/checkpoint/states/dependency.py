@@ -108,7 +108,7 @@ def decide(head: Head, dependant: Schedule, upstream: Upstream, records: Records
     verdict = records.verdict
     if verdict is not None and _is_in_the_past(dependant, upstream, verdict) and is_decided(verdict):
         return _record_doubt(upstream, verdict, version)
-    reason = _skip_reason(head, dependant, upstream, version)
+    reason = _skip_reason(head, dependant, upstream, records.skip, version)
     if reason is not None:
         return Decision(Action.SKIP, reason)
     return Decision(_start_action(upstream, version))
@@ -162,6 +162,8 @@ def _keeps_skip(dependant: Schedule, upstream: Upstream, skip: SkipRange | None)
     # Only the skip that an unsuccessful upstream run caused is decided again, and only by its success.
     if skip.reason != NOT_SUCCEEDED or not upstream.succeeded:
         return True
+    if skip.count > 1:
+        return True  # an inherited range that could not be split also stands for other occurrences
     # A pause must not pass off work that was already missing as work that it stopped.
     return not dependant.enabled
 
@@ -182,7 +184,9 @@ def _record_doubt(upstream: Upstream, verdict: Verdict, version: int) -> Decisio
     return _NOTHING
 
 
-def _skip_reason(head: Head, dependant: Schedule, upstream: Upstream, version: int) -> str | None:
+def _skip_reason(
+    head: Head, dependant: Schedule, upstream: Upstream, skip: SkipRange | None, version: int
+) -> str | None:
     """Return why an undecided occurrence does not run, or None."""
     # The scheduler that it shadows may have run it, whatever the upstream result here.
     is_shadowed = dependant.spec.shadow and Feature.DEPENDANTS_FOLLOW.is_in(version)
@@ -191,7 +195,7 @@ def _skip_reason(head: Head, dependant: Schedule, upstream: Upstream, version: i
     if dependant.spec.shadow:
         return "shadow"
     # "May have run" comes before the pause, whose skip would let a plain backfill run it.
-    lost_reason = lost_history_reason(head, dependant, upstream.at_ms)
+    lost_reason = lost_history_reason(head, dependant, upstream.at_ms, skip)
     if lost_reason is not None:
         return lost_reason
     if not dependant.enabled:

@@ -239,6 +239,8 @@ def may_backfill(verdict: Verdict, schedule: Schedule, version: int, *, include_
         can_be_forced = verdict.upstream_reported_success and Feature.DEPENDANTS_FOLLOW.is_in(version)
         return force and can_be_forced
     if verdict.launch is Launch.NEVER:
+        if verdict.reason == RETIMED:
+            return True  # no policy skipped it, although required work has a record of it
         # Running it repeats nothing. But a recorded skip was a policy's decision, which the operator must ask to undo.
         is_gap = was_left_by_pause(verdict) and Feature.RECORDED_DEPENDANTS.is_in(version)
         return verdict.record is None or is_gap or include_skipped
@@ -280,12 +282,22 @@ def predates_restore(head: Head, run: Run) -> bool:
     return run.ended_ms is not None and _is_before_restore(head, run.ended_ms)
 
 
-def lost_history_reason(head: Head, schedule: Schedule, at_ms: int) -> str | None:
+def is_inherited(skip: SkipRange) -> bool:
+    """Return whether a dependant's skip copies a skip of its upstream, which had no run to wait for."""
+    return skip.reason == NOT_SUCCEEDED and skip.blocked_by is None
+
+
+def lost_history_reason(head: Head, schedule: Schedule, at_ms: int, skip: SkipRange | None = None) -> str | None:
     """Return `pruned` or `restored` if a run at this time may have left no record, else None.
 
     A dependent schedule skips such a time instead of running it. A backfill also needs `_may_have_run_reason`.
+
+    Args:
+        skip: the range that holds the time, if any.
     """
-    if is_pruned(schedule, at_ms):
+    # A backfill would have taken the occurrence out of a range that retention had to keep.
+    is_still_recorded = skip is not None and skip.outlives_pruning
+    if is_pruned(schedule, at_ms) and not is_still_recorded:
         return PRUNED
     if schedule.spec.is_delivery:
         return None  # webhooks are delivered at least once, so one that a restore lost is sent again
@@ -390,7 +402,8 @@ def _may_have_run_reason(head: Head, schedule: Schedule, at_ms: int, evidence: E
     """Return why an occurrence without a run may have run, or None if it provably did not."""
     if evidence.forgotten:
         return PRUNED  # a deleted schedule of the same name may have run it
-    lost_reason = lost_history_reason(head, schedule, at_ms)
+    skip = evidence.record if isinstance(evidence.record, SkipRange) else None
+    lost_reason = lost_history_reason(head, schedule, at_ms, skip)
     if lost_reason is not None:
         return lost_reason
     if evidence.has_predecessor:
@@ -413,6 +426,8 @@ def _may_be_served_earlier(schedule: Schedule, at_ms: int, evidence: Evidence) -
     if isinstance(record, SkipRange):
         if record.reason == EARLIER_DEFINITION:
             return True  # the schedule that it was skipped for may have left no other trace
+        if record.reason == RETIMED:
+            return True  # a later retiming may have served the period that this one left out
         # A range names only its ends. A time between them is known to be skipped only if the calendar yields the range.
         was_skipped = evidence.reproduced or at_ms in {record.first_ms, record.last_ms}
         return not was_skipped

@@ -10,7 +10,7 @@ from fencepost.models.conditions import JobOutcome
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.states.resolution import is_resolved
-from fencepost.runner.checkpoint.tables import queries, schedule_lists, unsuccessful_jobs
+from fencepost.runner.checkpoint.tables import outstanding, queries, schedule_lists, unsuccessful_jobs
 from fencepost.runner.checkpoint.tables.stalls import SOON_MS
 
 STABLE_SUCCESSES: Final = 3
@@ -65,6 +65,21 @@ def _of_jobs(
     return "resolved" if run is not None and run.state is RunState.SUCCEEDED and not is_left else "expired"
 
 
+def _of_outstanding(db: sqlite3.Connection, subject: str, _member: AlertMember, _now_ms: int) -> Ending | None:
+    """The subject is `SCHEDULE_ID#STAGE` or `NAMESPACE/TASK#STAGE`. The work may only have moved to another stage."""
+    namespace, is_job, task = subject.rpartition("#")[0].partition("/")
+    if is_job:
+        work = f"{outstanding.TASK_PREFIX}{task}"
+    elif (row := queries.schedule(db, namespace)) is not None:
+        namespace, work = row.spec.namespace, row.schedule_id
+    else:
+        return "resolved"  # its row outlives its outstanding work
+    stages = outstanding.stages_of_work(db, namespace, work)
+    if "rerunning" in stages or "unknown" in stages:
+        return None
+    return "superseded" if stages else "resolved"
+
+
 def _of_waiting_work(db: sqlite3.Connection, _subject: str, member: AlertMember, _now_ms: int) -> Ending | None:
     namespace, _, name = member.example.partition("/")
     if (row := queries.schedule_named(db, namespace, name)) is None:  # renamed
@@ -98,6 +113,7 @@ def _of_unknown_runs(db: sqlite3.Connection, _subject: str, member: AlertMember,
 
 _READERS: Final[dict[str, Callable[[sqlite3.Connection, str, AlertMember, int], Ending | None]]] = {
     "unhealthy_schedules": _of_schedule,
+    "outstanding": _of_outstanding,
     "pause_overdue": _of_pause,
     "task_failing": partial(_of_jobs, unsuccessful_jobs.FAILURES),
     "jobs_interrupted": partial(_of_jobs, ("interrupted",)),

@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, with_attempt
-from fencepost.runner.checkpoint.tables import events, jobs, queries, routine_events, slot_queue
+from fencepost.runner.checkpoint.tables import events, jobs, outstanding, queries, routine_events, slot_queue
 from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.batch_writes import execute_for_rows
 from fencepost.runner.checkpoint.tables.cache_contents import CachedRows, Changes
@@ -40,8 +40,11 @@ SENDING: Final = frozenset({RunState.ACTIVE, RunState.CANCELLING})
 _HAS_RUN: Final = "SELECT 1 FROM runs WHERE schedule_id = ? AND scheduled_for_ms = ?"
 
 _EXTEND_SKIP: Final = (
-    "UPDATE skips SET last_ms = ?, count = count + ?, revision = ?"
-    " WHERE schedule_id = ? AND first_ms = ? AND reason = ? AND blocked_by IS ?"
+    "UPDATE skips SET last_ms = ?, count = count + ?, revision = ?, outstanding_revision = ?, retained_from_ms = ?"
+    " WHERE schedule_id = ? AND first_ms = ? AND reason = ? AND blocked_by IS ? AND (outstanding_revision IS NULL) = ?"
+)
+_MARK_SKIP: Final = (
+    "UPDATE skips SET outstanding_revision = ?, retained_from_ms = ? WHERE schedule_id = ? AND first_ms = ?"
 )
 _DROP_SKIP: Final = "DELETE FROM skips WHERE schedule_id = ? AND first_ms = ?"
 _DELETE_EVENT: Final = "DELETE FROM events WHERE revision = ? AND ordinal = ?"
@@ -55,6 +58,7 @@ class Cache:
     Attributes:
         credentials_changed: set by an operation that changed credentials.
         unused: what `look_up_submissions` found free, less what has been taken since.
+        dropped_skips: the ranges that the current operation has deleted or split, by schedule ID and first time.
     """
 
     def __init__(self, db: sqlite3.Connection, open_attempts: OpenAttempts, run_counts: RunCounts) -> None:
@@ -73,6 +77,7 @@ class Cache:
         self._inserts = InsertBuffer()
         self.unused = Unused()
         self.credentials_changed = False
+        self.dropped_skips: dict[tuple[str, int], SkipRange] = {}
 
     @property
     def db(self) -> sqlite3.Connection:
@@ -271,6 +276,7 @@ class Cache:
             self.update_schedule(run.schedule_id, kept_runs=kept_runs, revision=run.revision)
         self.count_for_metrics(run.schedule_id, run.state)
         self._add_run(run)
+        self._update_outstanding(run)
 
     def _add_run(self, run: Run) -> None:
         """Cache a new run, and list it for the next flush."""
@@ -317,6 +323,8 @@ class Cache:
             self.count_for_metrics(run.schedule_id, run.state)
         if run.is_delivery:
             self._update_in_flight(before, run)
+        if before.outstanding_revision is not None or run.outstanding_revision is not None:
+            outstanding.update(self.db, run)
         if run.run_id not in self._changes.new_runs:
             self._changes.runs.setdefault(run.run_id, before)
         self._cache_run(run, self._cached.attempts[run.run_id])
@@ -362,19 +370,33 @@ class Cache:
     def insert_skip(self, skip: SkipRange) -> None:
         """Insert a skip range immediately."""
         writing.SKIPS.insert(self.db, (skip,))
+        self._update_outstanding(skip)
 
     def buffer_skip(self, skip: SkipRange) -> None:
         """Add a skip range; the next flush inserts it."""
         key = (skip.schedule_id, skip.first_ms)
         assert key not in self._changes.skips, "two skip ranges start at the same time"
         self._changes.skips[key] = skip
+        self._update_outstanding(skip)
 
     def extend_skip(self, first_ms: int, skip: SkipRange) -> bool:
-        """Add `skip` to the stored range at `first_ms`; False if that is missing or has another reason or blocker."""
+        """Add `skip` to the stored range at `first_ms`; False if that is missing or differs in cause or marks."""
         if (buffered := self._changes.skips.pop((skip.schedule_id, first_ms), None)) is not None:
             self.insert_skip(buffered)
-        key = (skip.schedule_id, first_ms, skip.reason, skip.blocked_by)
-        return self.db.execute(_EXTEND_SKIP, (skip.last_ms, skip.count, skip.revision, *key)).rowcount > 0
+        values = (skip.last_ms, skip.count, skip.revision, skip.outstanding_revision, skip.retained_from_ms)
+        key = (skip.schedule_id, first_ms, skip.reason, skip.blocked_by, skip.outstanding_revision is None)
+        is_extended = self.db.execute(_EXTEND_SKIP, (*values, *key)).rowcount > 0
+        if is_extended and skip.outstanding_revision is not None:
+            extended = queries.skip_at(self.db, skip.schedule_id, first_ms)
+            assert extended is not None, "it was updated a moment ago"
+            outstanding.update(self.db, extended)
+        return is_extended
+
+    def put_skip_marks(self, skip: SkipRange) -> None:
+        """Flush, then store a range's `outstanding_revision` and `retained_from_ms`."""
+        marks = (skip.outstanding_revision, skip.retained_from_ms)
+        self.tables().execute(_MARK_SKIP, (*marks, skip.schedule_id, skip.first_ms))
+        self._update_outstanding(skip)
 
     def drop_skip(self, skip: SkipRange, *, with_event: bool = True) -> None:
         """Flush, then delete a skip range and, if `with_event`, its audit event."""
@@ -382,6 +404,14 @@ class Cache:
         db.execute(_DROP_SKIP, (skip.schedule_id, skip.first_ms))
         if with_event:
             db.execute(_DELETE_EVENT, (skip.line_revision, skip.line_ordinal))
+        if skip.outstanding_revision is not None:
+            outstanding.remove(db, skip)
+        self.dropped_skips.setdefault((skip.schedule_id, skip.first_ms), skip)
+
+    def _update_outstanding(self, record: Run | SkipRange) -> None:
+        """Bring the lookup table in step with a record's mark. Work that was never outstanding costs no statement."""
+        if record.outstanding_revision is not None:
+            outstanding.update(self.db, record)
 
     def count_for_metrics(self, schedule_id: str, state: RunState, by: int = 1) -> None:
         """Add `by` to a schedule's metric for `state`. One-off jobs and states outside `COUNTED` are ignored."""

@@ -109,7 +109,8 @@ def classify(
         may_have_new_key=at_ms <= covered.retimed_ms and _has_row(db, _RESTORED_BETWEEN, at_ms, covered.retimed_ms),
         has_predecessor=Feature.RECORDED_DEPENDANTS.is_in(version) and predecessors.may_have_run(db, schedule, at_ms),
     )
-    if assumed_success is not None and (record is None or record.blocked_by == assumed_success):
+    awaits_assumed = record is None or occurrence.is_inherited(record) or record.blocked_by == assumed_success
+    if assumed_success is not None and awaits_assumed:
         return occurrence.classify(head, schedule, at_ms, replace(evidence, upstream_succeeded=True))
     return occurrence.classify(head, schedule, at_ms, _with_upstream_result(db, schedule, at_ms, evidence))
 
@@ -168,10 +169,13 @@ def _with_upstream_result(db: sqlite3.Connection, schedule: Schedule, at_ms: int
     """Add the result of the upstream run for `at_ms`, if a dependency decides this occurrence."""
     skip = evidence.record
     found: Run | SkipRange | None
-    if isinstance(skip, SkipRange) and skip.reason in {NOT_SUCCEEDED, REDEFINED}:
+    is_inherited = isinstance(skip, SkipRange) and occurrence.is_inherited(skip)
+    if isinstance(skip, SkipRange) and skip.reason in {NOT_SUCCEEDED, REDEFINED} and not is_inherited:
         found = queries.run(db, skip.blocked_by or "")
-    elif skip is None and (upstream := upstream_of(db, schedule)) is not None:
+    elif (skip is None or is_inherited) and (upstream := upstream_of(db, schedule)) is not None:
         found = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
+    elif is_inherited:
+        found = None  # it no longer runs after the schedule that skipped this time
     else:
         return evidence
     if is_done(found):
@@ -298,3 +302,9 @@ def recorded_times(
 
 def held_schedule_ids(db: sqlite3.Connection) -> frozenset[str]:
     return frozenset(row[0] for row in db.execute("SELECT schedule_id FROM schedules WHERE held_ms IS NOT NULL"))
+
+
+def skips_starting_within(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int) -> list[SkipRange]:
+    """Return the skip ranges that start within a span, oldest first."""
+    query = f"SELECT {SKIP_COLUMNS} FROM skips WHERE schedule_id = ? AND first_ms BETWEEN ? AND ? ORDER BY first_ms"
+    return [SkipRange(*row) for row in db.execute(query, (schedule_id, first_ms, last_ms))]

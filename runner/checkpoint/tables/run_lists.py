@@ -2,12 +2,16 @@
 
 import json
 import sqlite3
+from typing import Final
 
 from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import outstanding, queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SKIP_COLUMNS
-from fencepost.runner.checkpoint.tables.selection import Selection, page_of_runs
+from fencepost.runner.checkpoint.tables.selection import MAX_EXAMINED, Selection, matching_runs, page_of_runs
+
+MIN_EXAMINED: Final = 200
+"""Entries of outstanding work per search, so that a short page with a narrow filter needs few searches."""
 
 
 def page_of_history(
@@ -18,11 +22,47 @@ def page_of_history(
     last_run = None if last_id is None else queries.run(db, last_id)
     reached = None if last_run is None else RunCursor.of(last_run)
     rows: list[Run | SkipRange] = [*queries.runs_by_id(db, run_ids)]
-    if not selection.needs_run and (selection.states is None or RunState.SKIPPED.value in selection.states):
+    if _includes_ranges(selection):
         ranges = _skip_ranges(db, selection, before, limit)
         rows += [each for each in ranges if reached is None or RunCursor.of(each) > reached]
     rows = sorted(rows, key=RunCursor.of, reverse=True)[:limit]
     return rows, RunCursor.of(rows[-1]) if len(rows) == limit else reached
+
+
+def page_of_outstanding(
+    db: sqlite3.Connection, selection: Selection, after: RunCursor | None, limit: int
+) -> tuple[list[Run | SkipRange], RunCursor | None]:
+    """Return matching outstanding runs and skip ranges, oldest first, and the cursor of the next page."""
+    schedule = None if selection.schedule_id is None else queries.schedule(db, selection.schedule_id)
+    if schedule is not None and schedule.spec.is_job:  # it has one run, and its entry is under its task
+        return page_of_history(db, selection, None, limit)[0], None
+    examined = min(max(limit, MIN_EXAMINED), MAX_EXAMINED)
+    keys = outstanding.oldest(db, selection.namespaces, examined, after=after, work=selection.schedule_id)
+    run_ids = matching_runs(db, selection, [key.id for key in keys if key.rank])
+    rows: list[Run | SkipRange] = []
+    for key in keys:
+        if key.rank and key.id not in run_ids:
+            continue
+        record = outstanding.record_at(db, key)
+        if isinstance(record, Run) or _is_selected(selection, record):
+            rows.append(record)
+        if len(rows) == limit:
+            return rows, key
+    return rows, keys[-1] if len(keys) == examined else None
+
+
+def _is_selected(selection: Selection, skip: SkipRange) -> bool:
+    """Return whether a skip range of the selection's namespaces and schedule passes its other filters."""
+    return (
+        _includes_ranges(selection)
+        and skip.schedule_id not in (selection.without or ())
+        and (selection.since_ms is None or skip.last_ms >= selection.since_ms)
+        and (selection.until_ms is None or skip.first_ms <= selection.until_ms)
+    )
+
+
+def _includes_ranges(selection: Selection) -> bool:
+    return not selection.needs_run and (selection.states is None or RunState.SKIPPED.value in selection.states)
 
 
 def _skip_ranges(db: sqlite3.Connection, selection: Selection, before: RunCursor | None, limit: int) -> list[SkipRange]:

@@ -53,6 +53,7 @@ CREATE TABLE schedules (
     source TEXT, set_name TEXT, former_names TEXT, pruned_enabled INTEGER, pruned_resume_ms INTEGER,
     former_targets TEXT, left_out_ms INTEGER,
     had_predecessor INTEGER,
+    has_kept_work INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -130,6 +131,7 @@ CREATE TABLE runs (
     created_ms INTEGER NOT NULL, ended_ms INTEGER, revision INTEGER NOT NULL,
     backlog TEXT, retry_jitter_ms INTEGER, created_revision INTEGER, overrides TEXT, timeout_ms INTEGER,
     lost_result TEXT, resolution TEXT,
+    outstanding_revision INTEGER, retained_from_ms INTEGER, superseded INTEGER,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -140,7 +142,22 @@ CREATE TABLE skips (
     namespace TEXT NOT NULL, schedule TEXT NOT NULL,
     count INTEGER NOT NULL, reason TEXT NOT NULL, revision INTEGER NOT NULL,
     line_revision INTEGER NOT NULL, line_ordinal INTEGER NOT NULL, blocked_by TEXT, resolution TEXT,
+    outstanding_revision INTEGER, retained_from_ms INTEGER, outlives_pruning INTEGER,
     PRIMARY KEY (schedule_id, first_ms)
+) STRICT, WITHOUT ROWID"""
+
+# One row for each outstanding run or skip range; see `outstanding.py`. `id` is the run's, or else the schedule's.
+_OUTSTANDING: Final = """
+CREATE TABLE outstanding (
+    at_ms INTEGER NOT NULL, is_run INTEGER NOT NULL, id TEXT NOT NULL,
+    namespace TEXT NOT NULL, work TEXT NOT NULL, stage TEXT NOT NULL,
+    count INTEGER NOT NULL, kept_runs INTEGER NOT NULL, revision INTEGER NOT NULL,
+    PRIMARY KEY (at_ms, is_run, id)
+) STRICT, WITHOUT ROWID"""
+_OUTSTANDING_TOTALS: Final = """
+CREATE TABLE outstanding_totals (
+    namespace TEXT NOT NULL, work TEXT NOT NULL, stage TEXT NOT NULL, count INTEGER NOT NULL, kept_runs INTEGER NOT NULL,
+    PRIMARY KEY (namespace, work, stage)
 ) STRICT, WITHOUT ROWID"""
 
 # `ended_ms` is set in terminal states. Indexes use it, so they do not change while an attempt runs.
@@ -416,6 +433,14 @@ _INDEXES: Final = (
     "CREATE INDEX skips_of_namespace ON skips (namespace, last_ms, schedule_id)",
     f"CREATE INDEX skips_resolved ON skips (last_ms) WHERE {RESOLVED}",
     f"CREATE INDEX skips_contradicted ON skips (first_ms) WHERE {CONTRADICTED}",
+    "CREATE INDEX skips_by_retention ON skips (schedule_id, retained_from_ms) WHERE retained_from_ms IS NOT NULL",
+    (
+        "CREATE INDEX runs_by_retention ON runs (schedule_id, trigger_id IS NOT NULL, retained_from_ms)"
+        " WHERE retained_from_ms IS NOT NULL"
+    ),
+    "CREATE INDEX outstanding_by_time ON outstanding (namespace, at_ms, is_run, id)",
+    "CREATE INDEX outstanding_of_work ON outstanding (namespace, work, at_ms, is_run, id)",
+    "CREATE INDEX outstanding_by_revision ON outstanding (namespace, work, stage, revision)",
     f"CREATE INDEX attempts_holding ON attempts (authority) WHERE {HOLDING}",
     f"CREATE INDEX attempts_exempt ON attempts (authority) WHERE {HOLDING} AND exempt = 1",
     f"CREATE INDEX attempts_failed ON attempts (ended_ms) WHERE {FAILED_ATTEMPT}",
@@ -464,6 +489,8 @@ STATEMENTS: Final = (
     _OPEN_FAILURES,
     _LOST_SUCCESSES,
     _QUEUED_EVENTS,
+    _OUTSTANDING,
+    _OUTSTANDING_TOTALS,
     *_INDEXES,
     *_TRIGGERS,
 )

@@ -58,6 +58,7 @@ _FILTERS: Final[Mapping[str, str]] = {
     " runs.revision <= :created_by_revision OR runs.created_ms <= :created_by_ms)",
     "ended_by": "runs.revision <= :ended_by",
     "changed_after": "(runs.state != 'Pending' OR runs.revision > :changed_after)",
+    "outstanding": "runs.outstanding_revision IS NOT NULL AND runs.resolution IS NULL",
     "without_notifications": f"NOT {IS_RULE}",
 }
 _ITS_SCHEDULE: Final = "CROSS JOIN schedules ON schedules.schedule_id = runs.schedule_id"
@@ -110,6 +111,7 @@ class Selection:
     ended_by: int | None = None
     changed_after: int | None = None
     without_notifications: bool | None = None
+    outstanding: bool | None = None
 
     @property
     def needs_run(self) -> bool:
@@ -166,6 +168,12 @@ def page_of_newest_jobs(
     return found, None if last is None else DueCursor(*last)
 
 
+def matching_runs(db: sqlite3.Connection, selection: Selection, run_ids: Sequence[str]) -> set[str]:
+    """Return those of at most `MAX_EXAMINED` runs that match."""
+    keys = iter([(run_id,) for run_id in run_ids])
+    return {*_take_matches(db, selection, _LISTED_RUNS, keys, MAX_EXAMINED)[0]}
+
+
 def _take_matches(
     db: sqlite3.Connection, selection: Selection, rows: str, keys: Iterator[Key], limit: int
 ) -> tuple[list[str], Key | None]:
@@ -203,7 +211,7 @@ def _run_scans(db: sqlite3.Connection, selection: Selection, *, after: str = "",
         "end_id": before if until_ms is None else min(before, RunCursor(until_ms + 1, 0, "").first_run_id),
     }
     has_times = since_ms is not None or until_ms is not None
-    is_per_namespace = has_times or selection.needs_run or selection.namespaces is not None
+    is_per_namespace = has_times or selection.needs_run or selection.outstanding or selection.namespaces is not None
     scopes = [values | {"namespace": each} for each in _namespaces(db, selection)] if is_per_namespace else []
     due = f"namespace = :namespace AND {RESCHEDULED} AND triggered_ms BETWEEN IFNULL(:since_ms, 0) AND IFNULL(:until_ms, {MAX_TIMESTAMP_MS})"
     # These ranges are sorted for each page, but keep only the runs that were rescheduled across a time bound.
@@ -212,7 +220,7 @@ def _run_scans(db: sqlite3.Connection, selection: Selection, *, after: str = "",
         for each in scopes
         if has_times
     ]
-    scans = []
+    scans = _outstanding_scans(selection, scopes, "", _UNREAD)
     if selection.prefix is not None:
         seek, join = f"schedules.namespace = :namespace AND {_NAMES}", f"CROSS {_ITS_RUN}"
         ranges = [IndexRange(_BY_NAME, seek, each, join, _UNREAD) for each in scopes]
@@ -234,6 +242,17 @@ def _run_scans(db: sqlite3.Connection, selection: Selection, *, after: str = "",
     source, seek = f"runs INDEXED BY {index}", f"{scope} AND state = +:state AND {_IDS}"
     ranges = [IndexRange(source, seek, each | {"state": state}) for each in scopes for state in states]
     return [*scans, Scan(ranges + rescheduled, is_ordered=True)]
+
+
+def _outstanding_scans(
+    selection: Selection, scopes: Sequence[Mapping[str, object]], join: str, past_cursor: str
+) -> list[Scan]:
+    """Return the scan of outstanding runs, if the selection has no others."""
+    if not selection.outstanding:
+        return []
+    source, seek = "outstanding INDEXED BY outstanding_by_time", "outstanding.namespace = :namespace AND is_run"
+    joins = f"CROSS JOIN runs ON runs.run_id = outstanding.id {join}"
+    return [Scan([IndexRange(source, seek, each, joins, past_cursor) for each in scopes], is_ordered=False)]
 
 
 def _job_bounds(
@@ -260,7 +279,7 @@ def _job_scans(selection: Selection, scopes: Sequence[Mapping[str, object]], *, 
 
     if selection.schedule_id is not None:
         return [Scan(of_jobs("schedules", "schedule_id = :schedule_id"), is_ordered=True)]
-    scans = []
+    scans = _outstanding_scans(selection, scopes, _ITS_SCHEDULE, f"{IS_JOB} AND {past_cursor}")
     if states is not None:
         if selection.task is None:
             source, scope = "runs INDEXED BY runs_of_namespace", "runs.namespace = :namespace"

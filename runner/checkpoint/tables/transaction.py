@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import NotificationEvent, OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
-from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run
+from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run, SkipRange
 from fencepost.runner.checkpoint.tables import routine_events
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.events import encode_fact
@@ -58,6 +58,7 @@ class Commit:
         voter: name of the voter that proposed.
         version: the command's cluster version, whose behavior every later release must reproduce.
         finished_runs: planned runs that ended in the running op, for the schedules that run after theirs.
+        skips_to_copy: ranges that the running op recorded, and that dependants with required work inherit.
         operation: the caller and key of the current operation, if it has them.
         displace_budget: the remaining budget of `MAX_DISPLACED`.
         revision: the revision that this command makes; every row it changes carries it.
@@ -68,6 +69,7 @@ class Commit:
     voter: str
     version: int
     finished_runs: list[Run] = field(default_factory=list)
+    skips_to_copy: list[SkipRange] = field(default_factory=list)
     operation: Operation | None = None
     displace_budget: int = MAX_DISPLACED
     now_ms: int = field(init=False)

@@ -220,7 +220,7 @@ def prepare_retry(body: ApplyBody, stored: OpResult) -> Steps[Change | Read]:
 
 
 def _check_calls(body: ApplyBody, fleet: Fleet, base64_args: Collection[str] | None) -> list[str]:
-    """Return the warnings of `check_base64`, and those about schedules that lack their task's `retry` or `timeout`.
+    """Return the warnings of `check_base64`, and those about schedules that lack a default of their task.
 
     Args:
         base64_args: None for a request that was already applied, which `check_base64` must not refuse.
@@ -228,7 +228,7 @@ def _check_calls(body: ApplyBody, fleet: Fleet, base64_args: Collection[str] | N
     affected = defaultdict[str, list[str]](list)
     for each in body.schedules:
         if each.call is not None:
-            messages = [fleet.describe_missed_defaults(each.call, each.retry, each.pool, each.namespace)]
+            messages = [fleet.describe_missed_defaults(each.call, each)]
             if base64_args is not None:
                 messages.append(check_base64(fleet, each.call, each.pool, each.namespace, base64_args))
             for message in filter(None, messages):

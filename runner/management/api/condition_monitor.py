@@ -18,8 +18,10 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import PausedForm
 from fencepost.runner.authorization import VIEWER
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
+from fencepost.runner.checkpoint.tables import outstanding
 from fencepost.runner.checkpoint.tables.alert_endings import find_ending
 from fencepost.runner.checkpoint.tables.alerts import Members, open_alerts, read_members
+from fencepost.runner.management.api.outstanding import group_forms
 from fencepost.runner.management.api.probes import status_query
 from fencepost.runner.management.api.schedule_problems import find_suspects, paused_forms, troubled_forms
 from fencepost.runner.management.api.service import Management
@@ -83,7 +85,10 @@ def _undecided(management: Management, status: StatusForm) -> set[str]:
 
 
 async def _all_conditions(management: Management, status: StatusForm, now_ms: int) -> list[Condition]:
-    """Return the conditions of a status that lists no schedules, and those of every schedule that may page."""
+    """Return the conditions of a status that lists no schedules, and those of every schedule and task that may page."""
+    groups = await management.node.read(lambda db: list(outstanding.groups(db, None)))
+    described = await _read_in_slices(management, partial(group_forms, now_ms=now_ms), groups)
+    status = replace(status, outstanding_groups=described)
     conditions = find_conditions(status)
     present = {each.key for each in conditions}
 
@@ -97,6 +102,11 @@ async def _all_conditions(management: Management, status: StatusForm, now_ms: in
 
     suspects = await management.node.read(partial(find_suspects, namespaces=None, now_ms=now_ms))
     conditions += await _read_in_slices(management, unhealthy, suspects)
+    if any(each.upstream_problem == "unhealthy" for each in described):
+        # Their cause was not among the conditions when they were first found.
+        present |= {each.key for each in conditions}
+        others = [each for each in conditions if each.name != "outstanding"]
+        conditions = others + find_of_type("outstanding", status, present)
     paused = await management.node.read(lambda db: list(paused_forms(db, None, now_ms, has_expect=True)))
     return conditions + await _read_in_slices(management, overdue, paused)
 

@@ -19,4 +19,5 @@ def selection_of(query: FilterQuery, principal: Principal) -> Selection:
         until_ms=time_ms(query.until),
         ended_since_ms=time_ms(query.ended_since),
         host=query.host,
+        outstanding=query.outstanding or None,
     )

@@ -21,6 +21,7 @@ from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
 from fencepost.runner.checkpoint.states.evidence import ALIVE, exception_class
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
@@ -114,6 +115,7 @@ def unsuccessful_job_forms(
                 exception=exception_class(last) if last else None,
                 never_launched=never_launched(queries.head(db), attempts),
                 is_under_review=is_under_review(attempts, now_ms),
+                is_outstanding=(run := queries.run(db, each.run_id)) is not None and is_outstanding(run),
                 has_more=each.has_more,
                 last_success=None if success_ms is None else format_timestamp(success_ms // 1000 * 1000),
             )

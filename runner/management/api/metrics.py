@@ -247,6 +247,8 @@ class _StatusCollector(Collector):
         yield _labelled_gauge(
             "fencepost_certificate_days", "Days until a certificate expires.", "holder", form.certificates
         )
+        outstanding = "Occurrences of required work that have neither succeeded nor been resolved."
+        yield _labelled_gauge("fencepost_outstanding_occurrences", outstanding, "namespace", form.outstanding_counts)
         yield _condition_gauge(form.conditions)
         yield from _resource_gauges(form)
         if form.workers is not None:

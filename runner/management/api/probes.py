@@ -21,6 +21,7 @@ from fencepost.runner.management.api.metrics import (
     load_series,
     schedule_series,
 )
+from fencepost.runner.management.api.outstanding import with_outstanding
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.pool_load import read_pool_load
 from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
@@ -90,7 +91,7 @@ def status_query(
 ) -> Callable[[sqlite3.Connection], StatusForm]:
     """Capture this voter's status and return a query that completes the status form from the database.
 
-    Without `troubled`, it lists no schedules.
+    Without `troubled`, it lists no schedules and no outstanding work.
     """
     clock, now_ms = management.clock, management.clock.wall_ms()
     build_form = partial(
@@ -111,6 +112,7 @@ def status_query(
         form = replace(form, ca=management.ca, consoles=management.consoles())
         if troubled is not None:
             form = with_schedules(db, form, principal, wall_ms, troubled)
+            form = with_outstanding(db, form, principal.namespaces, wall_ms)
         failures = management.failures.get(db, wall_ms, mono_s)
         quota_of = management.job_quotas.of if Feature.JOB_QUOTAS.is_in(form.cluster_version) else lambda _: FIXED_QUOTA
         limited = {name: quota_of(name) for name in management.bearers.scoped_namespaces("operator")}

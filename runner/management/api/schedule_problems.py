@@ -15,6 +15,7 @@ from fencepost.runner.calendar.definition import timing_of
 from fencepost.runner.calendar.timing import next_run
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.evidence import exception_class
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import open_failures, queries, schedule_lists, stalls
 from fencepost.runner.checkpoint.tables.schema import FACT_NAME, PAUSED
@@ -80,6 +81,13 @@ def troubled_forms(db: sqlite3.Connection, schedule_ids: Iterable[str], now_ms: 
             yield _Review(db, row, chains.chain_of(row)[-1], now_ms).form(stall)
 
 
+def _is_reported_as_outstanding(row: Schedule, problem: str, run: Run | None) -> bool:
+    """Return whether the occurrences that show a problem are outstanding. Those that are missed or blocked are skips."""
+    if run is not None and is_outstanding(run):
+        return True
+    return bool(row.spec.required) and (problem == "blocked" or (problem == "missed" and run is None))
+
+
 def paused_forms(
     db: sqlite3.Connection, namespaces: Collection[str] | None, now_ms: int, *, has_expect: bool
 ) -> Iterator[PausedForm]:
@@ -125,6 +133,7 @@ class _Review:
             task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
             problem=problem,
             may_heal=may_heal or (not is_overdue and is_under_review(attempts, self.now_ms)),
+            is_outstanding=_is_reported_as_outstanding(row, problem, run),
             schedule_id=row.schedule_id,
             run_id=run.run_id if run else None,
             state=run.state.value if run else None,

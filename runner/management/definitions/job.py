@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.jobs import JobBody, RescheduleBody
@@ -53,6 +54,7 @@ def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
         retention_s=checked_retention(body.retention_s),
         deadline_s=deadline_s,
         catch_up=CatchUp(window_s=deadline_s),
+        required=body.required or UNSET,
     )
 
 

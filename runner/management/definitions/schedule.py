@@ -98,6 +98,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         expect_s=checked_expect(body.expect_s),
         shadow=body.shadow,
         params=checked_params(body, target),
+        required=body.required or msgspec.UNSET,
     )
 
 

@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply import notifications
+from fencepost.runner.checkpoint.apply import notifications, outstanding
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.overlap import (
@@ -26,7 +26,8 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import RESTORED, counted_runs
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RESTORED, counted_runs
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import format_timestamp
@@ -290,38 +291,54 @@ def _record_skip(
     """
     schedule, tail_ms, first_ms = planning.schedule, planning.tail_skip_ms, skipped[0]
     found = _build_skip_range(commit, schedule, skipped, reason, blocked_by)
-    if tail_ms is not None and commit.cache.extend_skip(tail_ms, found):
+    # A range that dependants copy must keep the same occurrences as its copies.
+    is_copied = bool(outstanding.heirs_of(commit, schedule, found))
+    if tail_ms is not None and not is_copied and commit.cache.extend_skip(tail_ms, found):
         # No new audit event: one per occurrence would dominate storage.
         commit.mark_changed(f"skip:{schedule.schedule_id}.{tail_ms}")
         commit.cache.count_for_metrics(schedule.schedule_id, RunState.SKIPPED, skipped[2])
         return
-    commit.cache.buffer_skip(_audit_new_range(commit, found))
+    commit.cache.buffer_skip(_announce_range(commit, schedule, found))
     planning.tail_skip_ms = first_ms
     if reason == MISSED_WINDOW:
         notifications.on_missed(commit, schedule, *skipped)
 
 
 def insert_skip(
-    commit: Commit, schedule: Schedule, skipped: tuple[int, int, int], reason: str, blocked_by: str | None = None
+    commit: Commit,
+    schedule: Schedule,
+    skipped: tuple[int, int, int],
+    reason: str,
+    blocked_by: str | None = None,
+    *,
+    awaits_kept: bool = False,
 ) -> None:
     """Insert a new skip range and its audit event, and count the skips for metrics.
 
     Args:
         skipped: first time, last time and count.
         blocked_by: the blocking run.
+        awaits_kept: it copies an upstream skip that retention keeps.
     """
-    commit.cache.insert_skip(_audit_new_range(commit, _build_skip_range(commit, schedule, skipped, reason, blocked_by)))
+    if reason == NOT_SUCCEEDED and blocked_by is not None:
+        upstream_run = commit.cache.run(blocked_by)
+        awaits_kept = upstream_run is not None and is_outstanding(upstream_run)
+    skip = _build_skip_range(commit, schedule, skipped, reason, blocked_by, awaits_kept=awaits_kept)
+    commit.cache.insert_skip(_announce_range(commit, schedule, skip))
 
 
 def buffer_skip(
     commit: Commit, schedule: Schedule, skipped: tuple[int, int, int], reason: str, blocked_by: str
 ) -> None:
     """Like `insert_skip`, but leave the insertion to the next flush."""
-    commit.cache.buffer_skip(_audit_new_range(commit, _build_skip_range(commit, schedule, skipped, reason, blocked_by)))
+    skip = _build_skip_range(commit, schedule, skipped, reason, blocked_by)
+    commit.cache.buffer_skip(_announce_range(commit, schedule, skip))
 
 
-def _audit_new_range(commit: Commit, skip: SkipRange) -> SkipRange:
-    """Write a new range's audit event, mark it changed and count it for metrics; return it linked to the event."""
+def _announce_range(commit: Commit, schedule: Schedule, skip: SkipRange) -> SkipRange:
+    """Audit a new range, mark it changed, count it and queue it for its heirs; return it linked to the audit event."""
+    if outstanding.heirs_of(commit, schedule, skip):
+        commit.skips_to_copy.append(skip)
     fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=format_timestamp(skip.first_ms))
     if skip.count != 1:
         fact = replace(fact, until=format_timestamp(skip.last_ms), count=skip.count)
@@ -332,8 +349,15 @@ def _audit_new_range(commit: Commit, skip: SkipRange) -> SkipRange:
 
 
 def _build_skip_range(
-    commit: Commit, schedule: Schedule, skipped: tuple[int, int, int], reason: str, blocked_by: str | None
+    commit: Commit,
+    schedule: Schedule,
+    skipped: tuple[int, int, int],
+    reason: str,
+    blocked_by: str | None,
+    *,
+    awaits_kept: bool = False,
 ) -> SkipRange:
     """Build a skip range from `(first_ms, last_ms, count)` without storing it."""
     identity = (schedule.schedule_id, schedule.spec.namespace, schedule.spec.name)
-    return SkipRange(*identity, *skipped, reason, commit.revision, commit.revision, 0, blocked_by)
+    skip = SkipRange(*identity, *skipped, reason, commit.revision, commit.revision, 0, blocked_by)
+    return outstanding.marked_skip(commit, schedule, skip, awaits_kept=awaits_kept)

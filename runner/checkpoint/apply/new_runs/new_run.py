@@ -151,5 +151,6 @@ def _build_run(
         created_ms=commit.now_ms,
         ended_ms=commit.now_ms if skipped else None,
         revision=commit.revision,
+        retained_from_ms=at_ms if schedule.has_kept_work else None,
         created_revision=commit.revision if commit.has(Feature.CREATION_REVISIONS) else None,
     )

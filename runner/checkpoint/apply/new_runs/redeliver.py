@@ -98,7 +98,7 @@ def _range_refusal(commit: Commit, missed: MissedInstants) -> dict[str, str] | N
         schedule is not None
         and skip is not None
         and not is_resolved(skip)
-        and _can_redeliver(schedule, missed)
+        and _can_redeliver(schedule, skip, missed)
         and _accounts_for_range(skip, missed)
         and not any(commit.cache.has_run(missed.schedule_id, at_ms) for at_ms in missed.instants)
     )
@@ -127,11 +127,11 @@ def _missed_range(commit: Commit, missed: MissedInstants) -> SkipRange | None:
     return found if is_missed and isinstance(found, SkipRange) and found.reason == run_states.MISSED_WINDOW else None
 
 
-def _can_redeliver(schedule: Schedule, missed: MissedInstants) -> bool:
+def _can_redeliver(schedule: Schedule, skip: SkipRange, missed: MissedInstants) -> bool:
     """Return whether this is a live webhook schedule at the expected revision, with none of the times pruned."""
     is_current = schedule.definition_revision == missed.schedule_revision and schedule.deleted_ms is None
     floor_ms = schedule.pruned_before_ms
-    is_kept = floor_ms is None or all(at_ms > floor_ms for at_ms in missed.instants)
+    is_kept = floor_ms is None or bool(skip.outlives_pruning) or all(at_ms > floor_ms for at_ms in missed.instants)
     return is_current and is_kept and schedule.spec.is_delivery
 
 

@@ -49,7 +49,8 @@ def remove_occurrences(
         else:
             count = skip.count - len({skip.first_ms, skip.last_ms} & chosen.keys())
             rest = [(skip.first_ms, skip.last_ms, count)] if count > 0 else []
-        replace_range(commit, skip, rest, cause)
+        # A range that keeps its bounds spans the new run, and would deny that run's launch once it has been pruned.
+        replace_range(commit, skip if sliced is not None else replace(skip, outlives_pruning=None), rest, cause)
         commit.mark_changed(f"skip:{schedule.schedule_id}.{skip.first_ms}")
 
 

@@ -131,6 +131,8 @@ def _succeed(commit: Commit, run: Run, attempt: Attempt, finish: Finish) -> OpRe
     accepted = attempt if finish.accepted is None else _accepted(commit, attempt, finish.accepted)
     if accepted is None or accepted.state is not _ACCEPTED or not finish.succeeded:
         return None
+    if run.outstanding_revision is not None:
+        return None  # the general path clears that
     if not 0 <= finish.ended_ms <= MAX_TIMESTAMP_MS or cache.dependants(run.namespace, run.schedule):
         return None
     commit.put_attempt(

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
@@ -31,6 +32,7 @@ from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
+from fencepost.runner.management.api.outstanding import describe_if_outstanding
 from fencepost.runner.management.api.parameters import decode_query
 from fencepost.runner.management.api.permissions import (
     may_access,
@@ -60,6 +62,10 @@ from fencepost.runner.workers.fleet import Fleet
 from fencepost.worker.protocol import TaskTarget
 
 router: Final = Router()
+
+_NOT_REQUIRED: Final = (
+    "a job with this ID exists and is not required, and submitting it again does not change that; check its result"
+)
 
 
 @router.post(SUBMIT_JOB, query=SubmitQuery)
@@ -96,6 +102,8 @@ def review_conflict(spec: ScheduleSpec, db: sqlite3.Connection, refusal: OpResul
         return refusal
     form = job_form(db, queries.head(db).cluster_id, job)
     found = {name: getattr(form, name) for name in ("namespace", "id", "at", "state", "run_id")}
+    if spec.required and not job.spec.required:
+        found["required"] = False
     return OpResult("done", detail={**found, "created": False}, again=refusal.again)
 
 
@@ -138,12 +146,10 @@ def get_job(request: Request, query: JobQuery) -> ParsedRequest:
 def submission_warnings(spec: ScheduleSpec, body: JobBody, result: Mapping[str, Any], fleet: Fleet) -> list[str]:
     """Warn if a new job lacks its task's defaults, or no worker could start it. The worker may be deployed next."""
     if not result.get("created"):
-        return []
+        return [_NOT_REQUIRED] if result.get("required") is False else []
     problem = fleet.diagnose(spec.target, spec.pool, spec.namespace)
     waits = f"{problem.message}; the job waits for a compatible worker" if problem and problem.waits else None
-    missed = (
-        None if body.call is None else fleet.describe_missed_defaults(body.call, body.retry, spec.pool, spec.namespace)
-    )
+    missed = None if body.call is None else fleet.describe_missed_defaults(body.call, body)
     return [each for each in (waits, missed, retry_on_warning(spec)) if each]
 
 
@@ -204,5 +210,7 @@ def job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job, reader: Pri
         error=visible_error(db, reader, run) if run and reader else None,
         started=False if job.cancelled_ms is not None else None,
         resolution=resolution_form(run, with_reason=reader is not None and may_read_output(reader, run)),
+        required=spec.required,
+        outstanding=UNSET if run is None else describe_if_outstanding(db, run),
     )
     return form if run is None else with_cancelled_work(form, db, run)

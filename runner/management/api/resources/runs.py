@@ -48,7 +48,7 @@ from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
 from fencepost.runner.checkpoint.tables.history import count_buckets
 from fencepost.runner.checkpoint.tables.planned import scopes_with_work
-from fencepost.runner.checkpoint.tables.run_lists import page_of_history
+from fencepost.runner.checkpoint.tables.run_lists import page_of_history, page_of_outstanding
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.selection import Selection
 from fencepost.runner.checkpoint.tables.time_jumps import present_ms
@@ -58,6 +58,7 @@ from fencepost.runner.management.api import parameters, run_output
 from fencepost.runner.management.api.dry_run import UNSENT
 from fencepost.runner.management.api.filters import selection_of
 from fencepost.runner.management.api.full_pages import PageSearch
+from fencepost.runner.management.api.outstanding import describe_if_outstanding
 from fencepost.runner.management.api.parameters import (
     body_without_query,
     check_statement,
@@ -186,7 +187,7 @@ def list_runs(
     selection: Selection,
     without: Sequence[tuple[str, str]] = (),
 ) -> Page | Steps[Read]:
-    """Return runs and skip ranges, newest first.
+    """Return runs and skip ranges, newest first, or outstanding ones oldest first.
 
     Args:
         selection: without `until_ms`, runs that are dated in the future, because the clock was rewound, are left
@@ -198,7 +199,9 @@ def list_runs(
     """
     schedule_id = None if full_name is None else _filter_id(db, principal, full_name)
     excluded = [each for each in without if "/".join(each) != ALL_JOBS]
-    is_bounded_by_now = selection.until_ms is None and (state is None or state in TERMINAL)
+    is_bounded_by_now = (
+        selection.until_ms is None and not selection.outstanding and (state is None or state in TERMINAL)
+    )
     selection = dataclasses.replace(
         selection,
         schedule_id=schedule_id,
@@ -207,6 +210,8 @@ def list_runs(
         without=[_filter_id(db, principal, each) for each in excluded] or None,
         without_jobs=len(excluded) < len(without) or None,
     )
+    if selection.outstanding:
+        return PageSearch(selection, page_of_outstanding, _history_forms).read(db, before, limit)
     search = PageSearch(selection, page_of_history, _history_forms, must_fill=not selection.needs_run)
     return search.read(db, before, limit)
 
@@ -214,12 +219,15 @@ def list_runs(
 def _history_forms(db: sqlite3.Connection, rows: Sequence[Run | SkipRange]) -> Iterator[RunOrRange]:
     attempts = queries.attempts_by_run(db, {row.run_id for row in rows if isinstance(row, Run)})
     zones = timezones(db, {row.schedule_id for row in rows})
-    return (
-        range_form(row, zones[row.schedule_id])
-        if isinstance(row, SkipRange)
-        else with_cancelled_work(run_form(row, attempts[row.run_id], zones[row.schedule_id]), db, row)
-        for row in rows
-    )
+
+    def form_of(row: Run | SkipRange) -> RunOrRange:
+        zone = zones[row.schedule_id]
+        if isinstance(row, SkipRange):
+            return replace(range_form(row, zone), outstanding=describe_if_outstanding(db, row))
+        form = with_cancelled_work(run_form(row, attempts[row.run_id], zone), db, row)
+        return replace(form, outstanding=describe_if_outstanding(db, row))
+
+    return map(form_of, rows)
 
 
 def count_history(
@@ -247,6 +255,7 @@ def show_run(
     ]
     attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     form = show_form(run, attempts, events, _read_waiting_reason(db, run, diagnose, version), zones[run.schedule_id])
+    form = replace(form, outstanding=describe_if_outstanding(db, run))
     if len(events) > MAX_ROWS:
         form = replace(form, events=events[:MAX_ROWS], has_older_events=True)
     form = replace(with_cancelled_work(form, db, run), maybe_delivered=may_have_been_delivered(db, run))

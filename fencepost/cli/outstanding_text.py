@@ -1,0 +1,45 @@
+"""Formats outstanding work for `status`, `runs --outstanding` and `show`."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from fencepost.cli.output import Bad, Page, Part, ShellCommand
+from fencepost.models.cluster import StatusForm
+from fencepost.models.outstanding import OutstandingForm
+from fencepost.models.queries import RunOrRange
+
+MAX_IN_STATUS: Final = 5
+_NOT_NEEDED: Final = "To resolve work that no longer has to run, write --not-needed in place of --done."
+
+
+def status_section(view: StatusForm) -> Iterator[Part]:
+    """Yield the oldest outstanding work after a blank line, or nothing if there is none."""
+    shown = view.outstanding[:MAX_IN_STATUS]
+    if not shown:
+        return
+    total = sum(view.outstanding_counts.values())
+    yield from ("", f"Outstanding occurrences: {total:,}. Oldest first:")
+    yield from items(shown)
+    if more := total - sum(each.count for each in shown):
+        yield f"`fencepost runs --outstanding` lists the other {more:,}."
+
+
+def listing(rows: Sequence[RunOrRange]) -> Page:
+    """Format a page of `runs --outstanding`."""
+    return list(items([row.outstanding for row in rows if row.outstanding])) or ["No matching work is outstanding."]
+
+
+def items(forms: Sequence[OutstandingForm]) -> Iterator[Part]:
+    """Yield each item with its commands."""
+    for each in forms:
+        reason = f" ({each.reason})" if each.reason else ""
+        due = each.at if each.until is None else f"{each.at} to {each.until}, {each.count:,} times"
+        yield Bad(f"{each.name}, due {due}: {each.state}{reason}. {each.note}".rstrip())
+        yield from commands(each)
+    if any(each.resolve_command for each in forms):
+        yield _NOT_NEEDED
+
+
+def commands(form: OutstandingForm) -> Iterator[Part]:
+    """Yield the commands that run and resolve an item."""
+    yield from (ShellCommand(f"  {each}") for each in (form.run_command, form.resolve_command) if each)

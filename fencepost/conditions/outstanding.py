@@ -1,0 +1,82 @@
+"""The condition of required work that has neither succeeded nor been resolved."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from fencepost.conditions import health
+from fencepost.conditions.definition import SOON_S, Catalog, Finding
+from fencepost.models.cluster import StatusForm
+from fencepost.models.conditions import ConditionKey
+from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
+
+NAME: Final = "outstanding"
+_LIST: Final = "`fencepost runs --outstanding` lists the commands that run or resolve each."
+_CAUSES: Final = {
+    "ended": "Required work is outstanding: {}.",
+    "upstream": "Required work is outstanding, because its upstream did not succeed: {}.",
+    "unknown": "Required work is outstanding, and its outcome is unknown: {}.",
+    "rerunning": "Required work is outstanding, and is being run again: {}.",
+}
+
+catalog: Final = Catalog()
+
+
+def key_of(namespace: str, name: str) -> ConditionKey:
+    """Return the key for a schedule, or for the one-off jobs of a task or `endpoint:NAME`."""
+    return ConditionKey(NAME, namespace, name)
+
+
+@catalog.define(
+    NAME,
+    "critical",
+    subject="schedule, or a one-off job's task or `endpoint:NAME`",
+    cause="An occurrence of `required` work ended without success or was skipped, and has neither succeeded nor been"
+    " resolved since.",
+    next_step=_LIST,
+    notify_after_s=SOON_S,
+    is_failed_work=True,
+)
+def _outstanding(status: StatusForm) -> Iterator[Finding]:
+    for group in status.outstanding_groups:
+        unit = "job" if group.schedule_id is None else "occurrence"
+        is_running = group.stage == "rerunning" or group.upstream_problem == "running"
+        yield Finding(
+            _CAUSES.get(group.stage, _CAUSES["ended"]),
+            group.name,
+            group.namespace,
+            label=f"{group.namespace}/{group.name} ({group.count:,} {unit}{'s' * (group.count != 1)})",
+            count=group.count,
+            explained_by=_causes(group, status),
+            detail=_describe_latest(group.latest),
+            run_id=group.latest.run_id,
+            schedule_id=group.schedule_id,
+            # One stage's cause must not silence the work at another.
+            part=group.stage,
+            may_heal=is_running or group.is_under_review,
+            # The count would miss an occurrence that replaces a resolved one, and a time one in the same millisecond.
+            size=group.revision,
+        )
+    if "outstanding_groups" in status.truncated:
+        yield Finding("More schedules or tasks than these have outstanding work.", "*")
+
+
+def _causes(group: OutstandingGroupForm, status: StatusForm) -> list[ConditionKey]:
+    """Return the conditions that would already have paged for the group's latest occurrence."""
+    if group.upstream is not None and group.upstream_problem == "outstanding":
+        return [key_of(group.namespace, group.upstream)]
+    if group.upstream is not None and group.upstream_problem == "unhealthy":
+        return [ConditionKey("unhealthy_schedules", group.namespace, group.upstream_task or group.upstream)]
+    return [health.unresolved_key(host) for host in status.unresolved_hosts if group.worker in host.workers]
+
+
+def _describe_latest(latest: OutstandingForm) -> str:
+    """Describe an occurrence for a page. A job's ID is a caller's text, so it is left out."""
+    reason = f" ({latest.reason.replace('_', ' ')})" if latest.reason else ""
+    due = latest.at if latest.until is None else f"{latest.at} to {latest.until}"
+    parts = (
+        f"The latest, due {due}, is {latest.state}{reason}.",
+        latest.note,
+        latest.run_command and f"To run it: `{latest.run_command}`.",
+        latest.resolve_command and f"If it was done: `{latest.resolve_command}`.",
+    )
+    return " ".join(filter(None, parts))

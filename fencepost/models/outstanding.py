@@ -1,0 +1,78 @@
+"""Outstanding work: occurrences of required work that have neither succeeded nor been resolved."""
+
+from typing import Literal, TypeAlias
+
+from msgspec import Struct
+
+Stage: TypeAlias = Literal["ended", "upstream", "unknown", "rerunning"]
+"""What an outstanding occurrence waits for: a person's decision, its upstream, an attestation, or its rerun."""
+
+
+class OutstandingForm(Struct, frozen=True, kw_only=True):
+    """An outstanding run, or a range of outstanding occurrences that have no run.
+
+    Attributes:
+        schedule: its name; null for a one-off job.
+        job_id: null for a schedule.
+        task: null for other targets.
+        run_id: null for a range.
+        at: when it was due or triggered; the first occurrence of a range.
+        until: the last occurrence of a range; null if there is only one.
+        state: of the run; `Skipped` for a range.
+        reason: reason code for the state.
+        may_have_run: the work may be partly or fully done, so check its effects before you run it.
+        note: what to know or do first, in full sentences; may be empty.
+        run_command: runs it; null if it cannot run now, or only with an override.
+        resolve_command: records that it was done; null while it cannot be resolved.
+    """
+
+    namespace: str
+    schedule: str | None
+    job_id: str | None = None
+    task: str | None = None
+    run_id: str | None
+    at: str
+    until: str | None = None
+    count: int = 1
+    state: str
+    reason: str | None = None
+    may_have_run: bool = False
+    note: str = ""
+    run_command: str | None = None
+    resolve_command: str | None = None
+
+    @property
+    def name(self) -> str:
+        """NAMESPACE/NAME of the schedule, or NAMESPACE/job:ID."""
+        return f"{self.namespace}/{self.schedule or f'job:{self.job_id}'}"
+
+
+class OutstandingGroupForm(Struct, frozen=True, kw_only=True):
+    """The outstanding occurrences of one schedule, or of the one-off jobs of one task, that wait for the same thing.
+
+    Attributes:
+        name: the schedule, or the jobs' task or `endpoint:NAME`.
+        schedule_id: null for one-off jobs.
+        stage: `ended` if they wait for a person's decision, `upstream` for the schedule that they run after, `unknown`
+            for an attestation, and `rerunning` for their own rerun or backfill.
+        latest: the one that joined the group last.
+        revision: at which it did.
+        upstream: for `upstream`, the schedule whose own problem keeps `latest` from running.
+        upstream_task: that schedule's task.
+        upstream_problem: `outstanding`, `unhealthy`, or `running` if it is at work on that occurrence again.
+        worker: for `unknown`, the worker of `latest`, unless that was released.
+        is_under_review: a person attested `latest` a short while ago, so it does not page yet.
+    """
+
+    namespace: str
+    name: str
+    schedule_id: str | None
+    stage: str
+    count: int
+    latest: OutstandingForm
+    revision: int
+    upstream: str | None = None
+    upstream_task: str | None = None
+    upstream_problem: str | None = None
+    worker: str | None = None
+    is_under_review: bool = False

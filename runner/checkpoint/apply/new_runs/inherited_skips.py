@@ -1,0 +1,91 @@
+"""Copies skips down a chain of dependent schedules that has required work, so that no occurrence lacks a record.
+
+A copy has the reason `not_succeeded` and names no run. Only the calendar knows the times inside a range, so the copies
+are split wherever the original is. A dependant's occurrence therefore has a skip of its own once its upstream has a run.
+"""
+
+from collections.abc import Iterator
+
+from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
+from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
+from fencepost.runner.checkpoint.apply.new_runs.skip_ranges import Part
+from fencepost.runner.checkpoint.apply.outstanding import heirs_of
+from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.records import Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, coverage_of, is_inherited
+from fencepost.runner.checkpoint.states.outstanding import KEPT
+from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+
+
+def follow_skips(commit: Commit) -> None:
+    """Split and copy skips along their chains. This empties `cache.dropped_skips` and `commit.skips_to_copy`."""
+    dropped = commit.cache.dropped_skips
+    while dropped:
+        _split_twins(commit, dropped.popitem()[1])
+    while commit.skips_to_copy:
+        _copy_to_dependants(commit, commit.skips_to_copy.pop())
+
+
+def _copy_to_dependants(commit: Commit, skip: SkipRange) -> None:
+    """Record a skip's occurrences for each dependant that waits for them. Each copy is queued for its own dependants."""
+    schedule = commit.cache.schedule(skip.schedule_id)
+    assert schedule is not None, "it has just skipped"
+    for dependant in heirs_of(commit, schedule, skip):
+        if skip.last_ms <= coverage_of(dependant).served_until_ms:
+            continue  # it did not exist yet, or had another trigger
+        span_ms = (skip.first_ms, skip.last_ms)
+        if not coverage.recorded_times(commit.tables, dependant.schedule_id, span_ms, 1, newest=False):
+            awaits_kept = skip.retained_from_ms == KEPT
+            insert_skip(commit, dependant, (*span_ms, skip.count), NOT_SUCCEEDED, awaits_kept=awaits_kept)
+
+
+def _split_twins(commit: Commit, old: SkipRange) -> None:
+    """Split a range's copies and its original as it was split itself. Each split is queued for the next in the chain."""
+    schedule = commit.cache.schedule(old.schedule_id)
+    if old.count == 1 or schedule is None:
+        return
+    for twin in list(_twins_of(commit, schedule, old)):
+        parts = _records_within(commit, old)
+        if len(parts) > 1 and skip_ranges.is_partition(twin, parts):
+            skip_ranges.replace_range(commit, twin, parts, Cause(commit.voter, "materialise"))
+
+
+def drop_copies(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
+    """Delete the copies of a skip that a clock rewind undoes, so that the dependants wait for its occurrences again."""
+    for dependant, copy in list(_copies_of(commit, schedule, skip)):
+        if copy.resolution is None:
+            commit.cache.drop_skip(copy)
+            commit.mark_changed(f"skip:{copy.schedule_id}.{copy.first_ms}")
+            drop_copies(commit, dependant, copy)
+
+
+def _twins_of(commit: Commit, schedule: Schedule, skip: SkipRange) -> Iterator[SkipRange]:
+    """Yield the ranges with the same occurrences directly downstream and upstream."""
+    yield from (copy for _, copy in _copies_of(commit, schedule, skip))
+    upstream = coverage.upstream_of(commit.tables, schedule) if is_inherited(skip) else None
+    if upstream is not None and (original := _same_range(commit, upstream, skip)) is not None:
+        yield original
+
+
+def _copies_of(commit: Commit, schedule: Schedule, skip: SkipRange) -> Iterator[tuple[Schedule, SkipRange]]:
+    for dependant in commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name)):
+        copy = _same_range(commit, dependant, skip)
+        if copy is not None and is_inherited(copy):
+            yield dependant, copy
+
+
+def _same_range(commit: Commit, schedule: Schedule, skip: SkipRange) -> SkipRange | None:
+    found = commit.cache.skip_at(schedule.schedule_id, skip.first_ms)
+    return found if found is not None and (found.last_ms, found.count) == (skip.last_ms, skip.count) else None
+
+
+def _records_within(commit: Commit, old: SkipRange) -> list[Part]:
+    """Return the runs and skip ranges that have taken the place of a range, in time order."""
+    db, span_ms = commit.tables, (old.first_ms, old.last_ms)
+    skips = coverage.skips_starting_within(db, old.schedule_id, *span_ms)
+    parts = [(each.first_ms, each.last_ms, each.count) for each in skips]
+    skip_ends = {at_ms for each in skips for at_ms in (each.first_ms, each.last_ms)}
+    # One request creates at most `MAX_WAITING` runs, and leaves at most one range more than that.
+    recorded = coverage.recorded_times(db, old.schedule_id, span_ms, MAX_WAITING + 1, newest=False)
+    return sorted([*parts, *((at_ms, at_ms, 1) for at_ms in recorded - skip_ends)])

@@ -1,0 +1,183 @@
+"""Marks required work as outstanding in the command that finishes or skips it, and keeps its records from retention.
+
+`states.outstanding` decides. The marks are fields of `Run` and `SkipRange`. They need no check of the cluster version,
+because only a definition with `required` sets the first, and that needs `Feature.REQUIRED_WORK`.
+"""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.attempt import was_launched
+from fencepost.runner.checkpoint.states.occurrence import is_pruned
+from fencepost.runner.checkpoint.states.outstanding import KEPT, Effect, Outcome, decide, is_outstanding
+from fencepost.runner.checkpoint.states.run import SUPERSEDED, RunHistory
+from fencepost.runner.checkpoint.tables import coverage
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+
+WITHDRAWN: Final = "withdrawn"
+_CHECK_JOB: Final = "UPDATE schedules SET job_check_ms = ? WHERE schedule_id = ?"
+
+
+def marked_new_run(commit: Commit, run: Run) -> Run:
+    """Return a new run, marked if it is already skipped or takes the place of an outstanding skip."""
+    schedule = commit.cache.schedule_of(run)
+    if run.scheduled_for_ms is not None and (replaced := _replaced_skip(commit, schedule, run.scheduled_for_ms)):
+        return replace(run, outstanding_revision=replaced.outstanding_revision, retained_from_ms=KEPT)
+    if schedule.spec.required and decide(Outcome(run.state, run.reason)) is Effect.OUTSTANDING:
+        return _marked(commit, schedule, run)
+    return run
+
+
+def marked_run(commit: Commit, before: Run, after: Run, history: RunHistory, cause: Cause) -> Run:
+    """Return a run that is about to be stored in a new status, with its marks brought up to date."""
+    schedule = commit.cache.schedule_of(after)
+    was_marked = after.outstanding_revision is not None
+    if not schedule.spec.required and not was_marked:
+        return after
+    if after.cancelled != before.cancelled:
+        # The stop may be confirmed much later, by a report that does not say who asked for it.
+        by_policy = after.cancelled and cause.fact is not None and cause.fact.code == SUPERSEDED
+        after = replace(after, superseded=by_policy or None)
+    if after.state is before.state and after.ended_ms == before.ended_ms:
+        return after
+
+    effect = decide(_outcome_of(after, history))
+    if effect is Effect.UNFINISHED:
+        return after
+    if effect is Effect.DONE:
+        return without_marks(commit, after)
+    if after.resolution is not None:
+        return after  # its rerun never launched, so the resolution still holds
+    # An outstanding run whose rerun has ended needs a person again. The new revision makes it page.
+    return _marked(commit, schedule, after) if effect is Effect.OUTSTANDING or was_marked else after
+
+
+def without_marks(commit: Commit, run: Run) -> Run:
+    """Return a run that nothing can make outstanding again but a new failure."""
+    if run.outstanding_revision is None:
+        return run
+    return _released(commit, commit.cache.schedule_of(run), replace(run, outstanding_revision=None))
+
+
+def _outcome_of(run: Run, history: RunHistory) -> Outcome:
+    launches = [attempt.n for attempt in history.attempts if was_launched(attempt)]
+    only_earlier_launches = bool(launches) and launches[-1] <= run.reopened_after
+    return Outcome(
+        run.state,
+        run.reason,
+        is_released=run.ended_ms is not None,
+        is_superseded=bool(run.superseded),
+        is_earlier_result=only_earlier_launches or history.given_up == WITHDRAWN,
+    )
+
+
+def _marked(commit: Commit, schedule: Schedule, run: Run) -> Run:
+    _note_kept_work(commit, schedule)
+    return replace(run, outstanding_revision=commit.revision, retained_from_ms=KEPT)
+
+
+def _released(commit: Commit, schedule: Schedule, run: Run) -> Run:
+    """Return a run that is no longer outstanding, with its retention starting now, as that of its dependants does."""
+    if run.is_job:
+        commit.cache.db.execute(_CHECK_JOB, (commit.now_ms + schedule.spec.retention_s * 1_000, run.schedule_id))
+    elif run.scheduled_for_ms is not None:
+        _release_dependants(commit, schedule, run.scheduled_for_ms, run.scheduled_for_ms)
+    return replace(run, retained_from_ms=commit.now_ms)
+
+
+def marked_skip(commit: Commit, schedule: Schedule, skip: SkipRange, *, awaits_kept: bool) -> SkipRange:
+    """Return a new skip range with its marks.
+
+    Args:
+        awaits_kept: it waits for an upstream occurrence that is kept. It is then kept too, even if it is not required,
+            because it proves that the dependant has yet to run.
+    """
+    revision = None
+    if (replaced := _replaced_skip(commit, schedule, skip.first_ms)) is not None:
+        revision = replaced.outstanding_revision
+    if schedule.spec.required and not is_excused(schedule, skip):
+        revision = commit.revision
+    if revision is None and not awaits_kept:
+        return replace(skip, retained_from_ms=skip.last_ms) if schedule.has_kept_work else skip
+    _note_kept_work(commit, schedule)
+    outlives_pruning = not is_pruned(schedule, skip.first_ms) or (replaced is not None and replaced.outlives_pruning)
+    return replace(
+        skip, outstanding_revision=revision, retained_from_ms=KEPT, outlives_pruning=outlives_pruning or None
+    )
+
+
+def is_excused(schedule: Schedule, skip: SkipRange) -> bool:
+    """Return whether a person or a deliberate exclusion caused a skip that is being recorded now."""
+    return decide(Outcome(RunState.SKIPPED, skip.reason, is_paused=not schedule.enabled)) is Effect.EXCUSED
+
+
+def heirs_of(commit: Commit, schedule: Schedule, skip: SkipRange) -> list[Schedule]:
+    """Return the dependants that must record a new skip too: all if it is kept, or else those that lead to required work."""
+    dependants = _following(commit, schedule)
+    if not dependants or is_excused(schedule, skip):
+        return []
+    return [each for each in dependants if skip.retained_from_ms == KEPT or _leads_to_required(commit, each)]
+
+
+def _following(commit: Commit, schedule: Schedule) -> list[Schedule]:
+    """Return the direct dependants that a success would start."""
+    dependants = commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name))
+    return [each for each in dependants if each.enabled and not each.spec.shadow and not each.reached_max_runs]
+
+
+def _leads_to_required(commit: Commit, schedule: Schedule) -> bool:
+    return bool(schedule.spec.required) or has_required_dependant(commit, schedule)
+
+
+def has_required_dependant(commit: Commit, schedule: Schedule) -> bool:
+    """Return whether a success of this schedule leads to required work, directly or through other dependants."""
+    return any(_leads_to_required(commit, each) for each in _following(commit, schedule))
+
+
+def _replaced_skip(commit: Commit, schedule: Schedule, at_ms: int) -> SkipRange | None:
+    """Return the outstanding range from which the current operation took an occurrence, if it did."""
+    if not schedule.has_kept_work:
+        return None
+    dropped = commit.cache.dropped_skips
+    # A backfill can drop a thousand single skips, which this finds without a search.
+    found = dropped.get((schedule.schedule_id, at_ms))
+    if found is None:
+        of_schedule = (each for each in dropped.values() if each.schedule_id == schedule.schedule_id)
+        found = next((each for each in of_schedule if each.first_ms <= at_ms <= each.last_ms), None)
+    return found if found is not None and is_outstanding(found) else None
+
+
+def _note_kept_work(commit: Commit, schedule: Schedule) -> None:
+    if not schedule.has_kept_work and not schedule.spec.is_job:
+        commit.cache.update_schedule(schedule.schedule_id, has_kept_work=True, revision=commit.revision)
+        commit.mark_changed(f"schedule:{schedule.schedule_id}")
+
+
+def on_resolution_changed(commit: Commit, schedule: Schedule, record: Run | SkipRange) -> None:
+    """Start the retention of a record that was just resolved, or make it outstanding again if that was undone."""
+    if record.outstanding_revision is None:
+        return
+    if isinstance(record, Run):
+        run = _marked(commit, schedule, record) if is_outstanding(record) else _released(commit, schedule, record)
+        commit.cache.put_run(run)
+    elif is_outstanding(record):
+        commit.cache.put_skip_marks(replace(record, outstanding_revision=commit.revision, retained_from_ms=KEPT))
+    else:
+        _release_skip(commit, schedule, record)
+
+
+def _release_skip(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:
+    commit.cache.put_skip_marks(replace(skip, retained_from_ms=max(commit.now_ms, skip.last_ms)))
+    _release_dependants(commit, schedule, skip.first_ms, skip.last_ms)
+
+
+def _release_dependants(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int) -> None:
+    """Start the retention of the skips that were kept only because they waited for these occurrences."""
+    for dependant in commit.cache.load_schedules(commit.cache.dependants(*schedule.spec.full_name)):
+        if not dependant.has_kept_work:
+            continue
+        for skip in coverage.skips_starting_within(commit.tables, dependant.schedule_id, first_ms, last_ms):
+            if skip.retained_from_ms == KEPT and skip.last_ms <= last_ms and not is_outstanding(skip):
+                _release_skip(commit, dependant, skip)

@@ -1,0 +1,168 @@
+"""The lookup table of outstanding work, and its totals. Every query seeks, so none slows down as the work piles up.
+
+The cache keeps both in step with the marks on runs and skip ranges. Indexes on those tables would serve too, but every
+write of work that is not required would have to evaluate them, and they could not count.
+"""
+
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
+
+import heapq
+import sqlite3
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, closing
+from itertools import islice
+from typing import Final, NamedTuple
+
+from fencepost.models.outstanding import Stage
+from fencepost.runner.checkpoint.records import Run, RunState, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
+
+TASK_PREFIX: Final = "task:"
+"""Precedes a task's name, or `endpoint:NAME`, in the `work` of a one-off job. A schedule's `work` is its ID."""
+
+_KEY: Final = "at_ms, is_run, id"
+_ADD: Final = (
+    f"INSERT INTO outstanding ({_KEY}, namespace, work, stage, count, kept_runs, revision)"
+    " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"
+)
+_REMOVE: Final = (
+    f"DELETE FROM outstanding WHERE ({_KEY}) = (?, ?, ?) RETURNING namespace, work, stage, count, kept_runs"
+)
+_ADD_TO_TOTAL: Final = (
+    "INSERT INTO outstanding_totals (namespace, work, stage, count, kept_runs) VALUES (?, ?, ?, ?, ?)"
+    " ON CONFLICT DO UPDATE SET count = count + excluded.count, kept_runs = kept_runs + excluded.kept_runs"
+)
+_DROP_EMPTY_TOTAL: Final = "DELETE FROM outstanding_totals WHERE (namespace, work, stage) = (?, ?, ?) AND count = 0"
+_OF_WORK: Final = "namespace = ? AND work = ?"
+_NEWEST: Final = (
+    f"SELECT revision, {_KEY} FROM outstanding INDEXED BY outstanding_by_revision WHERE {_OF_WORK} AND stage = ?"
+    " ORDER BY revision DESC LIMIT 1"
+)
+
+
+class Group(NamedTuple):
+    """The outstanding occurrences of one schedule, or of the one-off jobs of one task, that are at one stage."""
+
+    namespace: str
+    work: str
+    stage: Stage
+    occurrences: int
+
+
+def update(db: sqlite3.Connection, record: Run | SkipRange) -> None:
+    """Add, replace or remove a record's entry, as its mark demands."""
+    remove(db, record)
+    if not is_outstanding(record):
+        return
+    key = key_of(record)
+    count = record.count if isinstance(record, SkipRange) else 1
+    # `keep` limits the finished runs of scheduled occurrences, and these must not use up that limit.
+    is_kept_run = isinstance(record, Run) and record.scheduled_for_ms is not None and record.ended_ms is not None
+    total = (record.namespace, _work_of(record), stage_of(record), count, int(is_kept_run))
+    db.execute(_ADD, (key.at_ms, key.rank, key.id, *total, record.outstanding_revision))
+    db.execute(_ADD_TO_TOTAL, total)
+
+
+def remove(db: sqlite3.Connection, record: Run | SkipRange) -> None:
+    """Remove a record's entry, if it has one."""
+    key = key_of(record)
+    for namespace, work, stage, count, kept_runs in db.execute(_REMOVE, (key.at_ms, key.rank, key.id)).fetchall():
+        db.execute(_ADD_TO_TOTAL, (namespace, work, stage, -count, -kept_runs))
+        db.execute(_DROP_EMPTY_TOTAL, (namespace, work, stage))
+
+
+def key_of(record: Run | SkipRange) -> RunCursor:
+    """Return a record's position among outstanding work. A range is as old as its first occurrence."""
+    return RunCursor(record.first_ms, 0, record.schedule_id) if isinstance(record, SkipRange) else RunCursor.of(record)
+
+
+def stage_of(record: Run | SkipRange) -> Stage:
+    """Return what an outstanding occurrence waits for."""
+    if isinstance(record, SkipRange):
+        return "upstream" if record.reason == NOT_SUCCEEDED else "ended"
+    if record.state in {RunState.UNKNOWN, RunState.CANCELLING}:
+        return "unknown"
+    return "rerunning" if record.ended_ms is None else "ended"
+
+
+def _work_of(record: Run | SkipRange) -> str:
+    if isinstance(record, SkipRange) or not record.is_job:
+        return record.schedule_id
+    return f"{TASK_PREFIX}endpoint:{record.endpoint}" if record.is_delivery else f"{TASK_PREFIX}{record.needs}"
+
+
+def record_at(db: sqlite3.Connection, key: RunCursor) -> Run | SkipRange:
+    """Return the run or skip range of an entry."""
+    record = queries.run(db, key.id) if key.rank else queries.skip_at(db, key.id, key.at_ms)
+    assert record is not None, "an entry is removed with its record"
+    return record
+
+
+def groups(db: sqlite3.Connection, namespaces: Collection[str] | None) -> Iterator[Group]:
+    """Yield the groups of these namespaces, or of all, lazily and in a fixed order."""
+    query = "SELECT namespace, work, stage, count FROM outstanding_totals WHERE namespace = ? ORDER BY work, stage"
+    for namespace in namespaces_with_work(db, namespaces):
+        with closing(db.execute(query, (namespace,))) as rows:
+            yield from (Group(*row) for row in rows)
+
+
+def namespaces_with_work(db: sqlite3.Connection, namespaces: Collection[str] | None) -> list[str]:
+    """Return those of these namespaces, or of all, that have outstanding work, ordered by name."""
+    query = "SELECT MIN(namespace) FROM outstanding_totals WHERE namespace > ?"
+    found, namespace = [], ""
+    while (namespace := db.execute(query, (namespace,)).fetchone()[0]) is not None:
+        if namespaces is None or namespace in namespaces:
+            found.append(namespace)
+    return found
+
+
+def count_by_namespace(db: sqlite3.Connection, namespaces: Collection[str] | None) -> dict[str, int]:
+    """Return the exact number of outstanding occurrences in each namespace that has some."""
+    query = "SELECT SUM(count) FROM outstanding_totals WHERE namespace = ?"
+    return {each: db.execute(query, (each,)).fetchone()[0] for each in namespaces_with_work(db, namespaces)}
+
+
+def stages_of_work(db: sqlite3.Connection, namespace: str, work: str) -> set[Stage]:
+    """Return the stages at which a schedule or task has outstanding occurrences."""
+    query = f"SELECT stage FROM outstanding_totals WHERE {_OF_WORK}"
+    return {stage for (stage,) in db.execute(query, (namespace, work))}
+
+
+def count_kept_runs(db: sqlite3.Connection, namespace: str, schedule_id: str) -> int:
+    """Return how many of a schedule's finished scheduled runs are outstanding."""
+    query = f"SELECT IFNULL(SUM(kept_runs), 0) FROM outstanding_totals WHERE {_OF_WORK}"
+    count: int = db.execute(query, (namespace, schedule_id)).fetchone()[0]
+    return count
+
+
+def newest(db: sqlite3.Connection, group: Group) -> tuple[int, Run | SkipRange] | None:
+    """Return the record that joined a group last, and the revision at which it did; None if the group is now empty."""
+    row = db.execute(_NEWEST, (group.namespace, group.work, group.stage)).fetchone()
+    return None if row is None else (row[0], record_at(db, RunCursor(*row[1:])))
+
+
+def oldest(
+    db: sqlite3.Connection,
+    namespaces: Collection[str] | None,
+    limit: int,
+    *,
+    after: RunCursor | None = None,
+    work: str | None = None,
+) -> list[RunCursor]:
+    """Return the keys of the oldest entries past a cursor, in these namespaces or in all, and optionally of one `work`."""
+    index, of_work = ("outstanding_by_time", "") if work is None else ("outstanding_of_work", "AND work = :work")
+    query = (
+        f"SELECT {_KEY} FROM outstanding INDEXED BY {index} WHERE namespace = :namespace {of_work}"
+        f" AND ({_KEY}) > (:at_ms, :rank, :id) ORDER BY {_KEY}"
+    )
+    after = after or RunCursor(-1, 0, "")
+    values = {"work": work, "at_ms": after.at_ms, "rank": after.rank, "id": after.id}
+    with ExitStack() as stack:
+        cursors = [
+            stack.enter_context(closing(db.execute(query, values | {"namespace": each})))
+            for each in namespaces_with_work(db, namespaces)
+        ]
+        return [RunCursor(*row) for row in islice(heapq.merge(*cursors), limit)]

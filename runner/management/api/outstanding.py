@@ -1,0 +1,286 @@
+"""Describes outstanding work, with the commands that run or resolve it.
+
+A command is offered only if the check that it would meet accepts it. None has an override flag: work that may have run
+gets a note instead, because only a person can check its effects.
+"""
+
+import sqlite3
+from collections.abc import Collection, Iterable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from fencepost.models.cluster import StatusForm
+from fencepost.models.common import Launch
+from fencepost.models.conditions import plain_reason
+from fencepost.models.outstanding import OutstandingForm, OutstandingGroupForm
+from fencepost.runner.calendar import BadExpression, occurrences, timing_of
+from fencepost.runner.checkpoint.apply.new_runs.backfill import backfill_unsupported_reason
+from fencepost.runner.checkpoint.apply.reopen import check_rerun
+from fencepost.runner.checkpoint.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.attempt import was_launched
+from fencepost.runner.checkpoint.states.completion import HAS_SUCCEEDED, STILL_ALIVE
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, RESTORED, is_reproducible
+from fencepost.runner.checkpoint.states.outstanding import is_outstanding
+from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
+from fencepost.runner.checkpoint.tables import coverage, outstanding, queries
+from fencepost.runner.checkpoint.tables.deliveries import may_have_been_delivered
+from fencepost.runner.checkpoint.tables.outstanding import TASK_PREFIX, Group
+from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.ids import format_timestamp, job_id
+from fencepost.runner.management.api.dry_run import UNSENT
+from fencepost.runner.management.forms import lost_work
+from fencepost.worker.protocol import TaskTarget
+
+MAX_ITEMS: Final = 20
+MAX_GROUPS: Final = 100
+FIRST_BACKFILLED: Final = 100
+"""How many occurrences the printed backfill covers, if the range is too long for one."""
+
+_RESOLVE: Final = "--done --because TEXT"
+_CHECK_EFFECTS: Final = "It may have run: check its effects first."
+_OVERRIDES: Final = "If it was not done, `fencepost docs reference/overrides` explains how to run it."
+_DELETED: Final = "Its schedule was deleted, so it cannot run until that is applied again."
+_REFUSED_RERUNS: Final = {
+    HAS_SUCCEEDED: "Its work reported success, so it may have run: check its effects.",
+    STILL_ALIVE: "Its work may have run, and was last seen running: check its host and its effects.",
+    Launch.POSSIBLE.value: "It may have run after the backup from which the cluster was restored: check its effects.",
+}
+"""The refusals of a rerun that an override lifts."""
+
+
+class _Advice(NamedTuple):
+    """Whether and how an occurrence can be run."""
+
+    note: str = ""
+    command: str | None = None
+    may_have_run: bool = False
+
+
+def with_outstanding(
+    db: sqlite3.Connection, form: StatusForm, namespaces: Collection[str] | None, wall_ms: int
+) -> StatusForm:
+    """Add the totals of outstanding work, its oldest occurrences and its first groups to a status."""
+    counts = outstanding.count_by_namespace(db, namespaces)
+    if not counts:
+        return form
+    keys = outstanding.oldest(db, namespaces, MAX_ITEMS + 1)
+    groups = list(islice(outstanding.groups(db, namespaces), MAX_GROUPS + 1))
+    is_cut = {"outstanding": len(keys) > MAX_ITEMS, "outstanding_groups": len(groups) > MAX_GROUPS}
+    return replace(
+        form,
+        outstanding=[describe(db, outstanding.record_at(db, key)) for key in keys[:MAX_ITEMS]],
+        outstanding_counts=counts,
+        outstanding_groups=list(group_forms(db, groups[:MAX_GROUPS], max(wall_ms, queries.head(db).now_ms))),
+        truncated=sorted([*form.truncated, *(name for name, applies in is_cut.items() if applies)]),
+    )
+
+
+def describe_if_outstanding(db: sqlite3.Connection, record: Run | SkipRange) -> OutstandingForm | UnsetType:
+    """Describe a record that a list has read. A page is rendered in steps, between which its job may be pruned."""
+    return describe(db, record) if is_outstanding(record) and queries.has_schedule(db, record.schedule_id) else UNSET
+
+
+def describe(db: sqlite3.Connection, record: Run | SkipRange) -> OutstandingForm:
+    """Describe an outstanding run or skip range."""
+    schedule = _schedule_of(db, record)
+    spec, advice = schedule.spec, _advise(db, schedule, record)
+    is_range = isinstance(record, SkipRange) and record.count > 1
+    return OutstandingForm(
+        namespace=spec.namespace,
+        schedule=None if spec.is_job else spec.name,
+        job_id=job_id(spec.name) if spec.is_job else None,
+        task=_task_of(schedule),
+        run_id=record.run_id if isinstance(record, Run) else None,
+        at=format_timestamp(outstanding.key_of(record).at_ms),
+        until=format_timestamp(record.last_ms) if isinstance(record, SkipRange) and is_range else None,
+        count=record.count if isinstance(record, SkipRange) else 1,
+        state=record.state.value if isinstance(record, Run) else RunState.SKIPPED.value,
+        reason=plain_reason(record.reason),
+        may_have_run=advice.may_have_run,
+        note=advice.note,
+        run_command=advice.command,
+        resolve_command=_resolve_command(db, schedule, record),
+    )
+
+
+def _resolve_command(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> str | None:
+    if isinstance(record, Run):
+        return f"fencepost resolve {record.run_id} {_RESOLVE}" if record.state in TERMINAL else None
+    if record.last_ms > queries.head(db).now_ms:
+        return None
+    return f"fencepost resolve {schedule.spec.qualified_name} {_span(record.first_ms, record.last_ms)} {_RESOLVE}"
+
+
+def _advise(db: sqlite3.Connection, schedule: Schedule, record: Run | SkipRange) -> _Advice:
+    if isinstance(record, SkipRange):
+        return _advise_backfill(db, schedule, record)
+    if record.state in {RunState.UNKNOWN, RunState.CANCELLING}:
+        note = "It may have run, and may still be running. Attest it first: `fencepost unknown` prints the command."
+        return _Advice(note, may_have_run=True)
+    if record.state not in TERMINAL:
+        return _Advice("It is being run again.")
+    return _advise_redelivery(db, record) if record.is_delivery else _advise_rerun(db, record)
+
+
+def _advise_rerun(db: sqlite3.Connection, run: Run) -> _Advice:
+    commit, attempts = Commit.read_only(db, 0, VERSION), queries.attempts(db, run.run_id)
+    refusal = check_rerun(commit, Rerun(UNSENT, run.run_id, succeeded=False, despite=None))
+    if refusal is not None and refusal.reason in _REFUSED_RERUNS:
+        return _Advice(f"{_REFUSED_RERUNS[refusal.reason]} {_OVERRIDES}", may_have_run=True)
+    # A Failed run reported its result. A forced backfill may have run before, whatever became of this run.
+    was_stopped = run.state is not RunState.FAILED and any(map(was_launched, attempts))
+    may_have_run = run.backlog == "forced" or (was_stopped and not lost_work.never_launched(commit.head, attempts))
+    if refusal is not None:  # of the other refusals, only this one can apply to an outstanding run
+        may_have_run |= coverage.is_from_backup(db, commit.head, run)
+        return _Advice(f"{_CHECK_EFFECTS} {_DELETED}" if may_have_run else _DELETED, may_have_run=may_have_run)
+    return _Advice(_CHECK_EFFECTS if may_have_run else "", f"fencepost rerun {run.run_id}", may_have_run)
+
+
+def _advise_redelivery(db: sqlite3.Connection, run: Run) -> _Advice:
+    may_have_run = may_have_been_delivered(db, run)
+    notes = ["It may have been delivered; a redelivery has the same idempotency key."] if may_have_run else []
+    endpoint = queries.endpoint(db, run.namespace, run.endpoint or "")
+    if endpoint is None or endpoint.off:
+        notes.append(f"Its endpoint {run.namespace}/{run.endpoint} is {'disabled' if endpoint else 'deleted'}.")
+        return _Advice(" ".join(notes), None, may_have_run)
+    return _Advice(" ".join(notes), f"fencepost redeliver {run.run_id}", may_have_run)
+
+
+def _advise_backfill(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> _Advice:
+    head = queries.head(db)
+    verdict = coverage.classify(db, head, schedule, skip.first_ms)
+    if isinstance(verdict.record, Run):  # a range whose times are unknown keeps its bounds after a backfill
+        verdict = coverage.classify(db, head, schedule, skip.last_ms)
+    if isinstance(verdict.record, Run):
+        return _Advice("The schedule's times have changed since, so those of these occurrences are unknown.")
+    if verdict.launch is Launch.POSSIBLE:
+        when = " after the backup from which the cluster was restored" if verdict.reason == RESTORED else ""
+        return _Advice(f"It may have run{when}: check its effects. {_OVERRIDES}", may_have_run=True)
+    obstacles = {
+        _DELETED: schedule.deleted_ms is not None,
+        "A clock rewind left it in the future. It can be run or resolved after its time.": skip.last_ms > head.now_ms,
+        "It cannot be backfilled while the cluster is frozen.": head.frozen,
+        "It cannot be backfilled while its schedule is held.": schedule.is_held,
+        "Its schedule is now manual or in shadow mode, so it cannot be backfilled.": bool(
+            backfill_unsupported_reason(schedule, replays=True)
+        ),
+    }
+    if (note := next((note for note, applies in obstacles.items() if applies), None)) is not None:
+        return _Advice(note)
+    return _advise_upstream(db, schedule, skip) if verdict.forbidden else _backfill(schedule, skip)
+
+
+def _backfill(schedule: Schedule, skip: SkipRange) -> _Advice:
+    """Return the backfill of a range that never launched, or of as much of it as one request can run."""
+    note, last_ms = "", skip.last_ms
+    has_known_times = is_reproducible(schedule, skip) and skip.reason != NOT_SUCCEEDED
+    if skip.count > 2 and not has_known_times:  # noqa: PLR2004 - a range stores its two ends
+        note = "Only the first and last of these times are known, so the backfill runs only those."
+    elif skip.count > MAX_WAITING:
+        note = f"The backfill runs the first {FIRST_BACKFILLED}; one request can run up to {MAX_WAITING:,}."
+        last_ms = _nth_occurrence_ms(schedule, skip.first_ms, FIRST_BACKFILLED)
+    command = f"fencepost backfill {schedule.spec.qualified_name} {_span(skip.first_ms, last_ms)} --include-skipped"
+    return _Advice(note, command)
+
+
+def _nth_occurrence_ms(schedule: Schedule, first_ms: int, n: int) -> int:
+    try:
+        timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+        return max((each.at_ms for each in islice(occurrences(timing, first_ms - 1), n)), default=first_ms)
+    except BadExpression:
+        return first_ms
+
+
+def _advise_upstream(db: sqlite3.Connection, schedule: Schedule, skip: SkipRange) -> _Advice:
+    """Return the advice for the upstream occurrence that a dependant waits for. Its success starts the dependant."""
+    found = _find_blocker(db, schedule, skip)
+    if found is None or found[1].resolution is not None:
+        return _Advice("The schedule that it ran after did not succeed for this time, and will not run it now.")
+    upstream, record = found
+    name, advice = upstream.spec.qualified_name, _advise(db, upstream, record)
+    if isinstance(record, Run) and record.state not in TERMINAL:
+        return _Advice(f"It waits for run {record.run_id} of {name}.")
+    if advice.command is None or advice.may_have_run:
+        return _Advice(f"It waits for {name} to succeed for this time; see `fencepost why {name}`.")
+    return _Advice(f"It waits for {name} to succeed for this time, so the command runs that.", advice.command)
+
+
+def _find_blocker(
+    db: sqlite3.Connection, schedule: Schedule, skip: SkipRange
+) -> tuple[Schedule, Run | SkipRange] | None:
+    """Return the nearest upstream record of a skip's first time that does not itself wait for its upstream."""
+    record: Run | SkipRange | None = skip
+    while isinstance(record, SkipRange) and (record is skip or record.reason == NOT_SUCCEEDED):
+        if record.blocked_by is not None:
+            record = queries.run(db, record.blocked_by)
+        elif (upstream := coverage.upstream_of(db, schedule)) is not None:
+            record = queries.run_or_skip_at(db, upstream.schedule_id, skip.first_ms)
+        else:
+            return None
+        if record is not None:
+            schedule = _schedule_of(db, record)
+    return None if record is None else (schedule, record)
+
+
+def group_forms(db: sqlite3.Connection, groups: Iterable[Group], now_ms: int) -> Iterator[OutstandingGroupForm]:
+    """Describe those of these groups that still exist, with a few seeks each."""
+    for group in groups:
+        if (newest := outstanding.newest(db, group)) is None:
+            continue
+        revision, record = newest
+        is_job = group.work.startswith(TASK_PREFIX)
+        form = OutstandingGroupForm(
+            namespace=group.namespace,
+            name=group.work.removeprefix(TASK_PREFIX) if is_job else record.schedule,
+            schedule_id=None if is_job else group.work,
+            stage=group.stage,
+            count=group.occurrences,
+            latest=describe(db, record),
+            revision=revision,
+        )
+        yield _with_run(db, form, record, now_ms) if isinstance(record, Run) else _with_upstream(db, form, record)
+
+
+def _with_run(db: sqlite3.Connection, form: OutstandingGroupForm, run: Run, now_ms: int) -> OutstandingGroupForm:
+    attempts = queries.attempts(db, run.run_id)
+    is_held_unknown = form.stage == "unknown" and run.ended_ms is None
+    is_reviewed = run.state is RunState.QUIESCED and lost_work.is_under_review(attempts, now_ms)
+    return replace(form, worker=attempts[-1].worker if is_held_unknown else None, is_under_review=is_reviewed)
+
+
+def _with_upstream(db: sqlite3.Connection, form: OutstandingGroupForm, skip: SkipRange) -> OutstandingGroupForm:
+    """Name the upstream schedule, if a condition of its own reports the occurrence that this one waits for."""
+    found = _find_blocker(db, _schedule_of(db, skip), skip) if skip.reason == NOT_SUCCEEDED else None
+    if found is None or found[1].resolution is not None:
+        return form
+    upstream, record = found
+    state = record.state if isinstance(record, Run) else RunState.SKIPPED
+    if state not in TERMINAL and state is not RunState.UNKNOWN:
+        problem = "running"
+    elif is_outstanding(record):
+        problem = "outstanding"
+    elif state in {RunState.FAILED, RunState.QUIESCED, RunState.UNKNOWN} or record.reason == MISSED_WINDOW:
+        problem = "unhealthy"
+    else:
+        return form
+    return replace(form, upstream=upstream.spec.name, upstream_task=_task_of(upstream), upstream_problem=problem)
+
+
+def _schedule_of(db: sqlite3.Connection, record: Run | SkipRange) -> Schedule:
+    schedule = queries.schedule(db, record.schedule_id)
+    assert schedule is not None, "a schedule's row outlives its records"
+    return schedule
+
+
+def _task_of(schedule: Schedule) -> str | None:
+    return schedule.spec.target.task if isinstance(schedule.spec.target, TaskTarget) else None
+
+
+def _span(first_ms: int, last_ms: int) -> str:
+    return f"--from {format_timestamp(first_ms)} --to {format_timestamp(last_ms)}"

@@ -1,0 +1,167 @@
+"""Drives required work through the management API on the real state machine, and follows the printed commands."""
+
+import shlex
+from itertools import count
+
+from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
+from fencepost.runner.checkpoint.ops.job_ops import PruneJobs
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Prune
+from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_number
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import format_timestamp
+from fencepost.runner.schedule_spec import Missed
+from fencepost.worker.protocol import Finish
+from tests.support.live_management import live_cluster
+from tests.support.management import decoded
+
+MINUTE_MS = 60_000
+DAY_MS = 86_400_000
+COMMAND = {"command": {"argv": ["true"]}}
+
+
+def schedule(name="payout", **settings):
+    """Return a required schedule in `demo` that is due every minute, unless it runs `after` another."""
+    trigger = {} if "after" in settings else {"cron": "* * * * *"}
+    target = {} if "webhook" in settings else {"command": {"argv": [name]}}
+    return {"namespace": "demo", "name": name, "required": True, **trigger, **target, **settings}
+
+
+class Site:
+    """A cluster whose planner and worker the test plays. Minute `n` is the `n`th occurrence after its creation."""
+
+    def __init__(self):
+        self.voter, _, self.live = live_cluster()
+        self.db, self.clock = self.voter.db, self.voter.clock
+        self.start_ms = self.clock.now_ms // MINUTE_MS * MINUTE_MS
+        self._keys = count(1)
+
+    def at_ms(self, minute):
+        return self.start_ms + minute * MINUTE_MS
+
+    def at(self, minute):
+        return format_timestamp(self.at_ms(minute))
+
+    async def send(self, path, body, **query):
+        stamp = f"{self.clock.now_ms:012x}"
+        key = f"{stamp[:8]}-{stamp[8:]}-7000-8000-{next(self._keys):012x}"
+        return await self.voter.ask("POST", path, body, key=key, because="test", **query)
+
+    async def post(self, path, body, **query):
+        reply = await self.send(path, body, **query)
+        assert reply.status == 200, reply.body
+        return decoded(reply)
+
+    async def get(self, path, **query):
+        reply = await self.voter.ask("GET", path, **query)
+        assert reply.status == 200, reply.body
+        return decoded(reply)
+
+    async def apply(self, *schedules, **more):
+        return await self.post("/v1/apply", {"schedules": schedules, **more})
+
+    async def named(self, path, name="payout", **fields):
+        return await self.post(path, {"namespace": "demo", "name": name, **fields})
+
+    def row(self, name="payout"):
+        return queries.schedule_named(self.db, "demo", name)
+
+    def _plan(self, name, last, missed=(), due=()):
+        self.clock.now_ms = max(self.clock.now_ms, self.at_ms(last))
+        row = self.row(name)
+        plan = Materialise(row.schedule_id, row.definition_revision, row.watermark_ms, self.at_ms(last), missed, due)
+        result = self.live.commit(plan)
+        assert result.kind == "done", result
+        return result.detail["runs"]
+
+    def due(self, minute, name="payout"):
+        """Plan an occurrence, and return its run's ID; None if it was skipped."""
+        return next(iter(self._plan(name, minute, due=(self.at_ms(minute),))), None)
+
+    def skip(self, first, last, reason="missed_window", name="payout"):
+        self._plan(name, last, missed=(Missed(self.at_ms(first), self.at_ms(last), last - first + 1, reason),))
+
+    def launch(self, run_id):
+        head, run = queries.head(self.db), queries.run(self.db, run_id)
+        n = next_attempt_number(head, run, queries.attempts(self.db, run_id))
+        assert self.live.commit(ClaimOp(run_id, n, "w1", "a", "l1", ("default",))).kind == "claimed"
+        binding = binding_of(head, run, queries.attempts(self.db, run_id)[-1])
+        assert self.live.commit(AdmitOp("w1", binding, f"{run_id}.{n}")).kind == "granted"
+        return run_id
+
+    def report(self, run_id, kind=Finish, **fields):
+        n = queries.attempts(self.db, run_id)[-1].n
+        return self.live.commit(ReportOp("w1", kind(run_id=run_id, attempt=n, incarnation="a", ledger="l1", **fields)))
+
+    def finish(self, run_id, *, succeeded):
+        reason = None if succeeded else "exit"
+        self.report(
+            run_id, succeeded=succeeded, reason=reason, exit_code=int(not succeeded), ended_ms=self.clock.now_ms
+        )
+        return run_id
+
+    def fail(self, run_id):
+        return self.finish(self.launch(run_id), succeeded=False)
+
+    def succeed(self, run_id):
+        return self.finish(self.launch(run_id), succeeded=True)
+
+    def work(self):
+        """Let every waiting run succeed, also those that this starts. Return the schedule and minute of each."""
+        done = []
+        query = "SELECT run_id FROM runs WHERE state = 'Pending' ORDER BY run_id, created_revision"
+        while found := [queries.run(self.db, each) for (each,) in self.db.execute(query).fetchall()]:
+            run = next(each for each in found if each.holds_slot or each.concurrent)
+            self.succeed(run.run_id)
+            done.append((run.schedule, (run.scheduled_for_ms - self.start_ms) // MINUTE_MS))
+        return done
+
+    def prune(self, after_ms=0):
+        """Let time pass, and then apply retention to everything."""
+        self.clock.now_ms += after_ms
+        for (schedule_id,) in self.db.execute("SELECT schedule_id FROM schedules WHERE listens = 0").fetchall():
+            while self.live.commit(Prune(schedule_id, self.clock.now_ms, 100)).detail["more"]:
+                pass
+        self.live.commit(PruneJobs(self.clock.now_ms, 100))
+
+    def run_ids(self):
+        return {each for (each,) in self.db.execute("SELECT run_id FROM runs")}
+
+    async def items(self):
+        """Return the outstanding work, after checking that the list, the status and the marks agree."""
+        listed = [row["outstanding"] for row in await self.get("/v1/runs", outstanding="true", limit="1000")]
+        status = await self.get("/v1/status")
+        marked = "WHERE outstanding_revision IS NOT NULL AND resolution IS NULL"
+        query = f"SELECT (SELECT COUNT(*) FROM runs {marked}) + (SELECT TOTAL(count) FROM skips {marked})"
+        total = sum(each["count"] for each in listed)
+        assert sum(status["outstanding_counts"].values()) == total == self.db.execute(query).fetchone()[0]
+        assert status["outstanding"] == listed[:20]
+        return listed
+
+    async def summary(self):
+        """Return the schedule or job ID, first minute, count and reason or state of each item."""
+        minutes = {self.at(n): n for n in range(2_000)}
+        return [
+            (
+                each["schedule"] or each["job_id"],
+                minutes.get(each["at"]),
+                each["count"],
+                each["reason"] or each["state"],
+            )
+            for each in await self.items()
+        ]
+
+    async def follow(self, command):
+        """Send the request that a printed command stands for."""
+        match shlex.split(command):
+            case ["fencepost", "rerun" | "redeliver" as action, run_id]:
+                return await self.post(f"/v1/{action}", {"run_id": run_id})
+            case ["fencepost", "resolve", run_id, "--done", "--because", "TEXT"]:
+                return await self.post("/v1/resolve", {"run_id": run_id, "outcome": "done"})
+            case ["fencepost", "resolve", name, "--from", first, "--to", last, "--done", "--because", "TEXT"]:
+                fields = {"from": first, "to": last, "outcome": "done"}
+                return await self.named("/v1/resolve/range", name.removeprefix("demo/"), **fields)
+            case ["fencepost", "backfill", name, "--from", first, "--to", last, "--include-skipped"]:
+                fields = {"from": first, "to": last, "include_skipped": True}
+                return await self.named("/v1/backfill", name.removeprefix("demo/"), **fields)
+        raise AssertionError(f"unexpected command: {command}")
