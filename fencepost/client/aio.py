@@ -9,7 +9,7 @@ from typing import TypeVar, cast
 import aiohttp
 
 from fencepost.client.async_http import AsyncTransport, new_session
-from fencepost.client.messages import NotSent, Request, Response, ResponseLost, Steps, with_token
+from fencepost.client.messages import NotSent, Queued, Request, Response, ResponseLost, Steps, with_token
 from fencepost.client.operator_calls import RETRY_TIMEOUT_S, OperatorCalls
 from fencepost.client.results import Result
 from fencepost.failover.selector import VoterSelector
@@ -54,13 +54,21 @@ async def run_steps(steps: Steps[T], send: Send, sleep: Callable[[float], Awaita
         step = next(steps)
         while True:
             try:
-                response = await (sleep(step) if isinstance(step, float) else send(step))
+                response = None
+                if isinstance(step, Request):
+                    response = await send(step)
+                elif isinstance(step, Queued):
+                    await asyncio.wait([asyncio.wrap_future(step.turn)], timeout=step.timeout_s)
+                else:
+                    await sleep(step)
             except (ResponseLost, NotSent) as error:
                 step = steps.throw(error)
             else:
                 step = steps.send(response)
     except StopIteration as stop:
         return cast("T", stop.value)
+    finally:
+        steps.close()  # a traceback would keep a cancelled call alive, and with it its turn
 
 
 @asynccontextmanager

@@ -8,6 +8,7 @@ import http.client
 import json
 import time
 from collections.abc import Generator, Mapping
+from concurrent.futures import Future
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import Final, TypeAlias, TypeVar
@@ -162,8 +163,16 @@ class Response:
         return "".join(char if char.isprintable() else " " for char in line)
 
 
-Steps: TypeAlias = Generator[Request | float, Response | None, T]
-"""Yields requests to send and delays in seconds.
+@dataclass(frozen=True, slots=True)
+class Queued:
+    """A wait until `turn` completes, or for `timeout_s` if that is shorter."""
+
+    turn: Future[None]
+    timeout_s: float | None
+
+
+Steps: TypeAlias = Generator[Request | Queued | float, Response | None, T]
+"""Yields requests to send, waits for the client's other calls, and delays in seconds.
 
 The transport sends back the response, or None if the address is unreachable. It throws `NotSent` if it has more to say
 about that, and `ResponseLost` if any part of the request may have been sent.

@@ -4,6 +4,7 @@ import hashlib
 import hmac
 import ssl
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent import futures
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -11,7 +12,7 @@ from typing import Any, Literal, Protocol, TypeVar, cast
 
 from fencepost.client import api
 from fencepost.client.blocking_http import FileSink, HttpTransport
-from fencepost.client.messages import NotSent, Request, Response, ResponseLost, Steps
+from fencepost.client.messages import NotSent, Queued, Request, Response, ResponseLost, Steps
 from fencepost.client.operator_calls import RETRY_TIMEOUT_S, UNREACHABLE_ADVICE, OperatorCalls
 from fencepost.client.paging import join_pages, remaining_call
 from fencepost.client.results import Result
@@ -166,13 +167,21 @@ def run_steps(steps: Steps[T], send: Send, sleep: Callable[[float], Any]) -> T:
         step = next(steps)
         while True:
             try:
-                response = sleep(step) if isinstance(step, float) else send(step)
+                response = None
+                if isinstance(step, Request):
+                    response = send(step)
+                elif isinstance(step, Queued):
+                    futures.wait([step.turn], step.timeout_s)
+                else:
+                    sleep(step)
             except (ResponseLost, NotSent, KeyboardInterrupt) as error:
                 step = steps.throw(error)
             else:
                 step = steps.send(response)
     except StopIteration as stop:
         return cast("T", stop.value)
+    finally:
+        steps.close()  # a traceback would keep the call alive, and with it its turn
 
 
 def http_client(

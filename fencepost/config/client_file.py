@@ -5,7 +5,7 @@ import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from msgspec import Struct
 
@@ -19,6 +19,13 @@ from fencepost.config.values import parse_urls, resolve_path
 from fencepost.errors import InputError
 
 ClientSource: TypeAlias = Path | SecretSource
+
+LOCAL_CONFIG_VARIABLE: Final = "FENCEPOST_LOCAL_CONFIG"
+"""The client file of the `dev` or `up` that started this worker. Only `from_env` reads it, and only as a last resort.
+
+FENCEPOST_CONFIG would hide or conflict with the variables of `load_dotenv`, and give a task's `fencepost` commands a
+credential that they did not have.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

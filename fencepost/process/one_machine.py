@@ -25,7 +25,7 @@ from urllib.parse import urlsplit
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.disk_identity import require_disk
-from fencepost.config.client_file import ClientConfig, load_client
+from fencepost.config.client_file import LOCAL_CONFIG_VARIABLE, ClientConfig, load_client
 from fencepost.config.console_file import load_console
 from fencepost.config.files import load_node, load_worker
 from fencepost.config.layout import (
@@ -267,8 +267,16 @@ def _supervise_processes(
             log = folder / f"{name}.log"
             is_worker = name == "worker"
             reloads = is_worker and is_dev and bool(modules)
+            variables = {LOCAL_CONFIG_VARIABLE: str(folder / "operator.toml")} if is_worker else {}
             started[name] = SupervisedProcess(
-                name, argv, log, write, defers_sigterm=is_worker, is_dev=is_dev, is_reloadable=reloads
+                name,
+                argv,
+                log,
+                write,
+                defers_sigterm=is_worker,
+                is_dev=is_dev,
+                is_reloadable=reloads,
+                variables=variables,
             )
         yield started
     except Failure:

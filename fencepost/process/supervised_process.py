@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
@@ -52,6 +52,7 @@ class SupervisedProcess:
         defers_sigterm: bool = False,
         is_dev: bool = False,
         is_reloadable: bool = False,
+        variables: Mapping[str, str] | None = None,
     ) -> None:
         """Start the process. Use this object from one thread: the parent-death signal fires when that thread exits.
 
@@ -62,9 +63,11 @@ class SupervisedProcess:
             defers_sigterm: start it with SIGTERM blocked, until it has installed its handler (`startup_signal`).
             is_dev: give it a pipe from this process (`dev_link`).
             is_reloadable: after failed starts, wait for `reload` instead of raising, because an edit may fix them.
+            variables: added to its environment.
         """
         self._name, self._argv, self._log, self._write, self._mono_s = name, argv, log, write, mono_s
         self._blocked = [signal.SIGTERM] if defers_sigterm else []
+        self._variables = variables or {}
         self._failed_starts = 0
         self._is_first_start = True
         self._is_dev, self._is_reloadable = is_dev, is_reloadable
@@ -76,6 +79,7 @@ class SupervisedProcess:
         """Spawn the child in its own session, appending its output to the log; it dies with this process."""
         self._started_s = self._mono_s()
         env = {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED}
+        env.update(self._variables)
         wrapper = [sys.executable, "-I", "-S", "-c", _DIE_WITH_PARENT, str(os.getpid())]
         with self._log.open("ab") as log, ExitStack() as stack:
             inherited = []

@@ -5,11 +5,11 @@ import math
 import os
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Final, Self, TypeVar
+from typing import Any, Final, Self, TypeVar, cast
 
 from fencepost.client import aio, api, sync
 from fencepost.client.application import asynchronous, blocking
@@ -21,6 +21,7 @@ from fencepost.client.application.errors import WaitTimeout
 from fencepost.client.application.operations import Operations, Status
 from fencepost.client.application.retries import Retrier
 from fencepost.client.application.session_pool import SessionPool
+from fencepost.client.application.unit_tests import current_test_cluster, running_task
 from fencepost.client.messages import Request, Response, Steps
 from fencepost.errors import InputError
 from fencepost.models.calls import Read
@@ -29,6 +30,7 @@ from fencepost.schedules.schedule_set import load_schedule_files
 from fencepost.testing.inline_worker import Calls, InlineWorker, Webhook
 from fencepost.testing.memory_voter import TOKEN
 from fencepost.testing.prepared_call import PreparedCall, TaskLoop
+from fencepost.testing.task_clients import following_tests
 from fencepost.testing.virtual_loop import outside_event_loop
 from fencepost.worker.engine.task_result import Result
 
@@ -93,9 +95,10 @@ class _InMemory(BaseClient[Pool]):
         return cls()
 
     @classmethod
-    def from_env(cls, *, timeout: Duration = DEFAULT_TIMEOUT_S) -> Self:  # noqa: ARG003 - as in the real client
-        """Start an empty cluster, without reading the environment."""
-        return cls()
+    def from_env(cls, *, timeout: Duration = DEFAULT_TIMEOUT_S) -> Self:
+        """Start an empty cluster, without reading the environment. In a task, use the cluster that runs it instead."""
+        cluster = current_test_cluster()
+        return cls() if cluster is None else cluster.client_from_env(cls, timeout)
 
     @property
     def now(self) -> datetime:
@@ -106,6 +109,11 @@ class _InMemory(BaseClient[Pool]):
     def webhooks(self) -> list[Webhook]:
         """The webhooks that have fallen due, oldest first. Each counts as answered with HTTP 200."""
         return self._worker.webhooks
+
+    @cached_property
+    def _twin(self) -> "Client | AsyncClient":
+        """A client of the other kind for the same cluster."""
+        return AsyncClient(share=self) if isinstance(self, Client) else Client(share=cast("AsyncClient", self))
 
     def _load_steps(self, files: Sequence[str | os.PathLike[str]]) -> Steps[Applied]:
         """Return the steps that apply schedule files or, without any, the declared schedules; or raise ValueError."""
@@ -129,6 +137,29 @@ class _InMemory(BaseClient[Pool]):
         return f"fencepost.testing.{type(self).__name__}(now={self.now.isoformat()})"
 
 
+@dataclass(frozen=True, slots=True)
+class _RunningCluster:
+    """A cluster during a task, and the client that advanced it. Clients that share a cluster give equal values."""
+
+    worker: InlineWorker
+    client: "Client | AsyncClient" = field(compare=False)
+
+    def client_from_env(self, kind: type[T], timeout: Duration) -> T:
+        from_env = partial(cast("Any", kind).from_env, timeout=timeout)
+        is_in_memory = issubclass(kind, _InMemory)
+        client = following_tests(kind, from_env, is_in_memory=is_in_memory)
+        if is_in_memory:
+            client.__init__(share=self.client)
+        else:
+            client.__init__(_URL, TOKEN, ca=None, timeout=timeout)
+        return cast("T", client)
+
+    def client_like(self, other: object) -> "Client | AsyncClient":
+        """Return a client of this cluster that is blocking if `other` is."""
+        is_same_kind = isinstance(other, blocking.Client) == isinstance(self.client, blocking.Client)
+        return self.client if is_same_kind else self.client._twin  # noqa: SLF001 - the same module
+
+
 class Client(_InMemory[ConnectionPool], blocking.Client):
     """A `fencepost.Client` with its own in-memory cluster. Tasks run only during `advance` and `wait`."""
 
@@ -137,7 +168,8 @@ class Client(_InMemory[ConnectionPool], blocking.Client):
         calls = self._worker.advance(self._time_after_ms(duration))
         call = _resume(calls, None)
         while call is not None:
-            result = self._task_loop.call(call) if call.is_async else outside_event_loop(call.call_blocking)
+            with running_task(_RunningCluster(self._worker, self)):
+                result = self._task_loop.call(call) if call.is_async else outside_event_loop(call.call_blocking)
             call = _resume(calls, result)
 
     def load_schedules(self, *files: str | os.PathLike[str]) -> Applied:
@@ -160,7 +192,9 @@ class AsyncClient(_InMemory[SessionPool], asynchronous.AsyncClient):
         calls = self._worker.advance(self._time_after_ms(duration))
         call = _resume(calls, None)
         while call is not None:
-            call = _resume(calls, await call.call_async())
+            with running_task(_RunningCluster(self._worker, self)):
+                result = await call.call_async()
+            call = _resume(calls, result)
 
     async def load_schedules(self, *files: str | os.PathLike[str]) -> Applied:
         """Apply schedule files or, without any, the `fencepost.schedule` declarations. Raises ValueError if invalid."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations  # `help` then shows the public names of types
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -11,6 +12,7 @@ from fencepost.client.aio import run_steps
 from fencepost.client.application.arguments import Duration, RetryOn
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.bulk import BulkOptions, Filters
+from fencepost.client.application.call_queue import CallQueues
 from fencepost.client.application.results import (
     ApplyResult,
     BulkResult,
@@ -408,6 +410,9 @@ class AsyncClient(BaseClient[SessionPool]):
 
     def _create_pool(self) -> SessionPool:
         return SessionPool(self._config, self._operations.retrier.selector)
+
+    def _create_queues(self) -> CallQueues:
+        return CallQueues(asyncio.get_running_loop)
 
     async def _run(self, steps: Steps[T]) -> T:
         return await run_steps(steps, self._pool.send)

@@ -6,16 +6,26 @@ import ssl
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final, Generic, Self, TypeVar
 
 from fencepost.client.application.arguments import Duration, to_seconds
+from fencepost.client.application.call_queue import CallQueues
 from fencepost.client.application.errors import ConfigError
 from fencepost.client.application.operations import Operations
 from fencepost.client.application.retries import Retrier
+from fencepost.client.application.unit_tests import current_test_cluster, warn_in_test_task
 from fencepost.cluster.errors import Unfit
 from fencepost.config.address import BadAddress, parse_base_url
-from fencepost.config.client_file import ClientConfig, ClientSource, client_context, find_client_source, load_client
+from fencepost.config.client_file import (
+    LOCAL_CONFIG_VARIABLE,
+    ClientConfig,
+    ClientSource,
+    client_context,
+    find_client_source,
+    load_client,
+)
 from fencepost.config.secret import ClientSecret
 from fencepost.config.secret_source import process_variables
 from fencepost.errors import InputError
@@ -43,7 +53,8 @@ class BaseClient(ABC, Generic[Pool]):
         Args:
             urls: base URLs of one cluster's consoles or management listeners.
             ca: a PEM file or TLS context for https URLs; by default the system's CAs are trusted.
-            timeout: how long each call is retried.
+            timeout: how long each call is retried. Beyond 100 concurrent calls, the others wait in order. That wait
+                counts only while the cluster is unavailable.
         """
         try:
             bases = tuple(map(parse_base_url, [urls] if isinstance(urls, str) else urls))
@@ -55,7 +66,9 @@ class BaseClient(ABC, Generic[Pool]):
         if (timeout_s := to_seconds("timeout", timeout)) == 0:
             raise ConfigError("timeout must be positive")
         self._config = ClientConfig(management_urls=bases, token=_token_bytes(token), tls=tls)
-        self._operations = Operations(Retrier(bases, timeout_s, time.monotonic, secrets.SystemRandom().uniform))
+        retrier = Retrier(bases, timeout_s, time.monotonic, secrets.SystemRandom().uniform, self._create_queues())
+        retrier.before_change = partial(warn_in_test_task, bases)
+        self._operations = Operations(retrier)
         self._pool = self._create_pool()
 
     @classmethod
@@ -71,12 +84,18 @@ class BaseClient(ABC, Generic[Pool]):
         """Create a client from the environment, or raise `ConfigError`.
 
         It reads `FENCEPOST_CLIENT_SECRET`, or the file that `FENCEPOST_CLIENT_SECRET_FILE` or `FENCEPOST_CONFIG` names,
-        once.
+        once. Without these, a task under `fencepost dev` or `up` gets the cluster that runs it. A task that
+        `fencepost.testing` runs always gets the test's cluster.
         """
+        if (cluster := current_test_cluster()) is not None:
+            return cluster.client_from_env(cls, timeout)
+        variables = process_variables()
         try:
-            source = find_client_source(process_variables())
+            source = find_client_source(variables)
         except InputError as error:
             raise ConfigError(str(error)) from None
+        if source is None and (local := variables.get(LOCAL_CONFIG_VARIABLE)):
+            source = Path(local)
         if source is None:
             raise ConfigError(
                 f"{ClientSecret.VARIABLE} is not set; for `fencepost dev`, set FENCEPOST_CONFIG=.fencepost/operator.toml"
@@ -94,6 +113,10 @@ class BaseClient(ABC, Generic[Pool]):
     @abstractmethod
     def _create_pool(self) -> Pool:
         """Return an empty connection pool."""
+
+    @abstractmethod
+    def _create_queues(self) -> CallQueues:
+        """Return empty queues, with one for the calls that share connections."""
 
     def __repr__(self) -> str:
         """Show the class and the URLs, never the token."""

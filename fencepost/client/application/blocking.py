@@ -2,6 +2,7 @@
 
 from __future__ import annotations  # `help` then shows the public names of types
 
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -11,6 +12,7 @@ from typing import Literal, Self, TypeVar, Unpack
 from fencepost.client.application.arguments import Duration, RetryOn
 from fencepost.client.application.base import BaseClient
 from fencepost.client.application.bulk import BulkOptions, Filters
+from fencepost.client.application.call_queue import CallQueues
 from fencepost.client.application.connection_pool import ConnectionPool
 from fencepost.client.application.results import (
     ApplyResult,
@@ -482,6 +484,9 @@ class Client(BaseClient[ConnectionPool]):
 
     def _create_pool(self) -> ConnectionPool:
         return ConnectionPool(self._config, self._operations.retrier.selector)
+
+    def _create_queues(self) -> CallQueues:
+        return CallQueues(threading.main_thread)  # the same for all threads
 
     def _run(self, steps: Steps[T]) -> T:
         return run_steps(steps, self._pool.send, time.sleep)

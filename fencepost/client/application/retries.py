@@ -4,10 +4,13 @@ import math
 import secrets
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
 from functools import partial
 from http import HTTPStatus
 from typing import Final, TypeVar
 
+from fencepost.client.application.call_queue import CallQueues
 from fencepost.client.application.errors import (
     Conflict,
     NotDone,
@@ -17,9 +20,18 @@ from fencepost.client.application.errors import (
     Refused,
     Unavailable,
 )
-from fencepost.client.messages import Request, Response, ResponseLost, Steps, parse_result, refusal_error
+from fencepost.client.messages import Queued, Request, Response, ResponseLost, Steps, parse_result, refusal_error
 from fencepost.client.results import Result, UnexpectedResponse
-from fencepost.client.retry_engine import Fault, FaultKind, Limits, RetryEngine, Tries, Uniform
+from fencepost.client.retry_engine import (
+    MAX_BACKOFF_S,
+    MIN_LAST_TRY_S,
+    Fault,
+    FaultKind,
+    Limits,
+    RetryEngine,
+    Tries,
+    Uniform,
+)
 from fencepost.failover.selector import VoterSelector
 from fencepost.models.calls import Call, Change
 from fencepost.models.uuid7 import uuid7, uuid7_ms
@@ -27,6 +39,7 @@ from fencepost.models.uuid7 import uuid7, uuid7_ms
 T = TypeVar("T")
 
 MAX_TRY_S: Final = 10.0
+_FINAL_FAULTS: Final = frozenset({FaultKind.REFUSED, FaultKind.UNAUTHORIZED})
 _REFUSALS: Final[dict[int, type[Refused]]] = {HTTPStatus.NOT_FOUND: NotFound, HTTPStatus.CONFLICT: Conflict}
 
 
@@ -48,20 +61,53 @@ def checked_key(key: object) -> str:
     return str(key)
 
 
-class Retrier:
-    """Plans the calls of one client. Threads and forks share it without a lock."""
+@dataclass(slots=True)
+class _Availability:
+    """How a client's latest reads, or its latest changes, ended. A full disk or a rate limit stops only changes.
 
-    def __init__(self, urls: Sequence[str], timeout_s: float, mono_s: Callable[[], float], uniform: Uniform) -> None:
-        """Start with the URLs in their given order. `timeout_s` limits each call."""
+    Attributes:
+        answered_s: when one last had a result or a final refusal.
+        gave_up_s: when one last ended without either, because of `cause`.
+    """
+
+    answered_s: float = -math.inf
+    gave_up_s: float = -math.inf
+    cause: Fault | None = None
+
+    def outage_s(self, queued_s: float, now_s: float) -> float:
+        """Return how much of a wait since `queued_s` the cluster was unavailable for, rather than the client busy."""
+        are_calls_failing = now_s - self.gave_up_s <= MAX_BACKOFF_S
+        return now_s - max(queued_s, self.answered_s) if are_calls_failing else 0.0
+
+
+class Retrier:
+    """Plans the calls of one client. Threads and forks share it.
+
+    Attributes:
+        before_change: called before a change is sent.
+    """
+
+    def __init__(
+        self,
+        urls: Sequence[str],
+        timeout_s: float,
+        mono_s: Callable[[], float],
+        uniform: Uniform,
+        queues: CallQueues | None = None,
+    ) -> None:
+        """Start with the URLs in their given order. `timeout_s` limits each call. Without `queues`, none waits."""
+        self.before_change: Callable[[], None] = lambda: None
         self.mono_s = mono_s
         self.selector = VoterSelector(urls, mono_s)
         self._engine = RetryEngine(self.selector, uniform)
         self._timeout_s = timeout_s
+        self._queues = queues
+        self._reads, self._changes = _Availability(), _Availability()
 
     def read(self, call: Call[T], within_s: float = math.inf) -> Steps[Result[T]]:
         """Fetch an up-to-date result within the client's timeout and `within_s`, or raise `NotDone`."""
         tries = Tries(request=Request.of(call, None), parse=partial(_decode, call))
-        result = yield from self._engine.run(tries, self._limits(within_s))
+        result = yield from self._run_in_turn(tries, within_s)
         if result is None:
             raise self._error(tries.cause)
         return result
@@ -76,7 +122,8 @@ class Retrier:
         key = new_key() if key is None else checked_key(key)
         request = Request.of(call, key)
         tries = Tries(request=request, parse=partial(_decode, call), is_change=True, sent_before=sent_before)
-        result = yield from self._engine.run(tries, self._limits())
+        self.before_change()
+        result = yield from self._run_in_turn(tries, math.inf)
         if result is not None:
             return result.value
         error = self._error(tries.cause)
@@ -90,8 +137,41 @@ class Retrier:
             message = f"the change may have taken effect; {advice}. Last error: {error}"
         raise OutcomeUnknown(message, key=key, code=error.code, status=error.status)
 
-    def _limits(self, within_s: float = math.inf) -> Limits:
-        return Limits(total_s=min(self._timeout_s, within_s), try_s=min(MAX_TRY_S, self._timeout_s / 2))
+    def _run_in_turn(self, tries: Tries[T], within_s: float) -> Steps[T | None]:
+        """Wait for the client's earlier calls, then retry this one. Only a read may have a finite `within_s`.
+
+        The wait counts against the client's timeout only while the cluster is unavailable. Any number of calls can
+        then succeed, and during an outage they all fail after one timeout instead of one for each turn.
+        """
+        availability = self._changes if tries.is_change else self._reads
+        if self._queues is None:
+            return (yield from self._retry(tries, min(self._timeout_s, within_s), availability))
+        queue, turn, queued_s = self._queues.current(), Future[None](), self.mono_s()
+        try:
+            if queue.join(turn):
+                return (yield from self._retry(tries, min(self._timeout_s, within_s), availability))
+            yield Queued(turn, None if within_s == math.inf else max(within_s, MIN_LAST_TRY_S))
+            if not turn.done():
+                raise Unavailable("the client was busy with its earlier calls")
+            now_s = self.mono_s()
+            left_s = self._timeout_s - availability.outage_s(queued_s, now_s)
+            if left_s <= 0 and availability.cause is not None:
+                availability.gave_up_s = now_s
+                tries.faults = [availability.cause]
+                return None
+            return (yield from self._retry(tries, min(left_s, within_s - (now_s - queued_s)), availability))
+        finally:
+            queue.leave(turn)
+
+    def _retry(self, tries: Tries[T], total_s: float, availability: _Availability) -> Steps[T | None]:
+        """Retry a call for `total_s`, and record how it ended."""
+        result = yield from self._engine.run(tries, Limits(total_s=total_s, try_s=min(MAX_TRY_S, self._timeout_s / 2)))
+        if result is not None or tries.cause.kind in _FINAL_FAULTS:
+            availability.answered_s = self.mono_s()
+        else:
+            availability.cause = tries.cause
+            availability.gave_up_s = self.mono_s()
+        return result
 
     def _error(self, fault: Fault) -> NotDone:
         if fault.kind is FaultKind.UNREACHABLE:
@@ -102,7 +182,7 @@ class Retrier:
             return Unavailable(f"{fault.url}: {fault.reason}")
         error = refusal_error(fault.url, fault.response)
         code = None if fault.kind is FaultKind.INTERMEDIARY else fault.response.problem.code
-        if fault.kind in {FaultKind.REFUSED, FaultKind.UNAUTHORIZED}:
+        if fault.kind in _FINAL_FAULTS:
             return refusal_of(str(error), code, fault.response.status)
         return Unavailable(str(error), code=code, status=fault.response.status)
 

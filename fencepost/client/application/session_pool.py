@@ -62,7 +62,8 @@ class SessionPool:
 
     async def _open_session(self, owner: _Owner) -> _Lifetime:
         """Yield a new session, then unregister and close it. `asyncio.run` closes this generator with its loop."""
-        connector = aiohttp.TCPConnector(ssl=self._config.tls or True, keepalive_timeout=MAX_IDLE_S)
+        # `CallQueue` limits the connections. A wait in aiohttp's pool would count as time to connect.
+        connector = aiohttp.TCPConnector(ssl=self._config.tls or True, keepalive_timeout=MAX_IDLE_S, limit=0)
         async with new_session(connector) as session:
             try:
                 yield session

@@ -1,0 +1,72 @@
+"""Tells the real clients whether `fencepost.testing` is running a task, without importing that package."""
+
+import warnings
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Final, Protocol, TypeVar
+
+from fencepost.client.application.arguments import Duration
+from fencepost.client.application.errors import ConfigError
+from fencepost.worker.task import CURRENT_RUN
+
+C = TypeVar("C")
+
+
+class InMemoryCluster(Protocol):
+    """A test's cluster, as its tasks see it."""
+
+    def client_from_env(self, kind: type[C], timeout: Duration) -> C:
+        """Return the result of `kind.from_env` in a task."""
+
+    def client_like(self, other: object) -> object:
+        """Return a test client of this cluster that is blocking if `other` is."""
+
+
+_CALLER: Final[ContextVar[InMemoryCluster | None]] = ContextVar("fencepost_test_cluster", default=None)
+_running: Final[list[InMemoryCluster]] = []
+"""One entry for each task in progress, in any thread."""
+
+
+@contextmanager
+def running_task(cluster: InMemoryCluster) -> Iterator[None]:
+    """Mark a block in which a test's cluster calls a task."""
+    token = _CALLER.set(cluster)
+    _running.append(cluster)
+    try:
+        yield
+    finally:
+        _running.remove(cluster)
+        _CALLER.reset(token)
+
+
+def current_test_cluster() -> InMemoryCluster | None:
+    """Return the test cluster whose task the calling code belongs to; raise `ConfigError` if several may be."""
+    clusters = _possible_clusters()
+    if len(clusters) > 1:
+        raise ConfigError(
+            "several test clusters are running tasks, and this thread belongs to none of them; start it with"
+            " contextvars.copy_context().run"
+        )
+    return next(iter(clusters), None)
+
+
+def _possible_clusters() -> set[InMemoryCluster]:
+    caller, running = _CALLER.get(), set(_running)
+    if caller is None:
+        is_on_real_worker = CURRENT_RUN.get() is not None
+        return set() if is_on_real_worker else running  # a task's threads do not inherit its context
+    if caller in running or not running:
+        return {caller}
+    return running  # a helper that an earlier test's task started now works for a later test
+
+
+def warn_in_test_task(urls: Sequence[str]) -> None:
+    """Warn if a unit test's task is about to change the real cluster at `urls`."""
+    if _possible_clusters():
+        warnings.warn(
+            f"a task that fencepost.testing runs is changing the real cluster at {', '.join(urls)}; call from_env()"
+            " inside the task to get the test's cluster, or patch this client",
+            RuntimeWarning,
+            stacklevel=1,
+        )
