@@ -27,14 +27,14 @@ _DETACHING: Final = {
     ),
 }
 """Commands that leave a process behind, matched from the start of any word, with the fix for each."""
-_SHELL_RUNNERS: Final = frozenset({"sh", "ash", "bash", "dash", "ksh", "zsh", "su", "runuser", "flock"})
+SHELL_RUNNERS: Final = frozenset({"sh", "ash", "bash", "dash", "ksh", "zsh", "su", "runuser", "flock"})
 _COMMAND_OPTION: Final = re.compile(r"-[a-z]{0,4}c|--command")
-_NOT_STARTED_HERE: Final = frozenset(
+NOT_STARTED_HERE: Final = frozenset(
     {"ssh", "docker", "docker-compose", "podman", "kubectl", "systemd-run", "echo", "printf", "logger", "grep"}
 )
 """Programs whose arguments are text, or a command that runs outside the job."""
 _MAX_WORDS: Final = 100
-_MAX_NESTING: Final = 4
+MAX_NESTING: Final = 4
 
 
 def in_foreground(line: str, shell: str, review: Review, depth: int = 0) -> str:
@@ -62,12 +62,12 @@ def review_detaching(argv: Sequence[str], review: Review, depth: int = 0) -> Non
     words, shell = argv[:_MAX_WORDS], None
     for i, word in enumerate(words):
         program = word.rpartition("/")[2]
-        if program in _NOT_STARTED_HERE:
+        if program in NOT_STARTED_HERE:
             return
-        if shell and depth < _MAX_NESTING and _COMMAND_OPTION.fullmatch(words[i - 1]):
+        if shell and depth < MAX_NESTING and _COMMAND_OPTION.fullmatch(words[i - 1]):
             in_foreground(word, shell, review, depth + 1)
             return
-        shell = program if program in _SHELL_RUNNERS else shell
+        shell = program if program in SHELL_RUNNERS else shell
         rest = " ".join(words[i:])
         for pattern, fix in _DETACHING.items():
             if pattern.match(rest):

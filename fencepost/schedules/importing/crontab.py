@@ -11,6 +11,7 @@ from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.schedules.importing import cron_time, cron_users
 from fencepost.schedules.importing.background import in_foreground, is_cut_short
 from fencepost.schedules.importing.cron_time import Entry
+from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import DAY_S, Defaults, Job, Rejected, Review, Source, jitter_window_s
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit, split_lines
 from fencepost.schedules.importing.placeholders import is_control_line
@@ -25,6 +26,8 @@ HEADER: Final = """\
 # cron starts jobs in the user's home directory. Commands with a visible relative path change to it first, but others
 # start in the worker's directory; set command.cwd = "/home/NAME" to change that.
 # Jobs without command.user run as the worker's user. Background processes are killed when the job exits.
+# Commands do not inherit /etc/environment or a container's variables; they get the worker's PATH, HOME, LANG and TZ.
+# Scripts and programs that read any other variable need it in command.env.
 # Output is not mailed. Read it with `fencepost logs RUN`, and add a [[notify]] rule for failures."""
 
 _VARIABLE: Final = re.compile(r"([A-Za-z_]\w*+)\s*+=\s*+(.*)", re.ASCII)
@@ -36,6 +39,8 @@ _RELATIVE_PATH: Final = re.compile(
 )
 """A false match is harmless: it only makes the job start where cron starts it."""
 _SHELL: Final = "/bin/sh"
+_CRON_ENVIRONMENT: Final = "/etc/environment or the cron daemon's environment"
+"""PAM gives jobs the former. BusyBox passes on the latter, as does supercronic, whose files can look the same."""
 _NOT_EXPORTED: Final = frozenset({"CRON_TZ", "MAILTO", "RANDOM_DELAY", "SHELL", "START_HOURS_RANGE"})
 _DAEMON_SETTINGS: Final = (
     *("MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING", "NO_MAIL_OUTPUT"),
@@ -143,7 +148,13 @@ class _Crontab:
                 script = f"cd; {command}"
             else:
                 review.note("relative paths start at the worker's directory unless you set command.cwd")
-        self._review_variables(review)
+        self._review_settings(review)
+        env = {name: value for name, value in self._variables.items() if name not in _NOT_EXPORTED}
+        if is_cron:  # cron sets no HOSTNAME, so the shell's own applies as before
+            review_variables((shell, "-c", command), {*env, "HOSTNAME"}, _CRON_ENVIRONMENT, review, trusts_files=True)
+        else:
+            scheduler = "anacron" if entry.anacron_id else "supercronic"
+            review_variables((shell, "-c", command), env, f"{scheduler}'s environment", review)
         schedule = ScheduleBody(
             namespace=self._defaults.namespace or "cron",
             name=entry.anacron_id or program_name(command) or "job",
@@ -151,7 +162,7 @@ class _Crontab:
             **self._translate_timing(entry, review, is_cron=is_cron),
             command=CommandTarget(
                 argv=_argv(shell, script, stdin),
-                env={name: value for name, value in self._variables.items() if name not in _NOT_EXPORTED},
+                env={**env},
                 cwd=home or None,
                 user=user,
             ),
@@ -198,7 +209,7 @@ class _Crontab:
             review.note(f"RANDOM_DELAY={minutes} became jitter, which varies per run, so jobs may start out of order")
         return int(minutes) * 60
 
-    def _review_variables(self, review: Review) -> None:
+    def _review_settings(self, review: Review) -> None:
         """Add notes for time zone, mail and daemon variables that behave differently after import."""
         variables, host_zone = self._variables, self._defaults.source_timezone
         zone = variables.get("CRON_TZ") or host_zone

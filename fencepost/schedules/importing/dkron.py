@@ -10,6 +10,7 @@ from msgspec import Struct
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody
 from fencepost.schedules.importing import go_time
 from fencepost.schedules.importing.background import in_foreground, review_detaching
+from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected, Review, Untranslatable
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit
 from fencepost.worker.protocol import CommandTarget
@@ -212,9 +213,11 @@ def _translate_shell_executor(name: str, config: Mapping[str, str], review: Revi
     else:
         argv = _split_shell_words(command, review)
         review_detaching(argv, review)
+    env = {**{variable: value for variable, equals, value in variables if equals}, "ENV_JOB_NAME": name}
+    review_variables(argv, env, "the dkron agent's environment", review)
     return CommandTarget(
         argv=argv,
-        env={**{variable: value for variable, equals, value in variables if equals}, "ENV_JOB_NAME": name},
+        env={**env},
         cwd=config.get("cwd") or None,
         timeout_ms=round(go_time.parse_duration_s(config.get("timeout") or "0") * 1000) or None,
         user=user or None,

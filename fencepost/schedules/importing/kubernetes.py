@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 from fencepost.models.common import Overlap
 from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody
 from fencepost.schedules.importing import go_time
+from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import (
     MAX_CATCH_UP_S,
     PLACEHOLDER,
@@ -27,13 +28,15 @@ from fencepost.worker.protocol import CommandTarget, SecretName, Value
 from fencepost.worker.protocol.targets import PodTarget
 
 HEADER: Final = """\
-# Commands run on the worker's host as the worker's user, without their image. Install their programs there.
+# Commands run on the worker's host as the worker's user, without their image. Install their programs there,
+# and set the image's variables in command.env.
 # To run the jobs in Kubernetes with their whole pod template instead: fencepost import --pods
 # A retry may run on any worker. Missed occurrences are caught up for at most 30 days."""
 
 _DEFAULT_BACKOFF_LIMIT: Final = 6
 _Count = Annotated[int, Meta(ge=0, le=1 << 40)]
 _OVERLAP: Final[dict[str, Overlap]] = {"Allow": "allow", "Forbid": "queue_one", "Replace": "cancel_previous"}
+_SERVICE_VARIABLE: Final = re.compile(r"_SERVICE_HOST$|_PORT(_|$)")
 _REFERENCE: Final = re.compile(r"\$(\$|\(([-._a-zA-Z0-9]+)\))")
 
 
@@ -228,8 +231,10 @@ class _Translator:
             self._review.block(f"replace {PLACEHOLDER} in command.argv with the image's entrypoint")
         words = [*(container.command or [PLACEHOLDER]), *(container.args or [])]
         limits = [each for each in (self._job.active_deadline_seconds, pod.active_deadline_seconds) if each is not None]
+        argv = tuple(self._expand(word, env) for word in words)
+        review_variables(argv, env, "the variables of its image or pod", self._review)
         return CommandTarget(
-            argv=tuple(self._expand(word, env) for word in words),
+            argv=argv,
             env=env,
             cwd=container.working_dir or None,
             timeout_ms=min(limits) * 1000 if limits else None,
@@ -266,6 +271,8 @@ class _Translator:
             known = env.get(match[2]) if match[2] else "$"
             if isinstance(known, SecretName):
                 self._review.block(f"{match[0]} is a secret; make the command read the variable itself")
+            elif known is None and _SERVICE_VARIABLE.search(match[2]):
+                self._review.block(f"the kubelet may take {match[0]} from a Service; replace it with its value")
             value = known if isinstance(known, str) else match[0]
             self._expanded_chars += len(value)
             check_limit(self._expanded_chars, MAX_LINE_CHARS, "characters of expanded variables per job")

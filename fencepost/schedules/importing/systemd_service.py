@@ -8,6 +8,7 @@ from typing import Final
 
 from fencepost.schedules.importing import systemd_time
 from fencepost.schedules.importing.background import review_detaching
+from fencepost.schedules.importing.inherited_variables import review_variables
 from fencepost.schedules.importing.job import Review, Untranslatable
 from fencepost.schedules.importing.limits import MAX_LINE_CHARS, check_limit
 from fencepost.schedules.importing.systemd_conditions import require_visible
@@ -213,8 +214,13 @@ class ServiceTranslator:
         words: list[str | _SplitVariable] = [self._expand(program)]
         for word in map(self._expand, arguments):
             words += [word] if ":" in prefix else self._substitute(word)
+        literal = [word for word in words if isinstance(word, str)]
         if self._value("KillMode") in {"process", "none"}:  # otherwise systemd also kills what is left
-            review_detaching([word for word in words if isinstance(word, str)], self._review)
+            review_detaching(literal, self._review)
+        if not self._env_files:
+            # Specifiers that are expanded on the worker are not the unit's own shell code.
+            argv = ["_".join(word.split("\0")[::2]) for word in literal]
+            review_variables(argv, {*self._env, "HOSTNAME"}, "the service manager's environment", self._review)
         return _Step(words, may_fail="-" in prefix)
 
     def _substitute(self, word: str) -> list[str | _SplitVariable]:
