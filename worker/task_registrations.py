@@ -31,6 +31,7 @@ class Registration(NamedTuple):
     conflict: str = ""
 
 
+_SCRIPT_MODULES: Final = frozenset({"__main__", "__mp_main__", "<run_path>"})
 _numbers: Final = count(1)
 _registrations: Final[dict[str, Registration]] = {}
 
@@ -46,11 +47,33 @@ def record_registration(name: str, function: Callable[..., object], previous: Ca
     old = None if previous is None else _registrations.get(name)
     if old is not None and (previous == function or _is_reload(old, new)):
         new = new._replace(since=old.since, conflict=old.conflict)
+        _warn_about_second_import(previous, function)
     elif old is not None:
         conflict = f"{new.description} replaces {old.description}; give each function its own name, or use an argument"
         new = new._replace(conflict=f"task {name} is registered twice: {conflict}")
         log_once(new.conflict)
     _registrations[name] = new
+
+
+def _warn_about_second_import(previous: Callable[..., object] | None, function: Callable[..., object]) -> None:
+    """Warn, unless one copy is a script, which multiprocessing and its own imports routinely load again."""
+    is_script = any(getattr(each, "__module__", "") in _SCRIPT_MODULES for each in (previous, function))
+    if previous is not None and not is_script and (cause := describe_second_import(previous, function)):
+        log_once(cause)
+
+
+def describe_second_import(first: Callable[..., object], second: Callable[..., object]) -> str | None:
+    """Return the cause and the fix if two functions are copies of one, from a file imported under two names."""
+    code, other = defining_code(first), defining_code(second)
+    if code is None or other is None or (code.co_filename, code.co_qualname) != (other.co_filename, other.co_qualname):
+        return None
+    names = [getattr(each, "__module__", "?") for each in (first, second)]
+    if names[0] == names[1]:
+        return None
+    return (
+        f"{code.co_filename} was imported both as {names[0]} and as {names[1]}, and only the tasks of {names[1]} are"
+        " registered; import it under one name everywhere"
+    )
 
 
 def registration_of(name: str) -> Registration | None:

@@ -33,7 +33,7 @@ from fencepost.doctor.host_checks import (
     check_service,
 )
 from fencepost.doctor.kubernetes import check_kubernetes
-from fencepost.doctor.listeners import loopback_problems, refused_peer_text, wrong_address_text
+from fencepost.doctor.listeners import ipv6_text, loopback_problems, refused_peer_text, wrong_address_text
 from fencepost.doctor.local_worker import check_local_worker, is_unregistered
 from fencepost.doctor.pools import check_pools
 from fencepost.doctor.secrets import find_secret_problem
@@ -176,7 +176,11 @@ def _check_ports(facts: NodeFacts) -> Check:
     """
     name = facts.config.name
     if facts.answers_only_locally:
-        return "ports", "wrong", wrong_address_text(facts.file, facts.config)
+        if name in facts.needing_ipv6:
+            text = ipv6_text(facts.file, facts.config, name)
+        else:
+            text = wrong_address_text(facts.file, facts.config)
+        return "ports", "wrong", text
     if _is_running(facts):
         own = facts.voters[name].cluster
         if own.trouble:
@@ -208,7 +212,11 @@ def _check_peers(facts: NodeFacts) -> Iterator[Check]:
         if name not in responding:
             starting = not (_is_running(facts) or _is_expected_to_run(facts))
             verdict, text = _connection_problem(name, facts.config.voters[name], probe, starting=starting)
-            yield "voters", verdict, (probe.outcome == "refused" and refused_peer_text(facts.config, name)) or text
+            if probe.outcome == "refused" and name in facts.needing_ipv6:
+                text = ipv6_text(facts.file, facts.config, name)
+            elif probe.outcome == "refused":
+                text = refused_peer_text(facts.config, name) or text
+            yield "voters", verdict, text
     if responding:
         yield from _check_clocks(responding, facts.config.timing.clock_step_s)
         yield _check_versions(facts.program, responding)

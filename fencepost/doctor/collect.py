@@ -38,7 +38,7 @@ from fencepost.doctor.facts import (
     WorkerFacts,
 )
 from fencepost.doctor.kubernetes import collect_kubernetes_facts
-from fencepost.doctor.listeners import address_on_other_host, names_bound_to_loopback
+from fencepost.doctor.listeners import address_on_other_host, names_bound_to_loopback, voters_needing_ipv6
 from fencepost.doctor.local_worker import find_local_worker
 from fencepost.doctor.probes import probe_all, probe_own_listener
 from fencepost.errors import InputError
@@ -233,6 +233,7 @@ def _collect_voter_facts(file: Path, clocks: Clocks) -> NodeFacts:
         sqlite_problem=sqlite_problem(),
         connections=host.connections_per_listener(config.data_dir),
         loopback_names=names_bound_to_loopback(config),
+        needing_ipv6=voters_needing_ipv6(config),
         local_worker=find_local_worker(file, config),
         certificates=certificates,
     )

@@ -109,6 +109,7 @@ class NodeFacts:
         sqlite_problem: why the SQLite library is unusable, if it is.
         connections: the most that one listener can have under the voter's open file limit, or this process's.
         loopback_names: the host names under `[listen]` that resolve to loopback here, with those addresses.
+        needing_ipv6: the voters whose hosts have only IPv6 addresses, if this one listens only on IPv4.
         certificates: days until expiry, by holder.
         local_worker: the worker beside it that it has not registered, or why the request cannot be read.
     """
@@ -125,6 +126,7 @@ class NodeFacts:
     sqlite_problem: str | None = None
     connections: int = 0
     loopback_names: Mapping[str, str] = field(default_factory=dict)
+    needing_ipv6: frozenset[str] = frozenset()
     certificates: Mapping[str, int] = field(default_factory=dict)
     local_worker: PendingWorker | str | None = None
 

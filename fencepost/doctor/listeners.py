@@ -6,13 +6,34 @@ from urllib.parse import urlsplit
 
 from fencepost.config.address import ANY_IPV4, WILDCARDS, Address, listen_host
 from fencepost.config.files import NodeConfig
-from fencepost.process.local_address import is_local, loopback_address
+from fencepost.process.local_address import has_only_ipv6, is_local, loopback_address
 
 
 def names_bound_to_loopback(config: NodeConfig) -> dict[str, str]:
     """Return each host name under `[listen]` that resolves to loopback here, with that address."""
     resolved = {name: loopback_address(name) for name in _bound_names(config)}
     return {name: address for name, address in resolved.items() if address is not None}
+
+
+def voters_needing_ipv6(config: NodeConfig) -> frozenset[str]:
+    """Return the voters that have only IPv6 addresses, if this one listens only on IPv4, as they then probably do."""
+    if config.listen.cluster.host != ANY_IPV4:
+        return frozenset()
+    return frozenset(name for name, host in _advertised_hosts(config).items() if has_only_ipv6(host))
+
+
+def ipv6_text(file: Path, config: NodeConfig, name: str) -> str:
+    """Explain why one of `voters_needing_ipv6` does not accept connections."""
+    cause = f"{_advertised_hosts(config)[name]} has only IPv6 addresses"
+    if name != config.name:
+        return (
+            f"{name} refuses connections at {config.voters[name]}: it is stopped, or listens on {ANY_IPV4} although"
+            f" {cause}. Run doctor there"
+        )
+    return (
+        f"{name} listens on {ANY_IPV4}, but {cause}, so nothing can connect: replace {ANY_IPV4} with [::] in {file} and"
+        " in console.toml, and restart both. For a new voter, pass --listen :: to init or join"
+    )
 
 
 def address_on_other_host(file: Path, config: NodeConfig) -> Address | None:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.conditions.health import CERTIFICATE_WARNING_DAYS
 from fencepost.models.consoles import ConsoleForm
+from fencepost.process.local_address import has_only_ipv6
 from fencepost.tls.authority import CertificateError, parse_certificates
 
 TIMEOUT_S: Final = 4.0
@@ -39,7 +40,7 @@ def probe_console(console: ConsoleForm, tls: ssl.SSLContext, now_ms: int) -> Con
             connection.request("GET", "/readyz")
             status = connection.getresponse().status
     except (OSError, http.client.HTTPException, CertificateError, UnicodeError) as error:
-        return replace(console, is_serving=False, problem=_describe(error))
+        return replace(console, is_serving=False, problem=_describe(error, console.url))
     if console.certificate_days is not None and console.certificate_days < 0:
         return replace(console, is_serving=False, problem="its certificate has expired")
     if status != http.client.OK:
@@ -62,7 +63,7 @@ def _with_expiry(console: ConsoleForm, der: bytes, now_ms: int) -> ConsoleForm:
     return replace(console, certificate_days=left_ms // DAY_MS, is_expiring=left_ms < warning_ms)
 
 
-def _describe(error: Exception) -> str:
+def _describe(error: Exception, url: str) -> str:
     """Return a reason without any text from the peer, because it goes into notifications."""
     match error:
         case ssl.SSLCertVerificationError():
@@ -71,6 +72,8 @@ def _describe(error: Exception) -> str:
             return f"no response within {TIMEOUT_S:g} s"
         case ssl.SSLError():
             return "the TLS handshake failed"
+        case ConnectionRefusedError() if has_only_ipv6(urlsplit(url).hostname or ""):
+            return "connection refused; its host has only IPv6 addresses, so if it runs, make it listen on [::]"
         case OSError() if error.strerror:
             return error.strerror.lower()
         case _:

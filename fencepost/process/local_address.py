@@ -19,6 +19,11 @@ def loopback_address(host: str) -> str | None:
     return next((address for _, address in _resolve(host)[:1] if ipaddress.ip_address(address).is_loopback), None)
 
 
+def has_only_ipv6(host: str) -> bool:
+    """Return whether a name or address resolves, and to nothing that a listener on 0.0.0.0 accepts."""
+    return {family for family, _ in _resolve(host)} == {socket.AF_INET6}
+
+
 def _resolve(host: str) -> list[tuple[int, str]]:
     try:
         found = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)

@@ -8,7 +8,7 @@ from typing import Concatenate, ParamSpec, overload
 
 from fencepost.worker.run_parameter import task_parameters
 from fencepost.worker.task import Function, Run, behind_async_to_sync, registered
-from fencepost.worker.task_registrations import log_once, registration_of
+from fencepost.worker.task_registrations import describe_second_import, log_once, registration_of
 from fencepost.worker.task_warnings import dropped_decorator_warning, missing_attempts_warning, task_warnings
 
 P = ParamSpec("P")
@@ -88,6 +88,9 @@ def _find_task(task: Function) -> tuple[str, Function]:
     names = [name for name, each in tasks.items() if each == function]
     label = getattr(task, "__qualname__", type(task).__name__)
     if not names:
+        for each in tasks.values():
+            if cause := describe_second_import(function, each):
+                raise TypeError(f"this copy of {label} is not a task: {cause}")
         raise TypeError(
             f"{label} is not a task; decorate it with @fencepost.task(NAME), and give no other function that name"
         )

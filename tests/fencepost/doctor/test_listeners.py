@@ -13,8 +13,10 @@ from fencepost.doctor import collect, host
 from fencepost.doctor.checks import evaluate
 from fencepost.doctor.facts import Probe
 from fencepost.main import main
+from fencepost.models.consoles import ConsoleForm
 from fencepost.process import one_machine
 from fencepost.process.certificates import load_voter_tls
+from fencepost.process.console_probe import probe_console, probe_context
 
 
 @pytest.fixture
@@ -88,3 +90,31 @@ async def test_doctor_distinguishes_a_wrong_advertised_address_from_a_taken_port
     wrong_address = f"responds on 0.0.0.0:{port}, but not at its advertised address https://127.0.0.9:{port}"
     assert finding.verdict == "wrong"
     assert (wrong_address in finding.says, "is in use" in finding.says) == (is_own, not is_own)
+
+
+@pytest.fixture
+def ipv6_names(monkeypatch):
+    """Resolve every name to ::1 alone."""
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, port, *_a, **_k: [(socket.AF_INET6, 1, 6, "", ("::1", port))])
+
+
+@pytest.mark.usefixtures("ipv6_names")
+@pytest.mark.parametrize("listen", ["0.0.0.0", "[::]"])
+def test_doctor_names_a_host_that_has_only_ipv6_addresses(folder, listen):
+    file = folder / "node1.toml"
+    file.write_text(file.read_text().replace("0.0.0.0:", f"{listen}:"))
+    (facts,) = collect.collect_facts([file], collect.Clocks(lambda: 1_900_000_000, lambda: 0))
+    text = "\n".join(each.says for each in evaluate([replace(facts, answers_only_locally=True)]))
+    is_cause = listen == "0.0.0.0"
+    assert ("but one has only IPv6 addresses, so nothing can connect: replace 0.0.0.0 with [::]" in text) == is_cause
+    assert ("although two has only IPv6 addresses" in text) == is_cause
+    assert ("check DNS" in text) != is_cause
+
+
+@pytest.mark.usefixtures("ipv6_names")
+def test_a_console_that_listens_on_ipv4_under_such_a_name_is_reported_with_the_cause():
+    with socket.create_server(("127.0.0.1", 0)) as console, socket.socket(socket.AF_INET6) as reserved:
+        port = console.getsockname()[1]
+        reserved.bind(("::1", port))
+        found = probe_console(ConsoleForm("node1", f"https://one:{port}"), probe_context(None), 0)
+    assert found.problem.startswith("connection refused; its host has only IPv6 addresses")
