@@ -31,7 +31,7 @@ DATABASES = {
     "default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "postgres", "HOST": os.environ["DB"]}
 }
 """
-ORDER = "\nclass Order(models.Model):\n    pass\n"
+ORDER = "\nclass Order(models.Model):\n    customer_id = models.IntegerField(default=7)\n"
 PAYMENTS = """
 from pathlib import Path
 
@@ -90,7 +90,7 @@ class Shop:
         return self.client.wait(self.client.trigger("shop/sweep").run_id, HANG_S).state
 
     def job(self, order):
-        return self.client.job(f"Order-{order}", namespace="shop")
+        return self.client.job(f"customer-7/order-{order}", namespace="shop")
 
     def row(self, order):
         return self.database.query(f"select state, submitted from shop_charge where order_id = {order}")
@@ -237,7 +237,9 @@ def test_a_charge_with_an_unknown_result_is_too_late_to_cancel_and_is_not_repeat
 
 def test_a_refused_row_fails_the_sweep_without_blocking_others(shop, order):
     later = next(ORDER_IDS)
-    shop.client.submit("billing.charge", namespace="shop", id=f"Order-{order}", args={"order": 0}, delay=3600).cancel()
+    shop.client.submit(
+        "billing.charge", namespace="shop", id=f"customer-7/order-{order}", args={"order": 0}, delay=3600
+    ).cancel()
     shop.place_and_crash(order, later)
     assert shop.sweep() == "Failed"
     assert shop.outcome(later) == CHARGED_ONCE

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(300)]
 PAGE = (ROOT / "docs/jobs/flask-and-fastapi.md").read_text()
 FILES = dict(re.findall(r"(?s)```python\n# (\S+)\n(.*?)```", PAGE))
 SCHEMA = """
-create table orders (id serial primary key, item text check (item <> 'sold-out'));
+create table orders (id serial primary key, item text check (item <> 'sold-out'), customer_id int);
 create table invoices (id serial primary key, order_id int references orders deferrable initially deferred, share text);
 insert into orders select n, 'book' from generate_series(1000, 1099) n where n % 3 <> 0;
 create function linger() returns trigger language plpgsql as 'begin perform pg_sleep(0.1); return new; end';
@@ -36,6 +36,7 @@ class Base(DeclarativeBase):
 class Order(Base):
     __tablename__ = "orders"
     item: Mapped[str]
+    customer_id: Mapped[int | None]
 
 class Invoice(Base):
     __tablename__ = "invoices"
@@ -132,7 +133,7 @@ browser = TestClient(app, raise_server_exceptions=False)
 }
 PLACE_ORDERS = """
 with browser:
-    print(*(browser.post(f"/orders?item={item}").status_code for item in ("book", "sold-out", "pen")))
+    print(*(browser.post(f"/customers/7/orders?item={item}").status_code for item in ("book", "sold-out", "pen")))
 """
 
 
@@ -224,5 +225,5 @@ def test_only_a_committed_order_gets_a_job(shop, module):
         assert done.stdout == "200 500 200\n", done.stderr
         orders = shop.column("select id from orders where id < 1000 order by 1")
         jobs = [shop.client.job(each.id, namespace="shop").wait(HANG_S) for each in shop.client.jobs(namespace="shop")]
-    assert {each.id: each.state for each in jobs} == {f"invoice-{each}": "Succeeded" for each in orders}
+    assert {each.id: each.state for each in jobs} == {f"customer-7/invoice-{each}": "Succeeded" for each in orders}
     assert shop.column("select order_id from invoices order by 1") == orders[-2:]

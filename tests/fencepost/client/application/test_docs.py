@@ -21,7 +21,7 @@ def test_the_how_to_postpones_a_job_and_reruns_only_temporary_failures(monkeypat
             raise fencepost.PermanentError if run.job_id == "Declined" else ConnectionError
 
     client = fencepost.testing.Client()
-    for job_id, delay in [("Declined", 1), ("Offline", 2), ("Order-42", 60)]:
+    for job_id, delay in [("Declined", 1), ("Offline", 2), ("customer-7/order-42", 60)]:
         client.submit(fencepost.call(charge), namespace="shop", id=job_id, delay=delay)
     client.advance(2)
     example = re.search(r"(?s)## Postpone, list and rerun jobs\n\n```python\n(.*?)```", HOW_TO)[1]
@@ -29,4 +29,30 @@ def test_the_how_to_postpones_a_job_and_reruns_only_temporary_failures(monkeypat
     client.advance(timedelta(hours=2, seconds=-1))
     assert calls == ["Declined", "Offline", "Offline"]
     client.advance(1)
-    assert calls[3:] == ["Order-42"]
+    assert calls[3:] == ["customer-7/order-42"]
+
+
+def test_the_recipe_runs_one_job_per_key_and_the_last_run_sees_the_last_edit(monkeypatch):
+    for name in ("_tasks", "_isolated", "_hooks"):
+        monkeypatch.setattr(f"fencepost.worker.task.{name}", {})
+    versions, events = {1: 0, 2: 0}, []
+
+    def edit(document):
+        versions[document] += 1
+        recipe["request_sync"](client, document)
+
+    @fencepost.task("docs.sync")
+    def sync(document: int):
+        events.append(f"start {document} at version {versions[document]}")
+        if len(events) == 1:
+            for each in (1, 1, 1, 2):
+                edit(each)
+            client.advance("2h")  # starts whatever may run beside this one, and outlasts the default catch-up window
+        events.append(f"end {document}")
+
+    page = (ROOT / "docs/jobs/limit-concurrency.md").read_text()
+    client, recipe = fencepost.testing.Client(), {"fencepost": fencepost, "sync": sync}
+    exec(re.search(r"(?s)## One running job per key.*?```python\n(.*?)```", page)[1], recipe)
+    edit(1)
+    client.advance()
+    assert events == ["start 1 at version 1", "start 2 at version 1", "end 2", "end 1", "start 1 at version 4", "end 1"]
