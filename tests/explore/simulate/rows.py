@@ -271,7 +271,7 @@ class Rows:
             and row["scheduled_for_ms"]
             and (before is None or before["state"] != "Succeeded")
         ):
-            self.dependencies.record_success(row, self._defined)
+            self.dependencies.record_success(row, self._defined, self._world.checker.version)
         if (
             row["state"] == "Unknown"
             and (before is None or before["state"] != "Unknown")

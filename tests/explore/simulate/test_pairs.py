@@ -70,6 +70,7 @@ TAKES_EFFECT_AFTER = {
     "resume": ("running and paused",),
     "resume --catch-up": ("running and paused",),
     "reuse a name": ("scheduled", "rename and edit"),
+    "add a check": ("running, with a dependant",),
     "pause the dependant": ("running, with a dependant",),
     "resume the dependant": ("running, with a dependant", "pause the dependant"),
     "backfill the dependant --force": ("attested, but complete", REPORT),
@@ -106,6 +107,16 @@ VERSION_5_DEFECTS = {
     "backfill_of_a_webhook_that_a_restore_lost": "rule 4: a webhook arrived under a second key",
 }
 """By saved plan, what goes wrong under cluster version 5."""
+VERSION_6_DEFECTS = {
+    ("failed, and a dependant replaced a cron schedule", "rerun"): "rule 1: nobody asked to repeat a reported success",
+    ("succeeded, with a paused dependant", "resume the dependant"): "rule 4: the paused dependant recorded nothing",
+    ("paused for three periods, with a slow dependant", "resume --catch-up"): "rule 4: the dependant did not follow",
+}
+PAIRS_WARNED_OF = {
+    ("running, with a dependant", "add a check"): "rule 4: an edit skipped a waiting occurrence",
+    ("succeeded today, from a list", "retime later"): "rule 4: a period ran twice",
+    ("pruned for a period", "roll back"): "rule 4: a revival hid a missed run",
+}
 WARNED_OF = {
     "daily_schedule_moved_later": "rule 4: a period ran twice",
     "daily_schedule_moved_earlier": "rule 4: a period was left out",
@@ -116,6 +127,8 @@ WARNED_OF = {
 
 SAMPLE = [
     *VERSION_4_DEFECTS,
+    *VERSION_6_DEFECTS,
+    *PAIRS_WARNED_OF,
     ("unknown after a crash", "rename", "trigger"),
     ("running and paused", "rename and edit", "roll back"),
     ("succeeded", "rename", "backfill"),
@@ -194,6 +207,19 @@ def test_fixed_pair(case, interface):
 @pytest.mark.slow
 def test_oracle_detects_defect_of_version_4(case):
     assert "\n".join(run(pair_plan(*case, version=4)).violations).startswith(VERSION_4_DEFECTS[case])
+
+
+@pytest.mark.parametrize("case", VERSION_6_DEFECTS, ids="; ".join)
+@pytest.mark.slow
+def test_oracle_detects_defect_of_version_6(case):
+    assert VERSION_6_DEFECTS[case] in "\n".join(run(pair_plan(*case, version=6)).violations)
+
+
+@pytest.mark.parametrize("case", PAIRS_WARNED_OF, ids="; ".join)
+@pytest.mark.slow
+def test_oracle_detects_a_pair_without_its_warning(case, monkeypatch):
+    monkeypatch.setattr(Outcome, "warnings", [])
+    assert PAIRS_WARNED_OF[case] in "\n".join(run(pair_plan(*case)).violations)
 
 
 def saved_plan(name):

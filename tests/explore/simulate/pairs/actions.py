@@ -11,7 +11,9 @@ from tests.explore.simulate.operations.timetable import timestamp
 from tests.explore.simulate.pairs import interfaces
 from tests.explore.simulate.pairs.oracle import (
     ALIVE,
+    CHECK,
     DEPENDANT,
+    PREDECESSOR,
     RESTORED,
     SCHEDULE,
     SUCCEEDED,
@@ -107,21 +109,38 @@ class Operator:
         is_only_renamed = intent.is_defined and is_same_work and not intent.is_made_at_run_time
         if release.name not in {None, *intent.names} and not is_only_renamed:
             release = replace(release, renamed_from=intent.name)
-        self.named.update((self._schedule, _DEPENDANT))
-        if (await self._apply(self._with_set(command), self.project.declarations(release), ALERTS)).succeeded:
+        self.named.update((self._schedule, _DEPENDANT, f"{NAMESPACE}/{CHECK}", f"{NAMESPACE}/{PREDECESSOR}"))
+        outcome = await self._apply(self._with_set(command), self.project.declarations(release), ALERTS)
+        if outcome.succeeded:
             self.project.deployed(release)
-            self._oracle.ask(has_dependant=self.project.has_dependant and release.name is not None)
+            self._oracle.was_warned_of_redefinition |= any("(redefined)" in each for each in outcome.warnings)
+            others = ("has_dependant", "has_predecessor", "has_check")
+            self._oracle.ask(**{each: getattr(self.project, each) and release.name is not None for each in others})
             if release.name is not None:
+                self._check_revival(intent, outcome)
                 self._defined(release, is_made_at_run_time=False)
             elif not (intent.is_made_at_run_time and (self.uses_python or self.project.set_name)):
-                await self._stop_planning(is_defined=False)
+                pruned_s = self._cluster.now_s() if intent.is_defined else intent.pruned_s
+                await self._stop_planning(is_defined=False, pruned_s=pruned_s)
+
+    def _check_revival(self, before, outcome):
+        """Require the deployment that brings back a pruned schedule to name an occurrence that it missed."""
+        if before.pruned_s is None or before.pause:
+            return
+        due_s = before.pruned_s + 1 + before.timetable.until_next_s(before.pruned_s + 1)
+        is_revived = any(
+            each["outcome"] == "revived" and SCHEDULE in each["name"] for each in outcome.value["schedules"]
+        )
+        is_named = any(interfaces.MISSED in each for each in outcome.warnings)
+        has_missed = is_revived and due_s < self._cluster.now_s() - 1
+        self._oracle.require(is_named or not has_missed, f"rule 4: a revival hid a missed run: {timestamp(due_s)}")
 
     def _with_set(self, command):
         return f"{command} --set {self.project.set_name}" if self.project.set_name else command
 
     def _defined(self, release, **changes):
         names = self._oracle.intent.names | {release.name}
-        self._oracle.ask(name=release.name, names=names, is_defined=True, **changes)
+        self._oracle.ask(name=release.name, names=names, is_defined=True, pruned_s=None, **changes)
         self._oracle.ask(call=release.call, timetable=release.timetable)
 
     async def apply(self):
@@ -166,6 +185,15 @@ class Operator:
             if outcome.succeeded and outcome.value["schedules"][0]["outcome"] == "created":
                 await self._command("delete", name)
 
+    async def replace_predecessor(self):
+        self.project.has_predecessor, self.project.has_dependant = False, True
+        await self.apply()
+
+    async def add_check(self):
+        """Make the dependant, if there is one, follow the schedule through a new one."""
+        self.project.has_check = self.project.has_dependant
+        await self.apply()
+
     async def deploy_webhook(self):
         await self._command("apply -f", self.project.write_file(WEBHOOK))
 
@@ -192,7 +220,7 @@ class Operator:
 
     async def delete(self):
         if (await self._change("delete", "delete", self._schedule)).succeeded:
-            await self._stop_planning(is_defined=False, pause=None)
+            await self._stop_planning(is_defined=False, pause=None, pruned_s=None)
 
     # Schedules.
 
@@ -209,8 +237,19 @@ class Operator:
             self._oracle.ask(is_dependant_paused=True)
 
     async def resume_dependant(self):
-        if (await self._change("enable", "resume", _DEPENDANT)).succeeded:
-            self._oracle.ask(is_dependant_paused=False)
+        """Resume the dependant, and run the backfill that this reports. It must queue all that it was reported for."""
+        outcome = await self._change("enable", "resume", _DEPENDANT)
+        if not outcome.succeeded:
+            return
+        self._oracle.ask(is_dependant_paused=False)
+        if skipped := interfaces.as_json(outcome.value).get("skipped"):
+            span = ("--from", skipped["from"], "--to", skipped["to"])
+            replay = await self._command("backfill", _DEPENDANT, *span)
+            runs = {each["run_id"]: each for each in await list_runs(self._cluster)}
+            for run_id in replay.value["runs"] if replay.succeeded else ():
+                self._oracle.requested("backfill", work_of(runs[run_id]))
+            reasons = {each["why"] for each in replay.value["left"]} if replay.succeeded else set()
+            self._oracle.require("disabled" not in reasons, "rule 3: a backfill omitted what a pause left out")
 
     async def trigger(self):
         outcome = await self._change("trigger", "trigger", self._schedule)
@@ -397,6 +436,7 @@ ACTIONS = {
     "change the zone": Operator.change_zone,
     "change the namespace": Operator.change_namespace,
     "reuse a name": Operator.reuse_name,
+    "add a check": Operator.add_check,
     "deploy a webhook": Operator.deploy_webhook,
     "deploy others": Operator.deploy_others,
     "put_schedule": Operator.put_schedule,

@@ -26,6 +26,8 @@ from tests.support.clients import client_of
 
 MODULE = __name__
 """For `--tasks`. Importing it declares nothing; see `declared`."""
+MISSED = "while it was pruned"
+"""Marks the warning of a revival. It concerns only periods in which the schedule was stopped, so it excuses none."""
 _URL = "http://simulated.invalid"
 _parser = cache(parser)
 
@@ -45,9 +47,12 @@ class Outcome:
     @property
     def has_warned(self):
         """Whether it succeeded with a warning about the change, as opposed to a report of progress."""
-        if isinstance(self.value, dict):
-            return self.succeeded and bool(self.value.get("warnings"))
-        return self.succeeded and bool(getattr(self.value, "warnings", None))
+        return any(MISSED not in each for each in self.warnings)
+
+    @property
+    def warnings(self):
+        found = self.value.get("warnings") if isinstance(self.value, dict) else getattr(self.value, "warnings", None)
+        return found if self.succeeded and found else []
 
 
 @contextmanager

@@ -17,6 +17,10 @@ ALIVE = "a live job"
 RESTORED = "a restored result"
 
 SCHEDULE, DEPENDANT = "payout", "receipt"
+PREDECESSOR = f"{DEPENDANT}-cron"
+"""Does the dependant's work on a calendar of its own, until the dependant replaces it."""
+CHECK = "check"
+"""Runs between the schedule and its dependant, once it is added."""
 TASK = "async"
 """The only task that workers have."""
 UNFINISHED = ("Scheduled", "Pending", "Active", "Cancelling", "Unknown")
@@ -42,6 +46,7 @@ class Launch:
         is_lost: a restore left the cluster without a run for it.
         is_requested: a command asked for it.
         is_awaited: the dependant was enabled when its result arrived, and no restore has cast doubt on its time.
+        is_left_out: likewise, but the dependant was paused.
         waived: the overrides under which it has been repeated.
     """
 
@@ -55,6 +60,7 @@ class Launch:
     is_lost: bool = False
     is_requested: bool = False
     is_awaited: bool = False
+    is_left_out: bool = False
     waived: set = field(default_factory=set)
 
     @property
@@ -87,6 +93,7 @@ class Intent:
         kept: the other schedules and notification rules.
         cancelled: works that must not launch.
         planned: the works that existed when the schedule was last paused or removed.
+        pruned_s: since when it has been pruned; None if it is not, or a restore or clock change followed.
         drained: the runs that the worker had when it was drained; None unless it is.
     """
 
@@ -96,6 +103,9 @@ class Intent:
     is_made_at_run_time: bool = False
     has_dependant: bool = False
     is_dependant_paused: bool = False
+    has_predecessor: bool = False
+    has_check: bool = False
+    pruned_s: float | None = None
     call: Call = FIRST_CALL
     timetable: Timetable = field(default_factory=Timetable)
     pause: str | None = None
@@ -113,6 +123,8 @@ class Oracle:
         owed: by work, the successful command that promised to launch it.
         due_s: by job, the monotonic time before which it must not start.
         attempts: how many launches the retry policy allows.
+        has_had_doubt: a run may have been Unknown or Cancelling.
+        was_warned_of_redefinition: a deployment has warned that it skips a waiting occurrence.
     """
 
     def __init__(self, clock, report):
@@ -124,6 +136,8 @@ class Oracle:
         self._restored_s = 0
         self._rerun_together = set()
         self._promised_versions = {}
+        self.has_had_doubt = self.was_warned_of_redefinition = False
+        self._predecessor_until_s = 0
 
     def launches(self):
         return self._launches
@@ -133,6 +147,8 @@ class Oracle:
             self._report(violation)
 
     def ask(self, **changes):
+        if self.intent.has_predecessor:
+            self._predecessor_until_s = max(self._predecessor_until_s, self._clock.wall_ms() / 1000)
         self.intent = replace(self.intent, **changes)
 
     # Messages from workers, as they reach the owner.
@@ -149,7 +165,11 @@ class Oracle:
         self.holds.pop(run_id, None)
         for launch in self._launches_of(run_id, attempt):
             if launch.reported == UNKNOWN:
-                launch.is_awaited = self._is_dependant_enabled() and launch.due_s > self._restored_s
+                is_followed = (
+                    self.intent.has_dependant and not self.intent.has_check and launch.due_s > self._restored_s
+                )
+                launch.is_awaited = is_followed and not self.intent.is_dependant_paused
+                launch.is_left_out = is_followed and self.intent.is_dependant_paused
             if result == "succeeded" or (result == "failed" and launch.reported != RESTORED):
                 launch.reported = SUCCEEDED if result == "succeeded" else FAILED
                 self._excuse_rerun(launch)
@@ -161,6 +181,7 @@ class Oracle:
 
     def contact_lost(self, worker=None):
         """Forget the polls of one worker, or of all."""
+        self.has_had_doubt |= worker is not None
         for launch in self._launches:
             launch.is_listed = launch.is_listed and worker not in {None, launch.worker}
 
@@ -195,6 +216,7 @@ class Oracle:
                 launch.waived.add(SUCCEEDED)
 
     def cancelled(self, works):
+        self.has_had_doubt |= bool(works)
         self.ask(cancelled=self.intent.cancelled | set(works))
         for work in works:
             self.owed.pop(work, None)
@@ -208,6 +230,7 @@ class Oracle:
     def clock_jumped(self):
         """Jobs may now be due, and the catch-up window of other work may have closed."""
         self.due_s.clear()
+        self.ask(pruned_s=None)
         self.owed = {work: command for work, command in self.owed.items() if work.startswith("job:")}
 
     def snapshot(self, rows):
@@ -216,14 +239,17 @@ class Oracle:
 
     def restored(self, snapshot):
         """Forget what the backup lacks. Work that a wrong clock started early leaves no trace in it at all."""
+        self.ask()
         self.intent, due_s, reported, unfinished = snapshot
+        self.ask(pruned_s=None)
+        self.has_had_doubt = True
         self.due_s, self.owed, self.holds, self._overrides, self._slots = dict(due_s), {}, {}, {}, set()
         now_s = self._clock.wall_ms() / 1000
         self._restored_s = max(self._restored_s, now_s)
         self._launches = [each for each in self._launches if each in reported or each.due_s <= now_s]
         for launch in self._launches:
             launch.reported = reported.get(launch, UNKNOWN)
-            launch.is_awaited = False
+            launch.is_awaited = launch.is_left_out = False
             launch.holds_slot &= launch.work in unfinished
             launch.is_lost |= launch not in reported and launch.work not in unfinished
             if launch.reported != SUCCEEDED:
@@ -263,7 +289,8 @@ class Oracle:
             self.require(work == oldest, f"rule 3: a rerun overtook an older one: {work}, before {oldest}")
         version = self._promised_versions.pop(work, launch.version)
         self.require(launch.version == version, f"rule 3: `rerun --current` ran another definition: {work}")
-        if work.startswith(DEPENDANT):
+        may_be_predecessor = self.intent.has_predecessor or launch.due_s <= self._predecessor_until_s
+        if work.startswith(DEPENDANT) and not may_be_predecessor:
             upstream = [each.execution for each in self._launches if each.work == work.replace(DEPENDANT, SCHEDULE)]
             has_succeeded = any(each.completed and each.end != "failed" for each in upstream)
             self.require(has_succeeded, f"rule 2: the dependant of failed or unfinished work ran: {work}")
@@ -276,7 +303,7 @@ class Oracle:
         self.require(not is_drained, f"rule 3: launched on a drained worker: {work}")
         is_early = self._clock.mono_s() < self.due_s.get(work, 0) - 1
         self.require(not is_early, f"rule 3: launched before its due time: {work}")
-        if work.startswith(DEPENDANT):
+        if work.startswith(DEPENDANT) and not self._predecessor_until_s:  # whose Unknown runs hold only itself
             self.require(not self._held(DEPENDANT), f"rule 2: launched despite an Unknown hold: {work}")
         if not work.startswith(SCHEDULE):
             return
@@ -322,7 +349,7 @@ class Oracle:
         return self.intent.is_defined and self.intent.call.task == TASK and not (self.intent.pause or self._held())
 
     def expects_dependant(self):
-        return self._is_dependant_enabled() and not self._held(DEPENDANT)
+        return self._is_dependant_enabled() and not (self._held(DEPENDANT) or self._held(CHECK))
 
     def _is_dependant_enabled(self):
         return self.intent.has_dependant and not self.intent.is_dependant_paused

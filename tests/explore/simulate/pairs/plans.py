@@ -57,6 +57,17 @@ _BASIC = {
         {"script": ["fails", "finishes"], "scripted": 2, "has_dependant": True, "dependant_script": ["overruns"]},
         (*_LAUNCH, ("wait", 230)),
     ),
+    "failed, and a dependant replaced a cron schedule": (
+        {"script": ["fails"], "has_predecessor": True},
+        (*_FINISH, ("replace_predecessor",)),
+    ),
+    "succeeded, with a paused dependant": ({"has_dependant": True}, (("operator", "pause the dependant"), *_LAUNCH)),
+    "paused for three periods, with a slow dependant": (
+        {"has_dependant": True, "dependant_script": ["overruns"], "policies": {"catch_up": {"policy": "all"}}},
+        (("operator", "pause"), *_START, ("wait", 310)),
+    ),
+    "pruned for a period": ({}, (("operator", "prune"), *_LAUNCH, ("wait", 2))),
+    "succeeded today, from a list": (_DAILY | {"listed_days": 7}, (*_LAUNCH, ("wait", 1))),
     "due later today": (_DAILY, _START),
     "succeeded today": (_DAILY, (*_LAUNCH, ("wait", 1))),
 }

@@ -3,7 +3,7 @@
 import json
 from dataclasses import dataclass, field, replace
 
-from tests.explore.simulate.pairs.oracle import DEPENDANT, FIRST_CALL, SCHEDULE, TASK, Call
+from tests.explore.simulate.pairs.oracle import CHECK, DEPENDANT, FIRST_CALL, PREDECESSOR, SCHEDULE, TASK, Call
 from tests.explore.simulate.pairs.timetable import Timetable
 
 NAMESPACE = "shop"
@@ -42,6 +42,10 @@ class Project:
         task: the schedule's task until the first edit.
         policies: further keys of the schedule.
         set_name: for `apply --set`.
+
+    Attributes:
+        has_predecessor: a cron schedule does the dependant's work.
+        has_check: the dependant follows the schedule through another one.
     """
 
     def __init__(
@@ -57,6 +61,7 @@ class Project:
         set_name=None,
     ):
         self._folder, self.attempts, self._timeout_s, self.has_dependant = folder, attempts, timeout_s, has_dependant
+        self.has_predecessor = self.has_check = False
         self.policies, self.set_name = policies or {}, set_name
         self._releases, self._changes, self.first_task = [Release(call=Call(task, 1), timetable=timetable)], 1, task
 
@@ -95,8 +100,12 @@ class Project:
             found[release.name] = (
                 self.settings(SCHEDULE, release.call) | release.timetable.keys() | self.policies | former
             )
+            if self.has_check:
+                found[CHECK] = self.settings(CHECK) | {"after": release.name}
             if self.has_dependant:
-                found[DEPENDANT] = self.settings(DEPENDANT) | {"after": release.name}
+                found[DEPENDANT] = self.settings(DEPENDANT) | {"after": CHECK if self.has_check else release.name}
+            if self.has_predecessor:
+                found[PREDECESSOR] = self.settings(DEPENDANT) | release.timetable.keys()
         return {f"{NAMESPACE}/{name}": settings for name, settings in found.items()}
 
     def write_file(self, tables):

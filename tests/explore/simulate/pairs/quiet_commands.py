@@ -8,7 +8,7 @@ from collections import defaultdict
 from tests.explore.simulate.operations.timetable import seconds, timestamp
 from tests.explore.simulate.pairs.oracle import DEPENDANT, SCHEDULE, SUCCEEDED
 
-_DEFINITION = ("namespace", "name", "cron", "timezone", "task", "enabled", "held", "source", "set")
+_DEFINITION = ("namespace", "name", "cron", "at", "timezone", "task", "enabled", "held", "source", "set")
 _PLANNING_S = 2
 """How long after its time an occurrence must be on record."""
 
@@ -85,6 +85,7 @@ class QuietCommands:
         scheduled = [each for each in launches if each.work.endswith(timestamp(each.due_s))]
         self._check_repeated_periods(scheduled)
         self._check_live_occurrences(listing, scheduled)
+        self._check_redefinitions(listing)
         if self._keeps_history:
             self._check_dropped_periods(listing)
             self._check_dependant(listing, scheduled)
@@ -120,13 +121,26 @@ class QuietCommands:
             self._oracle.require(not is_displaced, violation)
 
     def _check_dependant(self, listing, launches):
-        """Require a run of the dependant after each success. Only after a live one may its overlap policy skip it."""
-        rows = {each["scheduled_for"]: each for each in _occurrences(listing, DEPENDANT)}
-        succeeded = {each["run_id"] for each in listing.in_state("Succeeded")}
+        """Require a run of the dependant after each success, or a skip if it was paused."""
+        occurrences = sorted(_occurrences(listing, DEPENDANT), key=lambda each: bool(each["run_id"]))
+        rows = {each["scheduled_for"]: each for each in occurrences}  # a predecessor's run counts before a skip
+        succeeded = {each["run_id"]: each for each in listing.in_state("Succeeded")}
         last_launches = {each.execution.run_id: each for each in launches}
         for run_id, launch in last_launches.items():
-            if run_id in succeeded and launch.reported == SUCCEEDED and launch.is_awaited:
-                row = rows.get(timestamp(launch.due_s), {})
-                may_skip = row.get("reason") == "overlap" and not launch.is_requested
+            if run_id not in succeeded or launch.reported != SUCCEEDED:
+                continue
+            row = rows.get(timestamp(launch.due_s), {})
+            if launch.is_left_out:
+                self._oracle.require(row, f"rule 4: the paused dependant recorded nothing: {launch.work}")
+            if launch.is_awaited:
+                # A catch-up queues behind any run of the dependant but an uncertain one.
+                must_queue = succeeded[run_id]["caught_up"] and not self._oracle.has_had_doubt
+                is_queued = launch.is_requested or (must_queue and row.get("blocked_by") in succeeded)
+                may_skip = row.get("reason") == "overlap" and not is_queued
                 violation = f"rule 4: the dependant did not follow: {launch.work}"
                 self._oracle.require(row.get("run_id") or may_skip, violation)
+
+    def _check_redefinitions(self, listing):
+        for row in _occurrences(listing, DEPENDANT):
+            is_quiet = row["reason"] == "redefined" and not self._oracle.was_warned_of_redefinition
+            self._oracle.require(not is_quiet, f"rule 4: an edit skipped a waiting occurrence: {row['scheduled_for']}")

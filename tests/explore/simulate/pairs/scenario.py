@@ -121,7 +121,12 @@ class PairScenario(Deployment):
         timetable = Timetable(settings.pop("period_s", PERIOD_S))
         if timetable.is_daily:
             timetable = timetable.moved_to(self.began_s + FIRST_DUE_S)
+        if days := settings.pop("listed_days", 0):
+            today = timetable.period_of(self.began_s + FIRST_DUE_S)
+            timetable = timetable._replace(listed=range(today, today + days))
+        has_predecessor = settings.pop("has_predecessor", False)
         project = Project(self.home, timetable, **settings)
+        project.has_predecessor = has_predecessor
         self.operator = Operator(self, project, uses_python=interface == "python")
         self.oracle.attempts = self.operator.project.attempts
         await self.operator.set_up()
@@ -130,6 +135,9 @@ class PairScenario(Deployment):
         )
         await self.operator.submit(JOB, delay_s)
         await self.do_backup("old")
+
+    async def do_replace_predecessor(self):
+        await self._operate(Operator.replace_predecessor)
 
     async def do_start(self, worker):
         if worker not in self.hosts:

@@ -2,6 +2,8 @@
 
 from typing import NamedTuple
 
+from tests.explore.simulate.operations.timetable import timestamp
+
 PERIOD_S = 120
 DAY_S = 86_400
 _OFFSETS_S = {"UTC": 0, "Asia/Kathmandu": 345 * 60}  # an odd number of minutes moves both kinds of schedule
@@ -12,11 +14,13 @@ class Timetable(NamedTuple):
 
     Attributes:
         minute: of the period, in local time.
+        listed: the periods whose times an `at` list names, in place of a cron expression.
     """
 
     period_s: int = PERIOD_S
     minute: int = 0
     zone: str = "UTC"
+    listed: range | None = None
 
     @property
     def is_daily(self):
@@ -24,6 +28,8 @@ class Timetable(NamedTuple):
 
     def keys(self):
         """Return the keys of a schedule's definition."""
+        if self.listed:
+            return {"at": [timestamp(self.due_s(each)) for each in self.listed], "timezone": self.zone}
         hour, minute = divmod(self.minute, 60)
         cron = f"{minute} {hour} * * *" if self.is_daily else f"{minute}-59/2 * * * *"
         return {"cron": cron, "timezone": self.zone}
