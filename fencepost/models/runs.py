@@ -284,7 +284,8 @@ class DependantForm(Struct, frozen=True):
     def warning(self, count: int = 1) -> str:
         """Return the warning for a dependant that is newer than this many occurrences."""
         occurrences, them = ("the occurrence", "it") if count == 1 else (f"{count:,} of the occurrences", "them")
-        newer = f"the dependant {self.schedule} was created after {occurrences}"
+        created = "created" if self.starts else "created or revived"
+        newer = f"the dependant {self.schedule} was {created} after {occurrences}"
         if self.starts:
             return f"{newer}, and will run for {them}; if that work is already done, disable the dependant for now"
         return (

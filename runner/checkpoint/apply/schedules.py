@@ -43,13 +43,13 @@ from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
 from fencepost.runner.checkpoint.records import Endpoint, Head, RunState, Schedule
-from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
+from fencepost.runner.checkpoint.states.occurrence import has_same_times
 from fencepost.runner.checkpoint.tables import coverage, payloads, predecessors, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.payloads import store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, format_timestamp
 from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
-from fencepost.runner.schedule_spec import After, AppliedBy, EndpointSpec, PoolSpec, ScheduleSpec, changed_keys
+from fencepost.runner.schedule_spec import AppliedBy, EndpointSpec, PoolSpec, ScheduleSpec, changed_keys
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol.shared_defaults import defaults_bytes
 
@@ -355,27 +355,13 @@ def _build_edit(
     if stored is not None and has_same_times(spec, stored):
         left_out_ms = stored.left_out_ms
     edit = msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms)
-    return msgspec.structs.replace(edit, had_predecessor=1) if _has_predecessor(commit, op, edit, found) else edit
-
-
-def _has_predecessor(commit: Commit, op: Apply, edit: Edit, found: Deployment) -> bool:
-    """Return whether another schedule had a target that this dependant has, or had before the edit."""
     if not commit.has(Feature.RECORDED_DEPENDANTS) or edit.outcome == "unchanged":
-        return False
-    spec, stored = edit.spec, edit.stored
-    if stored is not None and stored.had_predecessor:
-        return True
-    if not isinstance(spec.trigger, After):
-        return False
-    # A replacement is also recognized if its target differs in a setting such as the timeout.
-    if spec.full_name in found.replaced:
-        return True
-    if stored is None:
-        return predecessors.exists(commit.tables, spec, commit.now_ms, same_namespace=op.bounded)
-    created_ms = coverage_of(stored).created_ms
-    specs = (stored.spec, msgspec.structs.replace(spec, schedule_id=stored.schedule_id))
-    live_specs = specs if stored.deleted_ms is None else specs[1:]  # a tombstone has no target
-    return any(predecessors.exists(commit.tables, each, created_ms, same_namespace=op.bounded) for each in live_specs)
+        return edit
+    is_replacement = spec.full_name in found.replaced
+    until_ms = predecessors.until_ms_after(
+        commit.tables, spec, stored, commit.now_ms, is_replacement=is_replacement, same_namespace=op.bounded
+    )
+    return msgspec.structs.replace(edit, predecessor_until_ms=until_ms)
 
 
 def _may_keep_upstream(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> bool:

@@ -40,7 +40,7 @@ _DEFINED: Final = (
     *first_watermark.PlanningStart._fields,
     *_LABELS,
     "left_out_ms",
-    "had_predecessor",
+    "predecessor_until_ms",
 )
 _COVERAGE: Final = occurrence.Coverage._fields
 """Columns that are null before `Feature.COVERAGE`. Until then, an apply also keeps `paused_ms` and `deleted_digest`."""
@@ -88,7 +88,7 @@ class Edit(Struct, frozen=True, gc=False):
     former_names: str | None = None
     former_targets: str | None = None
     left_out_ms: int | None = None
-    had_predecessor: int | None = None
+    predecessor_until_ms: int | None = None
 
     @property
     def renamed_from(self) -> str | None:
@@ -124,7 +124,10 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
                 relabelled.append((spec.schedule_id, *edit.labels, commit.revision))
                 commit.mark_changed(f"schedule:{spec.schedule_id}")
             continue
-        handover = Handover() if stored is None else record_handover(commit, db, stored, spec)
+        handover = Handover()
+        if stored is not None:
+            known = msgspec.structs.replace(stored, predecessor_until_ms=edit.predecessor_until_ms)
+            handover = record_handover(commit, db, known, spec)
         digest = digest_of(edit.target)
         rows.append(_row(commit, spec, edit, digest, handover))
         if stored is None or stored.digest != digest:
@@ -187,7 +190,7 @@ def _row(commit: Commit, spec: ScheduleSpec, edit: Edit, digest: str, handover: 
         *first_watermark.planning_start(spec, stored, commit.head, commit.version),
         *edit.labels,
         edit.left_out_ms,
-        edit.had_predecessor,
+        edit.predecessor_until_ms,
         *(
             occurrence.coverage_after(spec, stored, commit.now_ms, has_recorded_pause=handover.has_recorded_pause)
             if commit.has(Feature.COVERAGE)

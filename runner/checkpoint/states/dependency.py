@@ -92,7 +92,7 @@ _NOTHING: Final = Decision(Action.NONE)
 
 def needs_verdict(dependant: Schedule, upstream: Upstream) -> bool:
     """Return whether `decide` needs the occurrence classified. An ordinary success is spared those queries."""
-    started_ms = max(dependant.watermark_ms, coverage_of(dependant).created_ms)
+    started_ms = max(dependant.watermark_ms, coverage_of(dependant).created_ms, dependant.predecessor_until_ms or 0)
     return upstream.is_backfilled or upstream.at_ms <= started_ms
 
 

@@ -90,7 +90,7 @@ class Evidence(Struct, frozen=True):
         upstream_reported_success: the run that it depends on is not Succeeded, but `finished_with_reported_success`.
         may_have_new_key: a restore followed this time, and the schedule was created or retimed after that restore. A
             lost run then had another schedule ID or time, and so another idempotency key.
-        has_predecessor: the time precedes the creation of a dependant whose target another schedule had.
+        has_predecessor: the time precedes the creation or revival of a dependant whose target another schedule had.
     """
 
     record: Run | SkipRange | None = None

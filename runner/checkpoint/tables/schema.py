@@ -52,7 +52,7 @@ CREATE TABLE schedules (
     early_spans TEXT, job_delayed_ms INTEGER,
     source TEXT, set_name TEXT, former_names TEXT, pruned_enabled INTEGER, pruned_resume_ms INTEGER,
     former_targets TEXT, left_out_ms INTEGER,
-    had_predecessor INTEGER,
+    predecessor_until_ms INTEGER,
     has_kept_work INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""

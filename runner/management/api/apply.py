@@ -332,7 +332,7 @@ def _check_slice(
         check_repeated_one_shot(db, commit.head, *each, bounded=op.bounded) for each in pairs
     ):
         op = replace(op, force=False)  # a set field keeps it from cluster version 1, which would run it again
-    found += [warning for spec, row in pairs for warning in revival_warnings(commit, spec, row)]
+    found += [warning for spec in specs for warning in revival_warnings(commit, op, checks.plan, spec)]
     declared = {each.full_name: each for each in op.schedules}
     retimings = [read_retiming(commit, each, checks.plan, declared) for each in specs]
 

@@ -40,4 +40,4 @@ def _follow(commit: Commit, name: FullName, upstream: Upstream) -> Iterator[Depe
             run_id = occurrence_run_id(commit.head, dependant, upstream.at_ms)
             yield from _follow(commit, dependant.spec.full_name, replace(upstream, run_id=run_id))
         elif records.verdict is not None and records.verdict.has_predecessor:
-            yield DependantForm(dependant.spec.qualified_name, starts=False, is_newer=is_newer)
+            yield DependantForm(dependant.spec.qualified_name, starts=False, is_newer=True)

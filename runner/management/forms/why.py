@@ -153,7 +153,7 @@ def with_verdict(form: WhyForm, row: Schedule, verdict: Verdict) -> tuple[WhyFor
     if verdict.reason in _MAY_HAVE_RUN:
         message = _MAY_HAVE_RUN[verdict.reason].format(name=schedule_name(row))
         if verdict.has_predecessor:
-            message = "it may have run: it precedes this schedule, and another schedule had the same target"
+            message = "it may have run: this schedule did not exist then, and another schedule had the same target"
         if verdict.reason == RESTORED and record is None and form.what == BEFORE_CREATION:
             return replace(form, says=f"it predates this definition, but {message}"), None
         return replace(form, what=verdict.reason, says=message), None

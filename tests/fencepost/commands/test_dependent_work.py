@@ -140,7 +140,7 @@ def test_a_replacement_with_another_timeout_does_not_pay_again(site):
         site.finish(attempt, succeeded=site.commands[-1] == "payout")
     site.advance(1.5)
     site.deploy(file=[LOAD, PAYOUT | {"command": {"argv": ["payout"], "timeout": "1h"}}], options=STRICT)
-    assert "demo/payout was created after the occurrence, and will not run" in site.cli("rerun --schedule demo/tick")
+    assert "was created or revived after the occurrence, and will not run" in site.cli("rerun --schedule demo/tick")
     assert paid(site) == []
 
 
@@ -181,11 +181,29 @@ def test_a_rollback_names_what_the_pruned_schedule_missed(site, payout):
     warning = f"demo/payout: it missed the occurrences from {at(2)} to {at(3)} while it was pruned"
     assert warning in site.deploy(file=[LOAD, payout], options=f"{STRICT} --dry-run", status=Exit.CHANGES)
     options = f"{STRICT} --key {site.key()}"
-    assert warning in site.deploy(file=[LOAD, payout], options=options)
+    output = site.deploy(file=[LOAD, payout], options=options)
+    assert warning in output
     retried = site.deploy(file=[LOAD, payout], options=options)
-    assert warning in retried
-    site.follow(retried, "backfill")
+    assert f"backfill demo/payout --from {at(2)} --to {at(3)}" in site.follow(retried, "why")
+    site.follow(output, "backfill")
     assert paid(site) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("in_one_apply", [True, False])
+def test_rolling_back_a_replacement_repeats_none_of_its_work(site, in_one_apply):
+    site.deploy(file=[LOAD, PAYOUT])
+    site.advance(1, 1.75, work=True)
+    site.deploy(file=[LOAD, hourly("stand-in", "payout", cron="30 * * * *")])
+    site.advance(2, 2.5, 2.75, work=True)
+    if not in_one_apply:
+        site.deploy(file=[LOAD])
+    output = site.deploy(file=[LOAD, PAYOUT])
+    assert "another schedule had its target meanwhile" in output
+    assert "fencepost backfill" not in output
+    site.cli(f"backfill demo/payout --from {at(2)} --to {at(2)} --include-skipped")
+    site.cli(f"rerun --schedule demo/tick --state Succeeded --succeeded --since {at(2)}")
+    site.advance(3, work=True)
+    assert paid(site) == [1, 3]
 
 
 def test_a_revived_interval_has_no_times_to_backfill(site):
