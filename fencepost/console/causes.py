@@ -46,6 +46,7 @@ class Cause:
     timezone: str | None
     ended_at: str
     resolved_as: str | None = None
+    is_outstanding: bool = False
 
 
 def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
@@ -102,6 +103,7 @@ def _summarize_cause(group: Sequence[AnyRun]) -> Cause:
         timezone=newest.timezone if len(schedules) == 1 else None,
         ended_at=_ended_at(newest),
         resolved_as=_resolved_as(newest),
+        is_outstanding=any(each.outstanding for each in group),
     )
 
 

@@ -9,6 +9,11 @@ _OF_TASK: Final = rf"--namespace ({_NAME}) --task ({_NAME})"
 _LINKS: Final = (
     (r"`fencepost show ([0-9a-f-]{36})`", "the run", "runs/{}"),
     (r"`fencepost unknown[^`]*`", "the Unknown page", "unknown"),
+    (
+        r"`fencepost runs --outstanding` lists the commands that run or resolve each",
+        "run or resolve it",
+        "runs?outstanding=true",
+    ),
     (r"`fencepost schedules`", "the unhealthy schedules", "schedules?only=troubled"),
     (rf"`fencepost why ({_NAME})`", "its page", "schedules/{}"),
     (rf"`fencepost runs --schedule ({_NAME})`", "its runs", "runs?schedule={}"),

@@ -68,6 +68,13 @@ def settings(schedule: ScheduleForm, definition: ScheduleBody | None) -> Iterato
         yield "Parameters", ", ".join(schedule.params), True
     if timeout := timeout_s(definition):
         yield "Timeout", duration(timeout), False
+    yield from _policies(schedule)
+
+
+def _policies(schedule: ScheduleForm) -> Iterator[tuple[str, str, bool]]:
+    """Yield the settings that do not describe the target."""
+    if schedule.required:
+        yield "Required", "yes: every occurrence must succeed or be resolved", False
     if schedule.overlap:
         yield "On overlap", _OVERLAP.get(schedule.overlap, schedule.overlap), False
     if late := schedule.catch_up:

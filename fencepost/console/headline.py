@@ -13,7 +13,7 @@ from fencepost.console.problems import Problem
 from fencepost.models.cluster import StatusForm, TroubledForm
 from fencepost.runner.management.api.status import MAX_LISTED
 
-OWN_HEADLINE: Final = frozenset({"no_owner", "frozen", "unresolved", "unhealthy_schedules"})
+OWN_HEADLINE: Final = frozenset({"no_owner", "frozen", "unresolved", "outstanding", "unhealthy_schedules"})
 """Conditions that have a headline of their own."""
 _WITHOUT_WORKERS: Final = frozenset(
     {"no_workers", "worker_out_of_contact", "worker_no_capacity", "pool_stalled", "stranded"}
@@ -70,6 +70,10 @@ def findings(
         note = ["A run with an unknown outcome is never retried automatically."] if unknown_runs else []
         title = f"{plural(count, f'{noun} needs', f'{noun}s need')} attention"
         yield Finding("human", title, " ".join([*note, *others[:1]]))
+    if outstanding := sum(status.outstanding_counts.values()):
+        title = f"{plural(outstanding, 'required run is', 'required runs are')} outstanding"
+        detail = "Required work stays listed until it succeeds or is resolved."
+        yield Finding("human", title, detail, "runs?outstanding=true", "Show all")
     if interrupted_jobs and "jobs_interrupted" not in names:
         title = f"{plural(interrupted_jobs, 'job was', 'jobs were')} interrupted"
         detail = "Nothing retries such work, and it may be partly or fully done."

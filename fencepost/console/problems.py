@@ -19,6 +19,7 @@ _PAGES: Final = {
     **{each.name: ("cluster", "Cluster") for module in (voters, workers) for each in module.catalog.types},
     **dict.fromkeys(("stranded", "long_wait"), ("runs?state=Pending", "Waiting runs")),
     **dict.fromkeys(("endpoint", "notification"), ("deliveries", "Deliveries")),
+    "outstanding": ("runs?outstanding=true", "Outstanding work"),
     "unresolved": ("unknown", "Unknown runs"),
     "unhealthy_schedules": ("schedules?only=troubled", "Unhealthy schedules"),
 }

@@ -14,7 +14,8 @@ from fencepost.client.formatting import plural, replay_command
 from fencepost.console.causes import run_time
 from fencepost.console.jobs import job_arguments, job_note, job_url, split_job_name, work_name
 from fencepost.console.output import plain
-from fencepost.console.run_rows import describe_contradiction
+from fencepost.console.outstanding import run_button
+from fencepost.console.run_rows import describe_contradiction, describe_skip
 from fencepost.console.tasks import task_bars, task_url
 from fencepost.console.times import duration
 from fencepost.runner.ids import is_job
@@ -58,6 +59,7 @@ class Renderer:
             job_arguments=job_arguments, job_note=job_note, job_url=job_url, split_job_name=split_job_name
         )
         self._templates.globals.update(task_bars=task_bars, task_url=task_url, contradiction=describe_contradiction)
+        self._templates.globals.update(run_button=run_button, skip_reason=describe_skip)
         self._templates.filters["work_name"] = work_name
         self._templates.filters["plain"] = plain
         self._templates.tests["job"] = is_job

@@ -6,11 +6,12 @@ never reruns work that has had another attempt since, and never replaces a resol
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from fencepost.client import api
 from fencepost.client.records import may_be_complete
+from fencepost.client.rerun_dependants import describe_starts, describe_warnings
 from fencepost.console.account import Account
 from fencepost.console.actions import RERUN_RUN, RESOLVE_RUN, Action
 from fencepost.console.form_keys import FormKey
@@ -52,6 +53,17 @@ class Question:
     def needs_override(self) -> bool:
         """Whether a rerun needs a confirmation that only the run's own page asks for."""
         return self.run is not None and bool(self.run.restored or self.run.endpoint or may_be_complete(self.run))
+
+    @property
+    def rerun_effects(self) -> list[str]:
+        """Sentences on what a rerun would do that the person may not expect."""
+        if self.run is None:
+            return []
+        dependants = self.run.dependants or ()
+        effects = [*describe_starts(dependants), *describe_warnings(dependants)]
+        if self.run.definition_changed:
+            effects.append("it keeps its earlier definition; to use the current one, open the run")
+        return [f"{each[0].upper()}{each[1:]}." for each in effects]
 
 
 def is_open(run: ShowForm) -> bool:
@@ -99,10 +111,13 @@ class Submission:
             return Question(run_id, seen, run, answer if answer in ANSWERS else "")
         key = FormKey(derive_key(self.key.text, f"{run_id}/{answer}"), self.key.sent_before)
         if run is None or fetched.stale:
-            return Question(run_id, seen, run, answer, not_sent(key, fetched.error or "No owner is reachable."))
-        outcome = await self._act(run_id, answer, key)
+            outcome = not_sent(key, fetched.error or "No owner is reachable.")
+        else:
+            outcome = await self._act(run_id, answer, key)
+        if outcome.kind == "not_done":  # "Not done." would read as the answer of that name
+            outcome = replace(outcome, title="Not rerun." if answer == NOT_DONE else "Not resolved.")
         if outcome.kind == "done":
-            outcome = Outcome("done", _DONE_TITLES[answer], outcome.detail)
+            outcome = replace(outcome, title=_DONE_TITLES[answer])
         return Question(run_id, seen, run, answer, outcome, is_settled=outcome.kind == "done")
 
     async def _act(self, run_id: str, answer: str, key: FormKey) -> Outcome:

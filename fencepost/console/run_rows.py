@@ -34,6 +34,7 @@ SKIP_REASONS: Final = MappingProxyType(
         "excluded": "excluded by the schedule",
         "frozen": "edited while the cluster was frozen",
         "missed_window": "could not start in time, and was not caught up",
+        "not_succeeded": "its upstream did not succeed",
         "overlap": "an earlier run had not finished",
         "queue_full": "the queue was full",
         "restored": "may have run before the cluster was restored",
@@ -81,6 +82,7 @@ class RunRow:
     run_id: str | None
     blocked_by: str | None
     resolution: ResolutionForm | None = None
+    is_outstanding: bool = False
 
 
 def run_rows(rows: Iterable[AnyRun], status: StatusForm | None = None) -> list[RunRow]:
@@ -147,7 +149,11 @@ def upcoming_rows(rows: Sequence[ExplainedForm], limit: int | None) -> list[Upco
 
 def _cause_key(row: RunRow) -> tuple[object, ...]:
     """Return what must be equal for two rows to be merged."""
-    return row.code, row.blocked_by, row.why, row.resolution
+    return row.code, row.blocked_by, row.why, row.resolution, row.is_outstanding
+
+
+def describe_skip(reason: str) -> str:
+    return SKIP_REASONS.get(reason) or reason.replace("_", " ")
 
 
 def describe_contradiction(resolution: ResolutionForm) -> str:
@@ -192,6 +198,7 @@ def _run_row(run: AnyRun, status: StatusForm | None) -> RunRow:
         run_id=run.run_id,
         blocked_by=blocking_run(run),
         resolution=run.resolution or None,
+        is_outstanding=bool(run.outstanding),
     )
 
 

@@ -31,7 +31,7 @@ class Site:
     """A cluster whose planner and worker the test plays. Minute `n` is the `n`th occurrence after its creation."""
 
     def __init__(self):
-        self.voter, _, self.live = live_cluster()
+        self.voter, self.follower, self.live = live_cluster()
         self.db, self.clock = self.voter.db, self.voter.clock
         self.start_ms = self.clock.now_ms // MINUTE_MS * MINUTE_MS
         self._keys = count(1)

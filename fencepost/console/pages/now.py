@@ -32,6 +32,7 @@ BUCKETS_PER_HOUR: Final = 6
 ROWS: Final = 100
 MAX_CASES: Final = 5
 """Unknown runs shown in detail; each costs a request."""
+MAX_OUTSTANDING: Final = 10
 MAX_CAUSES: Final = 20
 MAX_PAUSED: Final = 10
 MAX_CHANGES: Final = 8
@@ -65,6 +66,8 @@ async def _load_problems(ctx: PageContext, interrupted: int) -> PageData:
     return {
         "backup": status and status.backup,
         "worker_lines": worker_rows(status) if status and status.workers is not None else None,
+        "outstanding": status.outstanding[:MAX_OUTSTANDING] if status else [],
+        "outstanding_count": sum(status.outstanding_counts.values()) if status else 0,
         "unknown": unknown,
         "held": held,
         "cases": cases,

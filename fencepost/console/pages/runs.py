@@ -40,7 +40,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
     params, candidates = await resolve_schedule(ctx)
     query = selection_filter(params)
     opened_at = params.get("top") or ctx.now.strftime("%Y-%m-%dT%H:%M:%SZ")
-    is_newest = not params.get("before") and "until" not in query
+    is_newest = not params.get("before") and not query.keys() & {"until", "outstanding"}
     bounds = {"until": opened_at} if is_newest else {"before": params["before"]} if params.get("before") else {}
     call = api.runs(limit=ROWS).with_query(**query)
     fetched, newer, status = await asyncio.gather(
@@ -54,6 +54,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
         "jobs": await search_jobs(ctx, ctx.param("schedule") or "", MAX_JOBS),
         "max_jobs": MAX_JOBS,
         "lines": run_rows(fetched.rows, status),
+        "outstanding": [row.outstanding for row in fetched.rows if row.outstanding] if "outstanding" in query else [],
         "last_lines": await fetch_failure_lines(ctx, fetched.rows),
         "newer": newer,
         "most_newer": MAX_NEWER,

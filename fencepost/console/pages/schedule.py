@@ -12,10 +12,13 @@ from fencepost.console.duration_trend import duration_trend
 from fencepost.console.output import fetch_failure_lines
 from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_trigger
+from fencepost.models.cluster import StatusForm
 from fencepost.models.definitions import ScheduleBody
+from fencepost.models.outstanding import OutstandingForm
 from fencepost.models.schedules import ExplainedForm
 
 ROWS: Final = 60
+MAX_OUTSTANDING: Final = 10
 NEXT: Final = 10
 SOON: Final = 3
 """Upcoming occurrences listed unless the user asks for all."""
@@ -53,6 +56,7 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         "runs": runs,
         "lines": lines,
         "trend": duration_trend(lines),
+        "outstanding": await _load_outstanding(ctx, full_name, status),
         "pool_problem": health.pool_problem(row.pool, status),
         "last_lines": await fetch_failure_lines(ctx, runs.rows),
         "next": upcoming,
@@ -62,6 +66,14 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         "pairs": list(settings(row, definition)),
         "timeout_s": timeout_s(definition),
     }
+
+
+async def _load_outstanding(ctx: PageContext, full_name: str, status: StatusForm | None) -> list[OutstandingForm]:
+    """Fetch the schedule's oldest outstanding work. It may have some although it is no longer required."""
+    if status is None or not status.outstanding_counts:
+        return []
+    call = api.runs(schedule=full_name, limit=MAX_OUTSTANDING).with_query(outstanding=True)
+    return [row.outstanding for row in (await ctx.search(call, fresh_s=FRESH_S)).rows if row.outstanding]
 
 
 async def _load_definition(ctx: PageContext, full_name: str) -> ScheduleBody | None:
