@@ -32,7 +32,7 @@ catalog: Final = Catalog()
     "task_failing",
     "critical",
     subject="task, or `endpoint:NAME`",
-    cause="One-off jobs of a task failed or expired in the last 24 hours and were not rerun: 1,000 or more, at least"
+    cause="One-off jobs of a task failed or expired in the last 24 hours and were neither rerun nor resolved: 1,000 or more, at least"
     " 10 that made up a tenth of its jobs at the time, or 10 of 20 consecutive jobs.",
     next_step="Fix the cause, and run the `fencepost rerun` command that it prints, or `redeliver` for webhooks.",
     notify_after_s=SOON_S,
@@ -91,7 +91,7 @@ def _jobs_failed(status: StatusForm) -> Iterator[Finding]:
     "critical",
     subject="task",
     cause="In the last 24 hours, a one-off job was interrupted, or was attested, proved stopped or released without a"
-    " result. It was neither cancelled nor rerun. After an attestation, its page waits 15 minutes.",
+    " result. It was not cancelled, rerun or resolved. After an attestation, its page waits 15 minutes.",
     next_step=f"{_CHECK_EFFECTS} before you rerun it.",
     notify_after_s=SOON_S,
     is_failed_work=True,

@@ -8,6 +8,7 @@ from fencepost.models.calls import Mutation, Subject
 from fencepost.models.common import Decided, Name
 from fencepost.models.conditions import (
     ConditionForm,
+    ContradictedForm,
     FailingTaskForm,
     FailingWorkerForm,
     PastTimeoutForm,
@@ -334,6 +335,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         outstanding: the oldest outstanding work in the caller's namespaces; `GET /v1/runs?outstanding=true` lists all.
         outstanding_counts: the exact number of outstanding occurrences in each of those namespaces that has some.
         outstanding_groups: that work by schedule or task; long lists are truncated.
+        contradicted: the oldest resolutions that a later report contradicts.
         quotas: those that are at least half used, of namespaces that have credentials of their own.
         notifies_conditions: whether a rule for all namespaces subscribes to `condition`; null for a
             namespace-restricted caller, or if the cluster version lacks that event.
@@ -384,6 +386,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     trouble: str | None
     certificates: dict[str, int]
     unresolved_hosts: list[UnresolvedHostForm] = []
+    contradicted: list[ContradictedForm] = []
     past_timeout: list[PastTimeoutForm] = []
     failing_tasks: list[FailingTaskForm] = []
     unsuccessful_jobs: list[UnsuccessfulJobsForm] = []

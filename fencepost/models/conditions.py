@@ -6,6 +6,8 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 from msgspec import Struct
 
+from fencepost.models.resolutions import ResolutionForm
+
 Severity: TypeAlias = Literal["critical", "warning", "info"]
 JobOutcome: TypeAlias = Literal["failed", "expired", "interrupted"]
 CALENDAR_WARNING: Final = timedelta(days=30)
@@ -59,7 +61,7 @@ class ConditionForm(Struct, frozen=True, kw_only=True):
 
 
 class FailingTaskForm(Struct, frozen=True):
-    """A task with an unusual number of one-off jobs that failed or expired in the last 24 hours, and were not rerun.
+    """A task with an unusual number of one-off jobs that failed or expired in the last 24 hours, and were neither rerun nor resolved.
 
     Attributes:
         task: its name; `endpoint:NAME` for webhook jobs.
@@ -109,6 +111,25 @@ class UnsuccessfulJobsForm(Struct, frozen=True):
     never_launched: bool = False
     is_under_review: bool = False
     is_outstanding: bool = False
+
+
+class ContradictedForm(Struct, frozen=True, kw_only=True):
+    """A run or a range of skipped occurrences whose resolution a worker's later report contradicts.
+
+    Attributes:
+        schedule: null for a one-off job, whose ID may be private.
+        task: of a one-off job, or `endpoint:NAME`; null for a schedule.
+        run_id: null for a range.
+        first: the time of a range's first occurrence; null for a run. Likewise `last`.
+    """
+
+    namespace: str
+    schedule: str | None
+    resolution: ResolutionForm
+    task: str | None = None
+    run_id: str | None = None
+    first: str | None = None
+    last: str | None = None
 
 
 class PausedForm(Struct, frozen=True):

@@ -45,6 +45,8 @@ class TaskFailure(Struct, frozen=True, kw_only=True):
 class TaskForm(Struct, frozen=True, kw_only=True):
     """A task's one-off jobs that are due and unfinished, or that finished since `since`, by their current state.
 
+    Resolved jobs are left out.
+
     Attributes:
         task: the task's name, or `endpoint:NAME` for webhooks.
         since: 24 hours ago, rounded down to the minute.

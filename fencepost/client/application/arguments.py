@@ -3,12 +3,13 @@
 import math
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, get_args
 
 from fencepost.client.application.task_arguments import base64_arguments, encode_arguments
 from fencepost.client.application.task_call import TaskCall, check_current, warn_about_task
 from fencepost.client.application.unset_fields import with_unset_fields
 from fencepost.client.application.values import to_json
+from fencepost.models.resolutions import Decision
 from fencepost.worker.task_policy import duration_seconds, exception_names
 
 Duration: TypeAlias = timedelta | float | str
@@ -119,3 +120,11 @@ def to_call(task: object, args: object) -> dict[str, object]:
 def without_none(fields: Mapping[str, object]) -> dict[str, object]:
     """Return the fields that are set."""
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def check_resolution(outcome: object, because: object) -> None:
+    """Raise ValueError unless a resolution has one of the outcomes and a reason."""
+    if outcome not in get_args(Decision):
+        raise ValueError(f"outcome is {outcome!r}; use 'done', 'not_needed' or 'undo'")
+    if not isinstance(because, str) or not because.strip():
+        raise ValueError("because must say how you know, such as 'paid by hand, ticket 4711'")

@@ -20,6 +20,8 @@ from fencepost.client.application.results import (
     JobChange,
     JobStatus,
     PauseResult,
+    ResolveRangeResult,
+    ResolveResult,
     RunChange,
     RunStatus,
     RunSummary,
@@ -33,6 +35,7 @@ from fencepost.client.application.task_call import TaskCall
 from fencepost.client.messages import Steps
 from fencepost.models.common import JobStateName
 from fencepost.models.jobs import JobOrder
+from fencepost.models.resolutions import Decision
 
 # ruff: noqa: SLF001 - the job handle is a part of the client
 # ruff: noqa: A002 - `id` is a released parameter name
@@ -316,6 +319,56 @@ class AsyncClient(BaseClient[SessionPool]):
         filters = Filters(namespace, task, prefix, host, since, until, ended_since)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return await self._run(self._operations.cancel_many(options, backfilled=backfilled))
+
+    async def resolve(self, run_id: str, outcome: Decision, *, because: str, key: str | None = None) -> ResolveResult:
+        """Record that a run which ended without success was done, or is not needed. This launches nothing.
+
+        See `Client.resolve`.
+        """
+        return await self._run(self._operations.resolve(run_id, outcome, because, key))
+
+    async def resolve_many(
+        self,
+        outcome: Decision,
+        *,
+        because: str,
+        namespace: str | None = None,
+        task: str | None = None,
+        prefix: str | None = None,
+        host: str | None = None,
+        since: datetime | None = None,
+        until: datetime | None = None,
+        ended_since: datetime | None = None,
+        schedule: str | None = None,
+        one_off: bool = False,
+        state: JobStateName | Sequence[JobStateName] | None = None,
+        dry_run: bool = False,
+        progress: Callable[[BulkResult], object] | None = None,
+        key: str | None = None,
+    ) -> BulkResult:
+        """Resolve each run that matches every filter, as `rerun_many` selects them. Resolved runs stay as they are.
+
+        See `Client.resolve_many`.
+        """
+        filters = Filters(namespace, task, prefix, host, since, until, ended_since)
+        options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
+        return await self._run(self._operations.resolve_many(options, outcome, because))
+
+    async def resolve_range(
+        self,
+        schedule: str,
+        outcome: Decision,
+        *,
+        since: datetime,
+        until: datetime,
+        because: str,
+        key: str | None = None,
+    ) -> ResolveRangeResult:
+        """Resolve a schedule's past occurrences that have no run, such as skipped ones.
+
+        See `Client.resolve_range`.
+        """
+        return await self._run(self._operations.resolve_range(schedule, outcome, (since, until), because, key))
 
     async def get_run(self, run_id: str) -> RunStatus:
         """Fetch a run with its attempts and audit events, or raise `NotFound`."""

@@ -21,6 +21,8 @@ from fencepost.client.application.results import (
     JobChange,
     JobStatus,
     PauseResult,
+    ResolveRangeResult,
+    ResolveResult,
     RunChange,
     RunStatus,
     RunSummary,
@@ -34,6 +36,7 @@ from fencepost.client.messages import Steps
 from fencepost.client.sync import run_steps
 from fencepost.models.common import JobStateName
 from fencepost.models.jobs import JobOrder
+from fencepost.models.resolutions import Decision
 
 # ruff: noqa: SLF001 - the job handle is a part of the client
 # ruff: noqa: A002 - `id` is a released parameter name
@@ -294,7 +297,7 @@ class Client(BaseClient[ConnectionPool]):
 
         Args:
             run_id: for a one-off job, `job.status().run_id`.
-            succeeded: rerun it even if its work reported success.
+            succeeded: rerun it even if its work reported success, or is resolved as done.
             force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
             current: use its schedule's current definition, in place of the one that the run was created with.
             run_timeout: how long each later attempt may take, in place of the timeout that the run was created with.
@@ -378,6 +381,70 @@ class Client(BaseClient[ConnectionPool]):
         filters = Filters(namespace, task, prefix, host, since, until, ended_since)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return self._run(self._operations.cancel_many(options, backfilled=backfilled))
+
+    def resolve(self, run_id: str, outcome: Decision, *, because: str, key: str | None = None) -> ResolveResult:
+        """Record that a run which ended without success was done, or is not needed. This launches nothing.
+
+        Args:
+            run_id: for a one-off job, `job.status().run_id`.
+            outcome: `done`, `not_needed`, or `undo` to remove a resolution. Repeating done work needs `succeeded`.
+            because: the reason, on one line. It is recorded with the credential's name and the time.
+
+        Raises:
+            Conflict: the run is unfinished, Unknown or Succeeded.
+        """
+        return self._run(self._operations.resolve(run_id, outcome, because, key))
+
+    def resolve_many(
+        self,
+        outcome: Decision,
+        *,
+        because: str,
+        namespace: str | None = None,
+        task: str | None = None,
+        prefix: str | None = None,
+        host: str | None = None,
+        since: datetime | None = None,
+        until: datetime | None = None,
+        ended_since: datetime | None = None,
+        schedule: str | None = None,
+        one_off: bool = False,
+        state: JobStateName | Sequence[JobStateName] | None = None,
+        dry_run: bool = False,
+        progress: Callable[[BulkResult], object] | None = None,
+        key: str | None = None,
+    ) -> BulkResult:
+        """Resolve each run that matches every filter, as `rerun_many` selects them. Resolved runs stay as they are.
+
+        `undo` removes the resolutions of the matches.
+
+        Raises:
+            OutcomeUnknown: the call stopped partway. Repeat it with the error's `key`, which skips what has been changed.
+        """
+        filters = Filters(namespace, task, prefix, host, since, until, ended_since)
+        options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
+        return self._run(self._operations.resolve_many(options, outcome, because))
+
+    def resolve_range(
+        self,
+        schedule: str,
+        outcome: Decision,
+        *,
+        since: datetime,
+        until: datetime,
+        because: str,
+        key: str | None = None,
+    ) -> ResolveRangeResult:
+        """Resolve a schedule's past occurrences that have no run, such as skipped ones.
+
+        Args:
+            schedule: `NAMESPACE/NAME`.
+            since: with `until`, bounds the scheduled time, inclusively. Runs in the range are in the result's `left`.
+
+        Raises:
+            Refused: the range ends in the future, or an occurrence in it waits for its upstream schedule.
+        """
+        return self._run(self._operations.resolve_range(schedule, outcome, (since, until), because, key))
 
     def get_run(self, run_id: str) -> RunStatus:
         """Fetch a run with its attempts and audit events, or raise `NotFound`."""

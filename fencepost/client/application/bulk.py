@@ -1,4 +1,4 @@
-"""Reruns and cancels every match of a selection, for the blocking and the asyncio client."""
+"""Reruns, cancels or resolves every match of a selection, for the blocking and the asyncio client."""
 
 import logging
 from collections.abc import Callable, Sequence
@@ -14,6 +14,7 @@ from fencepost.client.messages import Steps
 from fencepost.models.bulk import BulkAction, MatchesForm
 from fencepost.models.calls import Read
 from fencepost.models.common import JobStateName
+from fencepost.models.resolutions import Decision
 from fencepost.models.runs import DEFINITION_CHANGED
 
 
@@ -34,7 +35,7 @@ class Filters(NamedTuple):
 
 
 class BulkOptions(NamedTuple):
-    """The arguments that both bulk actions share; see `Client.rerun_many`."""
+    """The arguments that all bulk actions share; see `Client.rerun_many`."""
 
     filters: Filters
     schedule: str | None
@@ -46,9 +47,19 @@ class BulkOptions(NamedTuple):
 
 
 def bulk_steps(
-    retrier: Retrier, action: BulkAction, options: BulkOptions, timeout_ms: int | None = None, **overrides: bool
+    retrier: Retrier,
+    action: BulkAction,
+    options: BulkOptions,
+    timeout_ms: int | None = None,
+    resolution: tuple[Decision, str] | None = None,
+    **overrides: bool,
 ) -> Steps[BulkResult]:
-    """List a selection and change it in batches. Raises `NotDone` only if nothing was changed."""
+    """List a selection and change it in batches. Raises `NotDone` only if nothing was changed.
+
+    Args:
+        resolution: the outcome and the reason, for the action `resolve`.
+    """
+    decision, because = resolution or (None, None)
     state = options.state
     query = options.filters.query() | {
         "schedule": options.schedule,
@@ -68,7 +79,8 @@ def bulk_steps(
     if options.dry_run:
         result.add(map(bulk.preview, matches))
         return result
-    for call in bulk.batches(selection, matches, timeout_ms):
+    for batch in bulk.batches(selection, matches, timeout_ms, decision):
+        call = batch.with_query(because=because)
         try:
             result.add((yield from retrier.change(call, result.key, is_new=not options.key)).results)
         except NotDone as error:

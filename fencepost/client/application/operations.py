@@ -15,6 +15,7 @@ from fencepost.client import api
 from fencepost.client.application.arguments import (
     Duration,
     RetryOn,
+    check_resolution,
     split_name,
     to_call,
     to_retry_on,
@@ -69,6 +70,16 @@ from fencepost.models.jobs import (
     JobOrder,
     RescheduleBody,
     key_in_batch,
+)
+from fencepost.models.resolutions import (
+    RESOLVE,
+    RESOLVE_RANGE,
+    UNDO,
+    Decision,
+    RangeResolved,
+    ResolveBody,
+    Resolved,
+    ResolveRangeBody,
 )
 from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved, ShowForm
 from fencepost.models.schedules import (
@@ -368,6 +379,25 @@ class Operations:
 
     def cancel_many(self, options: BulkOptions, *, backfilled: bool) -> Steps[BulkResult]:
         return bulk_steps(self.retrier, "cancel", options, backfilled=backfilled)
+
+    def resolve(self, run_id: str, outcome: Decision, because: str, key: str | None) -> Steps[Resolved]:
+        check_resolution(outcome, because)
+        return self.retrier.change(RESOLVE.call(ResolveBody(run_id, outcome)).with_query(because=because), key)
+
+    def resolve_many(self, options: BulkOptions, outcome: Decision, because: str) -> Steps[BulkResult]:
+        check_resolution(outcome, because)
+        return bulk_steps(self.retrier, "resolve", options, resolution=(outcome, because), undo=outcome == UNDO)
+
+    def resolve_range(
+        self, schedule: str, outcome: Decision, span: tuple[datetime, datetime], because: str, key: str | None
+    ) -> Steps[RangeResolved]:
+        check_resolution(outcome, because)
+        namespace, name = split_name(schedule)
+        first, last = to_timestamp("since", span[0]), to_timestamp("until", span[1])
+        if first is None or last is None:
+            raise TypeError("since and until must be datetimes, not None")
+        body = ResolveRangeBody(namespace=namespace, name=name, first=first, last=last, outcome=outcome)
+        return self.retrier.change(RESOLVE_RANGE.call(body).with_query(because=because), key)
 
     def get_run(self, run_id: str) -> Steps[ShowForm]:
         return (yield from self.retrier.read(api.run(run_id))).value

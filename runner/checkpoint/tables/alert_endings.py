@@ -62,7 +62,8 @@ def _of_jobs(
     if run is not None and run.ended_ms is None:
         return None
     is_left = unsuccessful_jobs.latest(db, task, outcomes, (since_ms, now_ms))
-    return "resolved" if run is not None and run.state is RunState.SUCCEEDED and not is_left else "expired"
+    is_closed = run is not None and (run.state is RunState.SUCCEEDED or is_resolved(run))
+    return "resolved" if is_closed and not is_left else "expired"
 
 
 def _of_outstanding(db: sqlite3.Connection, subject: str, _member: AlertMember, _now_ms: int) -> Ending | None:
@@ -108,7 +109,16 @@ def _of_rule(db: sqlite3.Connection, subject: str, _member: AlertMember, _now_ms
 
 def _of_unknown_runs(db: sqlite3.Connection, _subject: str, member: AlertMember, _now_ms: int) -> Ending | None:
     run = queries.run(db, member.example)
-    return "stopped" if run is not None and run.state is RunState.QUIESCED else "resolved"
+    return "stopped" if run is not None and run.state is RunState.QUIESCED and not is_resolved(run) else "resolved"
+
+
+def _of_contradiction(db: sqlite3.Connection, _subject: str, member: AlertMember, _now_ms: int) -> Ending | None:
+    """A person has decided again, unless retention deleted the run or its rerun has yet to finish."""
+    if not member.example:  # it has no run
+        return "resolved"
+    if (run := queries.run(db, member.example)) is None:
+        return "expired"
+    return None if run.ended_ms is None else "resolved"
 
 
 _READERS: Final[dict[str, Callable[[sqlite3.Connection, str, AlertMember, int], Ending | None]]] = {
@@ -117,6 +127,7 @@ _READERS: Final[dict[str, Callable[[sqlite3.Connection, str, AlertMember, int], 
     "pause_overdue": _of_pause,
     "task_failing": partial(_of_jobs, unsuccessful_jobs.FAILURES),
     "jobs_interrupted": partial(_of_jobs, ("interrupted",)),
+    "resolution_contradicted": _of_contradiction,
     "stranded": _of_waiting_work,
     "long_wait": _of_waiting_runs,
     "pool_stalled": _of_waiting_runs,

@@ -41,7 +41,7 @@ _FAILED: Final = f"""
     SELECT attempts.ended_ms, attempts.run_id, n, worker, runs.schedule_id, runs.namespace,
         IIF(attempts.kind = 'task', runs.needs, IFNULL('endpoint:' || runs.endpoint, 'schedule:' || runs.schedule))
     FROM attempts INDEXED BY attempts_failed CROSS JOIN runs ON runs.run_id = attempts.run_id
-    WHERE attempts.{FAILED_ATTEMPT} AND (attempts.ended_ms, attempts.run_id, n) > (?, ?, ?)"""
+    WHERE attempts.{FAILED_ATTEMPT} AND runs.resolution IS NULL AND (attempts.ended_ms, attempts.run_id, n) > (?, ?, ?)"""
 _NEWEST_FAILED: Final = f"{_FAILED} ORDER BY attempts.ended_ms DESC LIMIT ?"
 _OLDEST_FAILED: Final = f"{_FAILED} ORDER BY attempts.ended_ms, attempts.run_id, n LIMIT ?"
 _WINNERS: Final = """

@@ -274,9 +274,9 @@ NEXT_IN_LINE: Final = (
 )
 """SQL: the ID of the run that has a schedule's overlap slot, or gets it next."""
 
-FAILED_JOB: Final = f"state = 'Failed' AND schedule GLOB '{JOB_PREFIX}*'"
+FAILED_JOB: Final = f"state = 'Failed' AND schedule GLOB '{JOB_PREFIX}*' AND resolution IS NULL"
 _NO_RESULT: Final = "ended_ms IS NOT NULL AND (state = 'Quiesced' OR state = 'Skipped' OR state = 'Unknown')"
-ABANDONED_JOB: Final = f"{_NO_RESULT} AND cancelled = 0 AND schedule GLOB '{JOB_PREFIX}*'"
+ABANDONED_JOB: Final = f"{_NO_RESULT} AND cancelled = 0 AND schedule GLOB '{JOB_PREFIX}*' AND resolution IS NULL"
 HAS_EXPIRED: Final = f"(reason IS 'missed_window' OR {IS_DELIVERY})"
 JOB_TASK: Final = "(namespace || '/' || IFNULL('endpoint:' || endpoint, needs))"
 """SQL: NAMESPACE/TASK of a one-off job's run, or NAMESPACE/endpoint:NAME."""
@@ -391,13 +391,14 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_to_send ON runs (pool, namespace, endpoint, not_before_ms) WHERE {TO_SEND}",
     f"CREATE INDEX runs_tried ON runs (pool, namespace, endpoint, revision) WHERE {TO_SEND}",
     "CREATE INDEX runs_closing ON runs (closing_ms) WHERE state = 'Pending' AND closing_ms IS NOT NULL",
-    # The last five columns make it a covering index, which counts twenty times faster.
-    f"CREATE INDEX runs_failed ON runs ({JOB_TASK}, ended_ms, namespace, endpoint, needs, state, schedule) WHERE {FAILED_JOB}",
+    # The last six columns make it a covering index, which counts twenty times faster.
+    f"CREATE INDEX runs_failed_jobs ON runs ({JOB_TASK}, ended_ms, namespace, endpoint, needs, state, schedule, resolution) WHERE {FAILED_JOB}",
     f"CREATE INDEX runs_of_task ON runs (namespace, {RUN_TASK}, run_id) WHERE {RUN_TASK} IS NOT NULL",
     f"CREATE INDEX runs_rescheduled ON runs (namespace, triggered_ms) WHERE {RESCHEDULED}",
     # Its last four columns make it a covering index.
     f"CREATE INDEX runs_of_job_task ON runs ({JOB_TASK}, state, ended_ms, namespace, endpoint, needs, schedule) WHERE {JOB_RUN}",
-    f"CREATE INDEX runs_abandoned ON runs ({HAS_EXPIRED}, {JOB_TASK}, ended_ms) WHERE {ABANDONED_JOB}",
+    f"CREATE INDEX runs_resolved_jobs ON runs ({JOB_TASK}, state, ended_ms) WHERE {RESOLVED} AND {JOB_RUN}",
+    f"CREATE INDEX runs_abandoned_jobs ON runs ({HAS_EXPIRED}, {JOB_TASK}, ended_ms) WHERE {ABANDONED_JOB}",
     f"CREATE INDEX runs_contradicted ON runs (run_id) WHERE {CONTRADICTED}",
     "CREATE INDEX runs_of_target ON runs (digest)",
     "CREATE INDEX schedules_of_target ON schedules (digest)",

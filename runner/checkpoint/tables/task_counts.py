@@ -9,7 +9,7 @@ from typing import Final
 
 from fencepost.models.tasks import JobCount
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK
+from fencepost.runner.checkpoint.tables.schema import JOB_RUN, JOB_TASK, RESOLVED
 from fencepost.runner.ids import MAX_TIMESTAMP_MS
 
 HOURS: Final = 24
@@ -23,7 +23,14 @@ _IN_STATE: Final = f"{_TASKS} = ? AND state = ?"
 _NEXT_TASK: Final = f"SELECT {JOB_TASK} {_TASKS} > ? ORDER BY 1 LIMIT 1"
 _COUNT: Final = f"SELECT COUNT(*) FROM (SELECT 1 {_IN_STATE} LIMIT ?)"
 _COUNT_BETWEEN: Final = f"SELECT COUNT(*) FROM (SELECT 1 {_IN_STATE} AND ended_ms >= ? AND ended_ms < ? LIMIT ?)"
-_LATEST: Final = f"SELECT ended_ms, run_id {_IN_STATE} AND ended_ms >= ? ORDER BY ended_ms DESC LIMIT ?"
+# Filtering `_COUNT_BETWEEN` instead would read every row, which its covering index avoids.
+_COUNT_RESOLVED: Final = (
+    f"SELECT COUNT(*) FROM runs INDEXED BY runs_resolved_jobs WHERE {RESOLVED} AND {JOB_RUN} AND {JOB_TASK} = ?"
+    " AND state = ? AND ended_ms >= ? AND ended_ms < ?"
+)
+_LATEST: Final = (
+    f"SELECT ended_ms, run_id {_IN_STATE} AND ended_ms >= ? AND resolution IS NULL ORDER BY ended_ms DESC LIMIT ?"
+)
 _DURATIONS: Final = (
     f"SELECT MAX(0, attempts.ended_ms - started_ms) FROM ({_LATEST}) AS latest CROSS JOIN attempts USING (run_id)"
     " WHERE attempts.state = 'Succeeded' AND started_ms IS NOT NULL"
@@ -45,18 +52,20 @@ def count_unfinished(db: sqlite3.Connection, task: str, *states: RunState) -> Jo
 
 
 def count_finished(db: sqlite3.Connection, task: str, state: RunState, since_ms: int) -> JobCount:
-    """Count by hour. The last hour has no end, because cluster time can be ahead of this voter's clock."""
+    """Count by hour, without resolved jobs. The last hour has no end, because cluster time can be ahead of this voter's clock."""
     hourly = [0] * HOURS
     if latest_finished(db, task, since_ms, state) is not None:
         edges = [*range(since_ms, since_ms + HOURS * HOUR_MS, HOUR_MS), MAX_TIMESTAMP_MS]
         for n in range(HOURS):
-            (hourly[n],) = db.execute(_COUNT_BETWEEN, (task, state.value, *edges[n : n + 2], MAX_COUNT + 1)).fetchone()
+            hour = (task, state.value, *edges[n : n + 2])
+            (resolved,) = db.execute(_COUNT_RESOLVED, hour).fetchone()
+            hourly[n] = db.execute(_COUNT_BETWEEN, (*hour, resolved + MAX_COUNT + 1)).fetchone()[0] - resolved
     capped = [min(count, MAX_COUNT) for count in hourly]
     return JobCount(sum(capped), capped != hourly, capped)
 
 
 def latest_finished(db: sqlite3.Connection, task: str, since_ms: int, *states: RunState) -> tuple[int, str] | None:
-    """Return the finish time and ID of the run that last reached one of these states, or None."""
+    """Return the finish time and ID of the unresolved run that last reached one of these states, or None."""
     found = (db.execute(_LATEST, (task, state.value, since_ms, 1)).fetchone() for state in states)
     return max(filter(None, found), default=None)
 

@@ -1,4 +1,4 @@
-"""Counts the one-off jobs that finished without success in the last day, by task and outcome."""
+"""Counts the one-off jobs that finished without success in the last day and are not resolved, by task and outcome."""
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
@@ -16,9 +16,9 @@ _MAX_COUNT_ROWS: Final = 50_000
 """Per search. After this many, further tasks are counted only up to `MIN_COUNTED`."""
 FAILURES: Final[tuple[JobOutcome, ...]] = ("failed", "expired")
 
-_ABANDONED: Final = f"FROM runs INDEXED BY runs_abandoned WHERE {ABANDONED_JOB} AND {HAS_EXPIRED}"
+_ABANDONED: Final = f"FROM runs INDEXED BY runs_abandoned_jobs WHERE {ABANDONED_JOB} AND {HAS_EXPIRED}"
 _FROM: Final[dict[JobOutcome, str]] = {
-    "failed": f"FROM runs INDEXED BY runs_failed WHERE {FAILED_JOB} AND {JOB_TASK}",
+    "failed": f"FROM runs INDEXED BY runs_failed_jobs WHERE {FAILED_JOB} AND {JOB_TASK}",
     "expired": f"{_ABANDONED} = 1 AND {JOB_TASK}",
     "interrupted": f"{_ABANDONED} = 0 AND {JOB_TASK}",
 }

@@ -18,13 +18,14 @@ from fencepost.models.cluster import StatusForm
 from fencepost.models.conditions import PausedForm
 from fencepost.runner.authorization import VIEWER
 from fencepost.runner.checkpoint.ops.schedule_ops import AlertMember, Ending
-from fencepost.runner.checkpoint.tables import outstanding
+from fencepost.runner.checkpoint.tables import outstanding, queries
 from fencepost.runner.checkpoint.tables.alert_endings import find_ending
 from fencepost.runner.checkpoint.tables.alerts import Members, open_alerts, read_members
 from fencepost.runner.management.api.outstanding import group_forms
 from fencepost.runner.management.api.probes import status_query
 from fencepost.runner.management.api.schedule_problems import find_suspects, paused_forms, troubled_forms
 from fencepost.runner.management.api.service import Management
+from fencepost.runner.management.forms.lost_work import is_under_review
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.problems import parse_ms
 
@@ -132,4 +133,11 @@ async def _read_in_slices(
 
 
 def _endings(db: sqlite3.Connection, members: Sequence[AlertMember], now_ms: int) -> list[tuple[AlertMember, Ending]]:
-    return [(each, ending) for each in members if (ending := find_ending(db, each, now_ms)) is not None]
+    found = []
+    for member in members:
+        ending = find_ending(db, member, now_ms)
+        # The attester is about to say what became of the work, and `stopped` would leave a pager's incident open.
+        is_premature = ending == "stopped" and is_under_review(queries.attempts(db, member.example), now_ms)
+        if ending is not None and not is_premature:
+            found.append((member, ending))
+    return found

@@ -3,11 +3,13 @@
 import sqlite3
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, NamedTuple
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.conditions import (
     CalendarEndForm,
+    ContradictedForm,
     FailingTaskForm,
     FailingWorkerForm,
     PastTimeoutForm,
@@ -20,14 +22,16 @@ from fencepost.models.conditions import (
 from fencepost.models.wording import MAX_NAMED
 from fencepost.runner.checkpoint.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
 from fencepost.runner.checkpoint.ops.job_ops import JobQuota
+from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.states.evidence import ALIVE, exception_class
 from fencepost.runner.checkpoint.states.outstanding import is_outstanding
-from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables import jobs, queries, resolved
 from fencepost.runner.checkpoint.tables.failures import Failures, find_failures
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, JOB_RUN, RUN_TASK
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_error
 from fencepost.runner.management.forms.lost_work import is_under_review, never_launched
+from fencepost.runner.management.forms.resolutions import resolution_form
 from fencepost.runner.owner.stranded import Survey
 
 REUSE_S_PER_ROW: Final = 0.000_3
@@ -161,6 +165,21 @@ def past_timeout_forms(db: sqlite3.Connection, principal: Principal) -> Iterator
     for namespace, task, attempts, run_id, pools in db.execute(_PAST_TIMEOUT).fetchall():
         if may_access(principal, namespace):
             yield PastTimeoutForm(namespace, task, attempts, run_id, sorted(pools.split(",")))
+
+
+def contradicted_forms(db: sqlite3.Connection, principal: Principal, limit: int) -> Iterator[ContradictedForm]:
+    for record in resolved.contradicted(db, principal.namespaces, limit):
+        resolution = resolution_form(record)
+        assert resolution, "only finished runs are listed"
+        form = partial(ContradictedForm, namespace=record.namespace, resolution=resolution)
+        if isinstance(record, SkipRange):
+            first, last = format_timestamp(record.first_ms), format_timestamp(record.last_ms)
+            yield form(schedule=record.schedule, first=first, last=last)
+        elif record.is_job:
+            task = f"endpoint:{record.endpoint}" if record.is_delivery else record.needs
+            yield form(schedule=None, task=task, run_id=record.run_id)
+        else:
+            yield form(schedule=record.schedule, run_id=record.run_id)
 
 
 def quota_forms(db: sqlite3.Connection, limited: Mapping[str, JobQuota], principal: Principal) -> Iterator[QuotaForm]:

@@ -328,6 +328,7 @@ def with_conditions(
     form = replace(
         form,
         unresolved_hosts=measurements.unresolved_forms(db, principal),
+        contradicted=list(measurements.contradicted_forms(db, principal, MAX_LISTED)),
         past_timeout=list(measurements.past_timeout_forms(db, principal)),
         failing_tasks=list(measurements.failing_task_forms(db, failures, principal)),
         unsuccessful_jobs=list(measurements.unsuccessful_job_forms(db, failures, principal, now_ms)),

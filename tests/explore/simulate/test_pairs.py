@@ -34,6 +34,7 @@ NOT_PAIRED = {
     ),
     "starts and stops no work": (
         *("POST /v1/resolve", "POST /v1/resolve/batch", "POST /v1/resolve/range", "fencepost resolve"),
+        *("Client.resolve", "Client.resolve_many", "Client.resolve_range"),
     ),
     "changes access, which fault plans check": (
         *(f"POST /v1/credentials/{each}" for each in ("add", "rotate", "revoke", "pools")),

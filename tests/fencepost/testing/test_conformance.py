@@ -162,6 +162,31 @@ def test_a_failed_job_is_rerun_and_a_successful_one_only_on_request(client, shop
     assert [each.state for each in attempts(client, job)] == ["Failed", "Succeeded", "Succeeded"]
 
 
+def test_resolved_jobs_stay_failed_and_are_rerun_only_by_id(client, shop, space):
+    jobs = [client.submit(fencepost.call(shop.flaky, 1), namespace=space, id=each) for each in "ab"]
+    done, dropped = (job.wait(HANG_S).run_id for job in jobs)
+    with pytest.raises(ValueError, match="use 'done', 'not_needed' or 'undo'"):
+        client.resolve(done, "finished", because="by hand")
+    assert client.resolve(done, "done", because="by hand").state == "Failed"
+    assert [each.run_id for each in client.resolve_many("not_needed", because="stale", namespace=space).changed] == [
+        dropped
+    ]
+    found = [(each.state, each.resolution.outcome, each.resolution.because) for each in (job.status() for job in jobs)]
+    assert found == [("Failed", "done", "by hand"), ("Failed", "not_needed", "stale")]
+    assert [each.refusal.code for each in client.rerun_many(namespace=space, succeeded=True).left] == ["resolved"] * 2
+    with pytest.raises(fencepost.Conflict, match="--succeeded"):
+        client.rerun(done)
+    client.rerun(dropped)
+    assert (jobs[1].wait(HANG_S).state, bool(jobs[1].status().resolution)) == ("Succeeded", False)
+
+
+def test_occurrences_without_a_run_are_resolved_by_their_time(client, shop, space):
+    client.put_schedule(f"{space}/daily", cron="0 3 1 1 *", call=fencepost.call(shop.charge, 1))
+    span = {"since": datetime(2020, 6, 1, tzinfo=UTC), "until": datetime(2021, 6, 1, tzinfo=UTC)}
+    (changed,) = client.resolve_range(f"{space}/daily", "done", because="cron ran it", **span).changed
+    assert (changed.first, changed.count) == ("2021-01-01T03:00:00Z", 1)
+
+
 def test_failed_jobs_are_rerun_and_scheduled_ones_cancelled_in_bulk(client, shop, space, monkeypatch):
     monkeypatch.setattr(bulk, "MAX_BATCH", 2)
     jobs = [client.submit(fencepost.call(shop.flaky, 2), namespace=space, id=f"now-{n}") for n in range(3)]

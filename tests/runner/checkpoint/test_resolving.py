@@ -214,9 +214,8 @@ def test_a_rewind_does_not_reopen_a_resolved_job(is_resolved, state):
     )
     assert driver.do(SubmitJob(driver.operation(), job, None, bounded=False)).kind == "done"
     driver.now_ms = 49 * HOUR_MS
-    stored = jobs.by_name(driver.db, "demo", job.name)
-    driver.do(StartJobs((stored.schedule_id,)))
-    run_id = stored.run_id(CLUSTER)
+    driver.do(StartJobs((OTHER_SCHEDULE,)))
+    run_id = jobs.by_name(driver.db, "demo", job.name).run_id(CLUSTER)
     driver.do(CloseOp(run_id))
     if is_resolved:
         assert resolve(driver, run_id).kind == "done"
