@@ -26,10 +26,11 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import (
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.features import Feature
-from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Unplanned
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SkipSlice, Unplanned
 from fencepost.runner.checkpoint.records import Head, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import RESTORED
-from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.states.resolution import is_done
+from fencepost.runner.checkpoint.tables import coverage, queries, resolved
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.management.api import calendar_evidence
@@ -105,12 +106,25 @@ def _read_recorded_times(
     else:
         # These are found even if the schedule has had another trigger since.
         skips, recorded = [], set(coverage.times_left_by_pause(db, schedule.schedule_id, *within))
+    done_skips: list[SkipRange] = []
     if (upstream := coverage.upstream_of(db, schedule)) is not None:
         for state in _MAY_REPORT_SUCCESS if body.force else (RunState.SUCCEEDED,):
             recorded.update(coverage.run_times_within(db, upstream.schedule_id, state, *within))
-    return _build_op(
-        body, principal, span, schedule, now_ms, skips, {at for at in recorded if span.first_ms <= at <= span.last_ms}
-    )
+        recorded.update(resolved.done_run_times(db, upstream.schedule_id, *within))
+        done_skips = [skip for skip in coverage.skips_within(db, upstream.schedule_id, *within) if is_done(skip)]
+    root = coverage.root_of(db, schedule)
+
+    def build() -> Steps[Read]:
+        done_slices = yield from calendar_evidence.reproducible_slices(root, done_skips, span.first_ms, span.last_ms)
+        recorded.update(at_ms for skip in done_skips for at_ms in (skip.first_ms, skip.last_ms))
+        recorded.update(at_ms for each in done_slices for at_ms in each.instants)
+        # A dependant has the times of its chain's calendar. It needs them only inside a range of several.
+        divisible = skips if upstream is None else [skip for skip in skips if skip.count > 1]
+        slices = yield from calendar_evidence.reproducible_slices(root, divisible, span.first_ms, span.last_ms)
+        times_ms = {at_ms for at_ms in recorded if span.first_ms <= at_ms <= span.last_ms}
+        return (yield from _build_op(body, principal, span, schedule, now_ms, slices, times_ms))
+
+    return build()
 
 
 def _build_op(
@@ -119,17 +133,16 @@ def _build_op(
     span: ScheduleRange,
     schedule: Schedule,
     now_ms: int,
-    skips: Sequence[SkipRange],
+    slices: tuple[SkipSlice, ...],
     recorded: set[int],
 ) -> Steps[Read]:
     """Build the span's backfill op and return the read that yields its change or dry run; raise 422 if too large.
 
-    The op covers the calendar's occurrences, the `recorded` times and the reproducible times in `skips`.
+    The op covers the calendar's occurrences, the `recorded` times and the times in `slices`.
     """
     enumerated = yield from _enumerate_occurrences(span, schedule, now_ms)
     unplanned = {each.at_ms for each in enumerated.unplanned}
     planned = sorted({*enumerated.instants, *unplanned})
-    slices = yield from calendar_evidence.reproducible_slices(schedule, skips, span.first_ms, span.last_ms)
     everything = sorted(recorded.union(planned, *(each.instants for each in slices)))
     if len(everything) > MAX_WAITING:
         raise too_many_occurrences(span, everything[MAX_WAITING])

@@ -22,7 +22,7 @@ def test_a_resolved_job_stays_failed_and_is_displayed_everywhere(shop):
     for command in ("runs", "jobs", f"show {run_id}", "job show shop/a", "why shop/a"):
         output = shop.cli(command)
         assert ("resolved as done by olga" in output, "Failed" in output) == (True, True), command
-    for command in (f"show {run_id}", "job show shop/a", "events --changes"):
+    for command in (f"show {run_id}", "job show shop/a", "events"):
         assert "paid by hand" in shop.cli(command), command
     assert "pass --succeeded" in shop.cli(f"rerun {run_id}")
     assert json.loads(shop.cli("tasks --json")) == []
@@ -35,7 +35,10 @@ def test_filters_select_as_for_a_rerun_and_keep_earlier_resolutions(shop):
     unrelated = shop.run(shop.submit("shop/d", "mail"))
     shop.cli(f"resolve {done} --done --because 'paid by hand'")
     preview = shop.cli("resolve --task charge --not-needed --dry-run")
-    assert (preview.endswith("would resolve 2 runs"), f"left run {done}: a person has resolved it" in preview) == (True, True)
+    assert (preview.endswith("would resolve 2 runs"), f"left run {done}: a person has resolved it" in preview) == (
+        True,
+        True,
+    )
     assert shop.cli("resolve --task charge --not-needed --because stale").endswith("resolved 2 runs as not needed")
     assert [each["failed"]["count"] for each in json.loads(shop.cli("tasks --json"))] == [1]
     output = shop.cli("rerun --namespace shop --succeeded")

@@ -52,7 +52,9 @@ async def test_resolving_failed_jobs_ends_their_alert_and_undoing_it_pages_again
 async def test_resolving_an_interrupted_job_ends_its_alert(one, worker):
     (run_id,) = await submit(one, 1)
     report = Quiet(**worker._of(run_id, 1), interrupted=Interruption("unknown", one.clock.wall_ms()))
-    assert alerts(await serve(worker, 70, lambda _: worker.report(report))) == [("trigger", "demo/jobs_interrupted/mail")]
+    assert alerts(await serve(worker, 70, lambda _: worker.report(report))) == [
+        ("trigger", "demo/jobs_interrupted/mail")
+    ]
     await resolve(one, [run_id])
     assert (alerts(await serve(worker, 90)), names(one)) == ([("resolve", "demo/jobs_interrupted/mail")], [])
 

@@ -80,7 +80,13 @@ async def test_part_of_a_skip_range_is_split_off_and_no_backfill_runs_it(site):
     await skipped_until(site, 7)
     assert spans((await resolve_range(site, 3, 4))["changed"]) == [(3, 4, 2, "overlap")]
     await resolve_range(site, 5.5, 6.5, "not_needed")
-    assert await skips(site) == [(2, 2, 1, None), (3, 4, 2, "done"), (5, 5, 1, None), (6, 6, 1, "not_needed"), (7, 7, 1, None)]
+    assert await skips(site) == [
+        (2, 2, 1, None),
+        (3, 4, 2, "done"),
+        (5, 5, 1, None),
+        (6, 6, 1, "not_needed"),
+        (7, 7, 1, None),
+    ]
     assert site.drain() == [1]
     reply = await site.backfill(2, 7, **EVERY_OVERRIDE)
     assert omitted_hours(reply) == {3: "resolved_done", 4: "resolved_done", 6: "resolved_not_needed"}
