@@ -5491,6 +5491,46 @@ components:
         is_expiring:
           description: its certificate should have been renewed by now.
           type: boolean
+    ContradictedForm:
+      description: A run or a range of skipped occurrences whose resolution a worker's later report contradicts.
+      type: object
+      required:
+      - namespace
+      - schedule
+      - resolution
+      - task
+      - run_id
+      - first
+      - last
+      properties:
+        namespace:
+          type: string
+        schedule:
+          description: null for a one-off job, whose ID may be private.
+          type:
+          - string
+          - 'null'
+        resolution:
+          $ref: '#/components/schemas/ResolutionForm'
+        task:
+          description: of a one-off job, or `endpoint:NAME`; null for a schedule.
+          type:
+          - string
+          - 'null'
+        run_id:
+          description: null for a range.
+          type:
+          - string
+          - 'null'
+        first:
+          description: the time of a range's first occurrence; null for a run. Likewise `last`.
+          type:
+          - string
+          - 'null'
+        last:
+          type:
+          - string
+          - 'null'
     CountForm:
       description: Numbers of all, disabled and unhealthy schedules.
       type: object
@@ -6257,7 +6297,7 @@ components:
             $ref: '#/components/schemas/ValueChange'
     FailingTaskForm:
       description: A task with an unusual number of one-off jobs that failed or expired in the last 24 hours, and
-        were not rerun.
+        were neither rerun nor resolved.
       type: object
       required:
       - namespace
@@ -9540,6 +9580,7 @@ components:
       - trouble
       - certificates
       - unresolved_hosts
+      - contradicted
       - past_timeout
       - failing_tasks
       - unsuccessful_jobs
@@ -9752,6 +9793,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/UnresolvedHostForm'
+        contradicted:
+          description: the oldest resolutions that a later report contradicts.
+          type: array
+          items:
+            $ref: '#/components/schemas/ContradictedForm'
         past_timeout:
           type: array
           items:
@@ -9956,7 +10002,7 @@ components:
           - 'null'
     TaskForm:
       description: A task's one-off jobs that are due and unfinished, or that finished since `since`, by their current
-        state.
+        state. Resolved jobs are left out.
       type: object
       required:
       - namespace

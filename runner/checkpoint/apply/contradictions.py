@@ -1,5 +1,6 @@
 """Marks a resolution that a worker's later report contradicts. That changes no state, and raises a condition."""
 
+import re
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,6 +16,8 @@ from fencepost.runner.checkpoint.tables import resolved
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
 CONTRADICT: Final = "contradict"
+_RUN_ID: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-.*")
+"""A run's ID begins with its time, but a worker can send any text."""
 
 
 def note_report(commit: Commit, run: Run, change: tuple[Attempt, Attempt], report: Command, facts: Facts) -> None:
@@ -40,9 +43,9 @@ def note_lost_success(commit: Commit, run_id: str) -> None:
     if commit.cache.run(run_id) is not None:
         _note_finding(commit, run_id, SUCCEEDED)
         return
-    at_ms = ids.uuid7_ms(run_id)
-    if at_ms is None:
+    if _RUN_ID.fullmatch(run_id) is None:
         return
+    at_ms = int(run_id[:8] + run_id[9:13], 16)
     for skip in resolved.skips_spanning(commit.tables, at_ms):
         # The ID shows only the time. Its schedule is the one from which the same ID derives.
         is_its_own = ids.run_id(commit.head.cluster_id, skip.schedule_id, ids.format_timestamp(at_ms), at_ms) == run_id

@@ -82,7 +82,7 @@ async def test_a_job_that_turns_out_to_be_running_pages_until_a_person_resolves_
     key = f"demo/resolution_contradicted/{run_id}"
     (page,) = (each for each in pages if each["dedup_key"].endswith(key))
     assert page["payload"]["summary"] == (
-        "Critical: A job of mail in demo was resolved as not needed by olga,"
+        "Critical: A job of mail in demo was resolved as not needed by operator,"
         " but its worker has since reported that it was still running"
     )
     await other.report(other.finish(claim))
