@@ -214,12 +214,14 @@ def test_a_cache_lock_serves_each_customer_once(cluster, memcached, kind, asgire
         fencepost.Client.from_config(cluster.dir / "operator.toml") as client,
     ):
         try:
-            states = {job.wait(HANG_S).state for job in client.submit_many(jobs, namespace="shop").values()}
-            assert states == {"Succeeded"}, log.read_text()[-4000:]
+            for job in client.submit_many(jobs, namespace="shop").values():
+                assert job.wait(HANG_S).state == "Succeeded", log.read_text()[-4000:]
             if has_app:  # only the import's connection and this test's remain
                 wait_for("the connections to close", lambda: memcached.stats()[b"curr_connections"] == 2)
-        finally:
-            worker.terminate()
+        except BaseException:
+            worker.kill()  # tasks that share a socket can wait forever for a reply that another has read
+            raise
+        worker.terminate()
     assert_each_customer_served_once(cluster, tasks)
     assert "attempts share" not in log.read_text()
 
