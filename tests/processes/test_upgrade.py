@@ -361,12 +361,14 @@ CHARGES = {
     "use_additions_of_0_6": ["-13", "13"],
 }
 """The orders that each program of `shop_client.py` charges."""
+FIRST_PROGRAM, *OTHER_PROGRAMS, LAST_PROGRAM = CHARGES
 
 
 @pytest.mark.parametrize(
     ("program", "client", "server"),
     [
-        *(pytest.param(program, PREVIOUS, "new", marks=pytest.mark.gate) for program in CHARGES),
+        *(pytest.param(program, PREVIOUS, "new", marks=pytest.mark.gate) for program in (FIRST_PROGRAM, LAST_PROGRAM)),
+        *((program, PREVIOUS, "new") for program in OTHER_PROGRAMS),
         *((program, "new", server) for program in CHARGES for server in ("new", PREVIOUS)),
         ("use_everything", "0.2.0", "new"),
         ("use_everything", "new", "0.2.0"),

@@ -16,7 +16,10 @@ from fencepost.runner.checkpoint.ops import VERSION
 from tests.support.processes import Cluster, running_cluster, wait_for
 from tests.support.releases import CLUSTER_VERSIONS, fixtures_of
 
-pytestmark = [pytest.mark.processes, pytest.mark.parametrize("release", CLUSTER_VERSIONS)]
+pytestmark = pytest.mark.processes
+
+BACKUPS_IN_GATE = {min(CLUSTER_VERSIONS, key=CLUSTER_VERSIONS.get), *[*CLUSTER_VERSIONS][-2:]}
+"""The gate opens the data folders of every release, but restores only the oldest backup and the two newest."""
 
 RUN_FIELDS = ("run_id", "schedule", "state", "reason")
 JOB_FIELDS = ("state", "reason", "run_id", "at", "submitted_at", "ended_at")
@@ -171,6 +174,7 @@ def assert_version_2_features_kept(cluster, release, saved):
         assert refused.value.status == 403
 
 
+@pytest.mark.parametrize("release", CLUSTER_VERSIONS)
 def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
     cluster, saved = saved_cluster(tmp_path, release)
     with running_cluster(tmp_path, made=cluster):
@@ -202,6 +206,10 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
             assert_computed_default_delivered(cluster)
 
 
+@pytest.mark.parametrize(
+    "release",
+    [pytest.param(name, marks=() if name in BACKUPS_IN_GATE else pytest.mark.extended) for name in CLUSTER_VERSIONS],
+)
 def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
     cluster, saved = saved_cluster(tmp_path, release)
     attestation = ["--attester", "operator", "--statement", "All old voters are stopped", "--evidence", "never started"]
