@@ -271,6 +271,11 @@ OPERATIONS: Final = {
         "Redeliver finished or missed webhooks",
         stale=True,
     ),
+    ("POST", "/v1/keys/close"): _change(
+        "close_key",
+        "Close an idempotency key, and learn whether a request took effect under it",
+        refusals="409 422",
+    ),
     ("POST", "/v1/freeze"): _change(
         "freeze",
         "Stop launching work cluster-wide",

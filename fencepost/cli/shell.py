@@ -219,7 +219,8 @@ def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) 
     """Call `handler` with a client that rejects stale reads, since they could decide what is changed.
 
     A dry run keeps the client's setting. An earlier process may have sent a `--key`, so a command that fails before the
-    cluster has answered for that key, for example in a lookup, has an unknown outcome too.
+    cluster has answered for that key, for example in a lookup, has an unknown outcome too, unless closing the key shows
+    that it is unused.
     """
     is_dry_run = getattr(arguments, "dry_run", False)
     retried_key = None if arguments.key is None or is_dry_run else parse_key(arguments.key)
@@ -234,10 +235,13 @@ def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) 
         allow_stale = client.allow_stale and is_dry_run
         return replace(client, retried_key=retried_key, on_settled=note_settled, allow_stale=allow_stale)
 
+    keyed_shell = replace(shell, connect=cache(connect))
     try:
-        return handler(arguments, replace(shell, connect=cache(connect)))
+        return handler(arguments, keyed_shell)
     except Failure as error:
         if retried_key is None or is_settled:
+            raise
+        if error.is_lasting and keyed_shell.client.close_key(retried_key):
             raise
         raise unsettled(retried_key, error) from error
 

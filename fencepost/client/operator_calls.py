@@ -19,6 +19,7 @@ from fencepost.client.retry_engine import Fault, FaultKind, Limits, RetryEngine,
 from fencepost.errors import Failure, NoResponse, StaleRead, Uncertain
 from fencepost.failover.selector import VoterSelector
 from fencepost.models.calls import Change, Read
+from fencepost.models.keys import KEY_REUSED
 
 T = TypeVar("T")
 
@@ -84,7 +85,7 @@ class OperatorCalls:
             return result
         error = self._error(tries.cause)
         # The key's stored result belongs to another request, so this one can never take effect.
-        is_other_request = error.code == "key_reused" and not tries.went_unanswered
+        is_other_request = error.code == KEY_REUSED and not tries.went_unanswered
         if tries.is_result_lost:
             raise Uncertain(key, str(error), is_final=True) from error
         if tries.is_unknown and not is_other_request:
@@ -92,6 +93,10 @@ class OperatorCalls:
         if tries.cause.kind is FaultKind.UNAVAILABLE:
             raise Failure(f"not done: {error}", code=error.code)
         raise error
+
+    def close_key(self, key: str) -> Steps[bool]:
+        """See `RetryEngine.close_key`."""
+        return self._engine.close_key(key, self._limits)
 
     def _error(self, fault: Fault) -> Failure:
         if fault.response is not None:

@@ -16,7 +16,7 @@ from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknow
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, AdoptOp, FenceOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.job_ops import RescheduleJob, SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, Redeliver
+from fencepost.runner.checkpoint.ops.management_ops import AttestHostOp, AttestIncarnationOp, Redeliver, Refuse
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.schedule_spec import at_times
@@ -60,6 +60,8 @@ def lane_of(op: Op) -> Lane:
             return "ordinary", op.schedules[0].namespace if op.schedules else ""
         case SetEnabled() | Delete() | Trigger() | Backfill() | RescheduleJob():
             return "ordinary", op.namespace
+        case Refuse():
+            return "ordinary", ""
         case _:
             return "urgent", getattr(op, "namespace", "")
 

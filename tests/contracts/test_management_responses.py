@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import replace
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import msgspec
 import pytest
@@ -19,6 +19,7 @@ from fencepost.models.deliveries import Redelivered
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver, RewindClock, SetDrained
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.replies import result_reply
 from fencepost.runner.management.api.routes import management_routes
@@ -127,8 +128,11 @@ async def changes(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(200, "POST /v1/rerun", {"run_id": runs["failed"]})
     await at.ask(409, "POST /v1/rerun", {"run_id": runs["unknown"]})
     await batches(at, runs)
-    for path in ("freeze", "unfreeze", "clock/accept"):
+    for path in ("freeze", "unfreeze", "clock/accept", "keys/close"):
         await at.ask(200, f"POST /v1/{path}", {})
+    for status, reason in ((409, "key_before_restore"), (422, "key_too_old")):
+        with patch.object(at.voter.owner, "submit", AsyncMock(return_value=OpResult("refused", reason))):
+            await at.ask(status, "POST /v1/keys/close", {})
     await at.ask(409, "POST /v1/clock/rewind", {})
     submit = at.voter.owner.submit
     with patch.object(at.voter.owner, "submit", lambda op: submit(RewindClock(op.operation, NOW_MS - 1))):
@@ -338,7 +342,9 @@ async def refused_alike(at: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
         if method == "POST":
             text = request_bytes(method, path, right, b"Content-Type: text/plain", body=b"{}")
             assert (await at.raw(method, path, text)).status == 415
-            if path != "/v1/voters/replace" and not path.endswith("/batch"):  # these store no result under their key
+            if path == "/v1/keys/close":
+                assert await at.ask(200, f"POST {path}", {}, key=used) == {"unused": False}
+            elif path != "/v1/voters/replace" and not path.endswith("/batch"):  # they do not compare the request
                 await at.ask(422, f"POST {path}?because=checked", BODIES[path], key=used)
 
 

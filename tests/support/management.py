@@ -23,8 +23,10 @@ from fencepost.cluster.http.routing import RouteTable
 from fencepost.cluster.ports import Leadership, PeerClock, PeerStatus, Status
 from fencepost.cluster.snapshot.copy import OpenCopy
 from fencepost.runner.authorization import MANAGEMENT
+from fencepost.runner.checkpoint.apply.idempotency import STORED_PROBLEM
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops import VERSION, Op
+from fencepost.runner.checkpoint.ops.management_ops import Refuse
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import JoinConfig
@@ -197,7 +199,7 @@ class FakeNode:
 
 @dataclass
 class FakeOwner:
-    """An owner loop that records each operation and returns or raises `answer`.
+    """An owner loop that records each operation and returns or raises `answer`. It stores and records no `Refuse`.
 
     Attributes:
         written: job output by (run, stream).
@@ -228,6 +230,8 @@ class FakeOwner:
         return tuple([await self.submit(op) for op in batch])
 
     async def submit(self, op: Op) -> OpResult:
+        if isinstance(op, Refuse):
+            return OpResult("refused", op.code, detail={STORED_PROBLEM: op.problem})
         self.ops.append(op)
         if isinstance(self.answer, BaseException):
             raise self.answer

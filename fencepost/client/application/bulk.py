@@ -14,6 +14,7 @@ from fencepost.client.messages import Steps
 from fencepost.models.bulk import BulkAction, MatchesForm
 from fencepost.models.calls import Read
 from fencepost.models.common import JobStateName
+from fencepost.models.keys import is_lasting_refusal
 from fencepost.models.resolutions import Decision
 from fencepost.models.runs import DEFINITION_CHANGED
 
@@ -73,7 +74,7 @@ def bulk_steps(
         found = yield from _list_matches(retrier, selection)
     except NotDone as error:
         if options.key and not options.dry_run:
-            raise unsettled(str(options.key), error) from error
+            yield from _require_unused_key(retrier, str(options.key), error)
         raise
     matches, result = found.matches, bulk.start_result(str(options.key or new_key()), found)
     if options.dry_run:
@@ -100,6 +101,12 @@ def _log_warnings(result: BulkResult) -> None:
         logger.warning("%d of the reruns: %s", len(result.outdated), DEFINITION_CHANGED)
     for warning in rerun_dependants.describe_warnings(result.dependants):
         logger.warning("%s", warning)
+
+
+def _require_unused_key(retrier: Retrier, key: str, error: NotDone) -> Steps[None]:
+    """Raise `OutcomeUnknown` for a failed listing, unless no earlier call with this key has changed anything."""
+    if not (is_lasting_refusal(error.status, error.code) and (yield from retrier.close_key(key))):
+        raise unsettled(key, error) from error
 
 
 def _list_matches(retrier: Retrier, selection: Read[MatchesForm]) -> Steps[MatchesForm]:

@@ -6,16 +6,18 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation, Refuse, ReserveKey
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.checkpoint.tables import events, queries
 from fencepost.runner.checkpoint.tables.insert_buffer import ResultRow
-from fencepost.runner.checkpoint.tables.transaction import Commit
+from fencepost.runner.checkpoint.tables.transaction import Commit, Handlers
 
 RESULT_RETENTION_MS: Final = 7 * 24 * 3_600_000
 """Minimum retention of a result. Once it is pruned, its key and all older keys are refused."""
 MAX_KEY_CHARS: Final = 64
+STORED_PROBLEM: Final = "stored_problem"
+"""The member of a result's `detail` that holds the response of a `Refuse`."""
 
 _UUID_CHARS: Final = 36
 _UUID_VERSION_AT: Final = 14
@@ -85,3 +87,15 @@ def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
     if op.events is True:
         count += events.delete_expired(commit.tables, commit.now_ms, max(op.limit - count, 0))
     return OpResult("done", detail={"forgotten": count})
+
+
+def _refuse(_: Commit, op: Refuse) -> OpResult:
+    return OpResult("refused", op.code, detail={STORED_PROBLEM: op.problem})
+
+
+def _reserve_key(_commit: Commit, _op: ReserveKey) -> OpResult:
+    return OpResult("done")
+
+
+CHANGES: Final[Handlers] = {Refuse: _refuse, ReserveKey: _reserve_key}
+"""Their only effect is the result that `apply_once` stores."""

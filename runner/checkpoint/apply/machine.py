@@ -416,6 +416,7 @@ _CHANGES: Final[Handlers] = {
     **drain.CHANGES,
     **endpoints.CHANGES,
     **freeze.CHANGES,
+    **idempotency.CHANGES,
     **jobs.CHANGES,
     **pause.CHANGES,
     **redeliver.CHANGES,

@@ -16,7 +16,7 @@ from fencepost.models.scope import matches
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.deployment.match import match_rows
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, RescheduleJob, SubmitJob
-from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Redeliver, Rerun
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Redeliver, Refuse, Rerun, ReserveKey
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
@@ -89,6 +89,8 @@ class ScopeCheck:
                 return _first_refusal(map(self._check_run, op.run_ids)) or _first_refusal(
                     map(self._check_schedule, missed)
                 )
+            case Refuse() | ReserveKey():  # they only use up the caller's key
+                return None
             case _:
                 return _scope_refusal("operation")
 

@@ -209,3 +209,5 @@ class Feature(Enum):
     """A rerun, backfill or catch-up of another occurrence does not clear a schedule's failure."""
     REQUIRED_WORK = 7
     """A schedule or job can be required, which keeps its unsuccessful occurrences outstanding."""
+    STORED_REFUSALS = 7
+    """A refusal that precedes the state machine is stored under its idempotency key, so a retry is settled."""

@@ -226,6 +226,24 @@ class NoteBackup(Struct, frozen=True, tag="note_backup"):
     applied_index: int
 
 
+class Refuse(Struct, frozen=True, tag="refuse"):
+    """Store a refusal that the owner found as the result of a key, unless the key has one. Changes nothing else.
+
+    Attributes:
+        problem: the response body, as JSON.
+    """
+
+    operation: Operation
+    code: str
+    problem: str
+
+
+class ReserveKey(Struct, frozen=True, tag="reserve_key"):
+    """Record under a bulk action's key that it has begun. Its items have keys of their own."""
+
+    operation: Operation
+
+
 REFUSED: Final = "refused"
 """`Line.what` for requests rejected with 401 or 403."""
 
@@ -285,6 +303,8 @@ ManagementChange = (
     | AcceptClock
     | RewindClock
     | NoteBackup
+    | Refuse
+    | ReserveKey
 )
 
 ROUTES: Final = (

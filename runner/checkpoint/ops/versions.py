@@ -28,7 +28,9 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Line,
     Note,
     Operation,
+    Refuse,
     Rerun,
+    ReserveKey,
     RewindClock,
 )
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange, SkipCut
@@ -77,6 +79,8 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (Apply, "force"): Feature.ONE_SHOT_RUNS_ONCE,
     **{(Apply, name): Feature.DEPLOYMENTS for name in ("origin", "pruning", "renamed_from", "affected")},
     **{(Apply, name): Feature.CHECKED_DEPLOYMENTS for name in ("withdrawn", "review")},
+    Refuse: Feature.STORED_REFUSALS,
+    ReserveKey: Feature.STORED_REFUSALS,
     WorkStranded: Feature.STRANDED_WORK,
     ConditionChanged: Feature.CONDITIONS,
     (ConditionChanged, "update"): Feature.ALERT_MEMBERS,

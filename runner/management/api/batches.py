@@ -44,6 +44,7 @@ from fencepost.runner.management.api.replies import (
     unavailable,
 )
 from fencepost.runner.management.api.rerun_warning import RerunWarnings, rerun_warnings
+from fencepost.runner.management.api.stored_refusals import reserve_key
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 
@@ -118,6 +119,8 @@ async def submit_batch(voter: Voter, request: Request, items: Sequence[Item], *,
         warnings = await voter.node.read(partial(_warnings, voter=voter, ops=ops))
         commands = await voter.node.read(partial(_commands, ops=ops))
         unsent = [index for index in _submission_order(ops) if known[index] is None]
+        if unsent:
+            await reserve_key(voter, operation)
         submitted = dict(zip(unsent, await submit_all(voter, [ops[index] for index in unsent]), strict=True))
     results = [result or submitted[index] for index, result in enumerate(known)]
     if lost := next((each.reason for each in results if each.reason in LOST_RESULT_CODES), None):

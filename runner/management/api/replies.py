@@ -12,6 +12,7 @@ from fencepost.cluster.http.problem import CONTENT_TYPE, Certainty, Problem
 from fencepost.cluster.ports import Status
 from fencepost.log import get_logger
 from fencepost.models.common import LOST_RESULT_CODES
+from fencepost.runner.checkpoint.apply.idempotency import STORED_PROBLEM
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.forms.refusal_text import explain_refusal, with_text_fields
@@ -107,6 +108,8 @@ def refusal_problem(code: str, detail: Mapping[str, object] = MappingProxyType({
 
     Its outcome is `not_done`, except for `LOST_RESULT_CODES`.
     """
+    if STORED_PROBLEM in detail:
+        return _stored_problem(code, detail)
     status = 404 if code.startswith("no_such_") else 422 if code in UNPROCESSABLE else CONFLICT
     if code == OUT_OF_SCOPE:
         status = 403
@@ -117,6 +120,13 @@ def refusal_problem(code: str, detail: Mapping[str, object] = MappingProxyType({
     fields = {**with_text_fields(detail), "summary": f"{verdict}: {summary}.", "command": advice.command}
     certainty: Certainty = "unknown" if is_lost else "not_done"
     return Problem(status, title, f"{verdict}: {advice}.", certainty, code=code, fields=fields)
+
+
+def _stored_problem(code: str, detail: Mapping[str, object]) -> Problem:
+    """Return the error that a `Refuse` stored, with the other members of its result."""
+    fields = dict(detail)
+    body = msgspec.json.decode(str(fields.pop(STORED_PROBLEM)))
+    return Problem(body["status"], body["title"], body["detail"], "not_done", code=code, fields=body | fields)
 
 
 def not_found(kind: str, name: str) -> Problem:

@@ -6,6 +6,7 @@ Other voters relay a request once, with the caller's bearer token. The outcome o
 import asyncio
 import sqlite3
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
@@ -53,6 +54,7 @@ from fencepost.runner.management.api.replies import (
 )
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, OwnerRequest, ParsedRequest, Read
 from fencepost.runner.management.api.router import Endpoint
+from fencepost.runner.management.api.stored_refusals import store_refusal
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.ports import CheckpointCache
@@ -248,19 +250,14 @@ class Management:
     async def _submit_change(self, endpoint: Endpoint, parsed: Change | DeferredChange, request: Request) -> Reply:
         """Submit a change and return its result, or raise a `Problem` that says whether it may have taken effect.
 
-        This charges the rate limit. A failed precondition is checked again after confirming leadership.
-        A refusal that the endpoint's `known_refusal` predicts is returned without a log entry.
+        This charges the rate limit. A refusal that the endpoint's `known_refusal` predicts is returned without a log entry.
         """
         operation = await self._check_key_and_rate(request)
-        try:
-            change, op = await self._build_op(endpoint, parsed, operation, request)
-        except Problem:  # this voter may be stale, so confirm leadership and retry
-            if not await self.confirm_leadership():
-                raise unavailable(f"{self.name} could not confirm that it still leads") from None
-            # The current state says nothing about an earlier try whose result is lost.
-            await self.node.read(partial(reject_lost_key, operation=operation))
-            change, op = await self._build_op(endpoint, parsed, operation, request)
         model = endpoint.responses[0]  # any other is that of a dry run
+        built = await self._build_or_refuse(endpoint, parsed, operation, request)
+        if isinstance(built, OpResult):
+            return result_reply(built, model)
+        change, op = built
         if (known_refusal := endpoint.known_refusal) is not None and await self.confirm_leadership():
             version = self.node.status().cluster_version
             refused = await self.node.read(lambda db: known_refusal(db, op, version))
@@ -283,6 +280,24 @@ class Management:
         if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
             fields["warnings"] = warnings
         return result_reply(result, model, fields)
+
+    async def _build_or_refuse(
+        self, endpoint: Endpoint, parsed: Change | DeferredChange, operation: Operation, request: Request
+    ) -> tuple[Change, Op] | OpResult:
+        """Return a change and its operation, or the refusal that is now stored under its key; raise any other error."""
+        with suppress(Problem):
+            return await self._build_op(endpoint, parsed, operation, request)
+        # This voter may be stale, so confirm leadership and check again.
+        if not await self.confirm_leadership():
+            raise unavailable(f"{self.name} could not confirm that it still leads")
+        # The current state says nothing about an earlier try whose result is lost.
+        await self.node.read(partial(reject_lost_key, operation=operation))
+        try:
+            return await self._build_op(endpoint, parsed, operation, request)
+        except Problem as problem:
+            if (stored := await store_refusal(self, operation, problem)) is None:
+                raise
+            return stored
 
     async def _submit_in_steps(self, op: Op) -> OpResult:
         """Submit an operation until it is decided. The result of a large apply covers what its earlier steps pruned."""

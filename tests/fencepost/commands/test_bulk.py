@@ -18,6 +18,7 @@ from fencepost.main import main
 from fencepost.models.recovery import HostAttested
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.job_ops import StartJobs
+from fencepost.runner.checkpoint.ops.management_ops import ReserveKey
 from fencepost.runner.checkpoint.tables import jobs, queries, selection
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.runner.management.api.resources import bulk as routes
@@ -181,6 +182,8 @@ def test_a_scheduled_job_that_starts_before_its_turn_is_not_stopped(shop):
     submit = shop.live.submit
 
     async def start_it_first(op):
+        if isinstance(op, ReserveKey):
+            return await submit(op)
         shop.owner.clock.now_ms += 5
         job = jobs.by_name(shop.owner.db, "shop", "job:a")
         shop.live.commit(StartJobs((job.spec.schedule_id,)))
@@ -205,7 +208,7 @@ def test_a_batch_that_is_applied_in_part_is_not_reported_as_not_done(shop):
     submit, calls = shop.live.submit, count()
 
     async def lose_ownership(op):
-        if next(calls):
+        if not isinstance(op, ReserveKey) and next(calls):
             raise NotApplied(NotAppliedReason.NOT_LEADER)
         return await submit(op)
 

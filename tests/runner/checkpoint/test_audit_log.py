@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply import machine
+from fencepost.runner.checkpoint.apply import idempotency, machine
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
     JoinCredential,
@@ -157,7 +157,7 @@ def test_every_kind_of_change_is_audited_with_its_actor() -> None:
         result = driver.do(make(driver.operation(principal=kind)))
         assert result.kind == "done", (kind, result)
     actors = {each.actor for each in rendered_events(driver.db, run_id=None, limit=1_000)}
-    assert {each.__name__.lower() for each in get_args(ops.Change)} <= actors
+    assert {each.__name__.lower() for each in get_args(ops.Change) if each not in idempotency.CHANGES} <= actors
 
 
 def test_only_old_refusal_events_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:

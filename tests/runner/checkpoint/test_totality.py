@@ -27,7 +27,9 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     NoteBackup,
     Operation,
     Redeliver,
+    Refuse,
     Rerun,
+    ReserveKey,
     SetFrozen,
 )
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve, ResolveRange, SkipCut
@@ -271,6 +273,8 @@ def _other(draw: Any, driver: CheckpointDriver) -> ops.Op:
         _backfill(draw, driver, operation),
         _resolve(draw, driver, operation),
         AcceptClock(operation),
+        Refuse(operation, draw(TEXTS), draw(TEXTS)),
+        ReserveKey(operation),
         NoteBackup(operation, draw(TEXTS), draw(INTS)),
         Delete(operation, **name),
         FenceOp(**where, why=draw(TEXTS), worker=draw(MAYBE)),
