@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import asdict
 
-from fencepost.cli import output
+from fencepost.cli import output, outstanding_text
 from fencepost.models.jobs import JobForm
 from fencepost.models.tasks import TaskForm, worst_first
 
@@ -43,6 +43,7 @@ def task_table(tasks: Sequence[TaskForm]) -> output.Page:
 def job_fields(job: JobForm) -> output.Page:
     """Format a job's fields that apply to it, and the command that shows its run."""
     values = asdict(job) | {"call": None, "resolution": None}
+    values |= {"required": bool(job.required), "outstanding": bool(job.outstanding)}
     if job.resolution:
         values |= {"resolution": job.resolution.summary, "because": job.resolution.because}
     if job.call is not None:
@@ -51,4 +52,10 @@ def job_fields(job: JobForm) -> output.Page:
     if job.started is False:
         rows.append(("started", job.started))
     fields = output.Table((), rows)
-    return [fields] if job.run_id is None else [fields, f"For attempts and events, see `fencepost show {job.run_id}`."]
+    commands = list(outstanding_text.commands(job.outstanding)) if job.outstanding else []
+    note = [job.outstanding.note] if job.outstanding and job.outstanding.note else []
+    return (
+        [fields]
+        if job.run_id is None
+        else [fields, *note, *commands, f"For attempts and events, see `fencepost show {job.run_id}`."]
+    )

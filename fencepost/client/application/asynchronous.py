@@ -269,6 +269,7 @@ class AsyncClient(BaseClient[SessionPool]):
         since: datetime | None = None,
         until: datetime | None = None,
         ended_since: datetime | None = None,
+        outstanding: bool = False,
         schedule: str | None = None,
         one_off: bool = False,
         state: JobStateName | Sequence[JobStateName] | None = None,
@@ -285,7 +286,7 @@ class AsyncClient(BaseClient[SessionPool]):
 
         See `Client.rerun_many`.
         """
-        filters = Filters(namespace, task, prefix, host, since, until, ended_since)
+        filters = Filters(namespace, task, prefix, host, since, until, ended_since, outstanding)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return await self._run(
             self._operations.rerun_many(
@@ -339,6 +340,7 @@ class AsyncClient(BaseClient[SessionPool]):
         since: datetime | None = None,
         until: datetime | None = None,
         ended_since: datetime | None = None,
+        outstanding: bool = False,
         schedule: str | None = None,
         one_off: bool = False,
         state: JobStateName | Sequence[JobStateName] | None = None,
@@ -350,7 +352,7 @@ class AsyncClient(BaseClient[SessionPool]):
 
         See `Client.resolve_many`.
         """
-        filters = Filters(namespace, task, prefix, host, since, until, ended_since)
+        filters = Filters(namespace, task, prefix, host, since, until, ended_since, outstanding)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return await self._run(self._operations.resolve_many(options, outcome, because))
 
@@ -396,13 +398,14 @@ class AsyncClient(BaseClient[SessionPool]):
         since: datetime | None = None,
         until: datetime | None = None,
         ended_since: datetime | None = None,
+        outstanding: bool = False,
         order: JobOrder = "id",
     ) -> AsyncIterator[JobStatus]:
         """Iterate over one-off jobs, without their `call`. See `runs` for the filters.
 
         They are sorted by namespace and ID or, with `order="newest"`, with the latest due time first.
         """
-        filters = Filters(namespace, task, prefix or None, host, since, until, ended_since)
+        filters = Filters(namespace, task, prefix or None, host, since, until, ended_since, outstanding)
         cursor: str | None = ""
         while cursor is not None:
             jobs, cursor = await self._run(self._operations.page_of_jobs(state, filters, order, cursor))
@@ -429,12 +432,13 @@ class AsyncClient(BaseClient[SessionPool]):
         prefix: str | None = None,
         host: str | None = None,
         ended_since: datetime | None = None,
+        outstanding: bool = False,
     ) -> AsyncIterator[RunSummary]:
         """Iterate over the runs that match every filter, newest first, fetching pages on demand.
 
         See `Client.runs`.
         """
-        filters = Filters(namespace, task, prefix or None, host, since, until, ended_since)
+        filters = Filters(namespace, task, prefix or None, host, since, until, ended_since, outstanding)
         cursor: str | None = ""
         while cursor is not None:
             runs, cursor = await self._run(self._operations.page_of_runs(schedule, state, filters, cursor))

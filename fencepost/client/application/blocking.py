@@ -321,6 +321,7 @@ class Client(BaseClient[ConnectionPool]):
         since: datetime | None = None,
         until: datetime | None = None,
         ended_since: datetime | None = None,
+        outstanding: bool = False,
         schedule: str | None = None,
         one_off: bool = False,
         state: JobStateName | Sequence[JobStateName] | None = None,
@@ -347,7 +348,7 @@ class Client(BaseClient[ConnectionPool]):
         Raises:
             OutcomeUnknown: the call stopped partway. Repeat it with the error's `key`, which skips what has been changed.
         """
-        filters = Filters(namespace, task, prefix, host, since, until, ended_since)
+        filters = Filters(namespace, task, prefix, host, since, until, ended_since, outstanding)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return self._run(
             self._operations.rerun_many(
@@ -407,6 +408,7 @@ class Client(BaseClient[ConnectionPool]):
         since: datetime | None = None,
         until: datetime | None = None,
         ended_since: datetime | None = None,
+        outstanding: bool = False,
         schedule: str | None = None,
         one_off: bool = False,
         state: JobStateName | Sequence[JobStateName] | None = None,
@@ -421,7 +423,7 @@ class Client(BaseClient[ConnectionPool]):
         Raises:
             OutcomeUnknown: the call stopped partway. Repeat it with the error's `key`, which skips what has been changed.
         """
-        filters = Filters(namespace, task, prefix, host, since, until, ended_since)
+        filters = Filters(namespace, task, prefix, host, since, until, ended_since, outstanding)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return self._run(self._operations.resolve_many(options, outcome, because))
 
@@ -480,13 +482,14 @@ class Client(BaseClient[ConnectionPool]):
         since: datetime | None = None,
         until: datetime | None = None,
         ended_since: datetime | None = None,
+        outstanding: bool = False,
         order: JobOrder = "id",
     ) -> Iterator[JobStatus]:
         """Iterate over one-off jobs, without their `call`. See `runs` for the filters.
 
         They are sorted by namespace and ID or, with `order="newest"`, with the latest due time first.
         """
-        filters = Filters(namespace, task, prefix or None, host, since, until, ended_since)
+        filters = Filters(namespace, task, prefix or None, host, since, until, ended_since, outstanding)
         cursor: str | None = ""
         while cursor is not None:
             jobs, cursor = self._run(self._operations.page_of_jobs(state, filters, order, cursor))
@@ -511,6 +514,7 @@ class Client(BaseClient[ConnectionPool]):
         prefix: str | None = None,
         host: str | None = None,
         ended_since: datetime | None = None,
+        outstanding: bool = False,
     ) -> Iterator[RunSummary]:
         """Iterate over the runs that match every filter, newest first, fetching pages on demand.
 
@@ -522,8 +526,9 @@ class Client(BaseClient[ConnectionPool]):
             prefix: the start of a one-off job's ID.
             host: where the latest attempt ran.
             ended_since: the earliest time at which the work finished.
+            outstanding: only required work that has neither succeeded nor been resolved, oldest first.
         """
-        filters = Filters(namespace, task, prefix or None, host, since, until, ended_since)
+        filters = Filters(namespace, task, prefix or None, host, since, until, ended_since, outstanding)
         cursor: str | None = ""
         while cursor is not None:
             runs, cursor = self._run(self._operations.page_of_runs(schedule, state, filters, cursor))

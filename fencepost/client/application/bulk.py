@@ -29,10 +29,12 @@ class Filters(NamedTuple):
     since: datetime | None
     until: datetime | None
     ended_since: datetime | None
+    outstanding: bool = False
 
     def query(self) -> dict[str, Any]:
         times = {name: to_timestamp(name, getattr(self, name)) for name in ("since", "until", "ended_since")}
-        return self._asdict() | times
+        # Older voters reject `outstanding`, so it is sent only if it is set.
+        return self._asdict() | times | {"outstanding": "true" if self.outstanding else None}
 
 
 class BulkOptions(NamedTuple):

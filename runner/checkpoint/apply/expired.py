@@ -11,11 +11,11 @@ has had such work, its records therefore have a `retained_from_ms`, and a second
 
 import heapq
 import sqlite3
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from contextlib import closing
 from itertools import chain
 from operator import itemgetter
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -41,26 +41,30 @@ _ATTEMPTS: Final = (
     " FROM attempts WHERE attempts.run_id = runs.run_id"
 )
 """SQL: a run's number of attempts; NULL if one is still unresolved."""
-_PLANNED: Final = (
-    f"SELECT retained_from_ms, run_id, state, digest, scheduled_for_ms, ended_ms, ({_ATTEMPTS}) FROM runs"
-    " WHERE schedule_id = ? AND scheduled_for_ms IS NOT NULL AND ended_ms IS NOT NULL"
+_PLANNED_WINDOW: Final = (
+    "FROM runs WHERE schedule_id = ? AND scheduled_for_ms IS NOT NULL AND ended_ms IS NOT NULL"
     " ORDER BY scheduled_for_ms LIMIT ?"
 )
+_PLANNED_FIELDS: Final = f"run_id, state, digest, scheduled_for_ms, ended_ms, ({_ATTEMPTS})"
+_PLANNED: Final = f"SELECT scheduled_for_ms, {_PLANNED_FIELDS} {_PLANNED_WINDOW}"
+# Passing over the marked runs in SQL is several times faster.
+_UNMARKED_PLANNED: Final = (
+    f"SELECT scheduled_for_ms, {_PLANNED_FIELDS}"
+    f" FROM (SELECT run_id, state, digest, scheduled_for_ms, ended_ms, retained_from_ms {_PLANNED_WINDOW}) AS runs"
+    " WHERE retained_from_ms IS NULL ORDER BY scheduled_for_ms"
+)
+_MANUAL_FIELDS: Final = f"retained_from_ms, run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}), trigger_id"
 # UUIDv7 keys sort by time, so expired keys come first.
 _MANUAL: Final = (
-    f"SELECT retained_from_ms, run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}), trigger_id FROM runs"
+    f"SELECT {_MANUAL_FIELDS} FROM runs"
     " WHERE schedule_id = ? AND trigger_id < ? AND ended_ms IS NOT NULL ORDER BY trigger_id LIMIT ?"
 )
 _BY_RETENTION: Final = (
     "FROM runs INDEXED BY runs_by_retention WHERE schedule_id = ? AND (trigger_id IS NOT NULL) = ?"
     f" AND retained_from_ms < {KEPT} AND ended_ms IS NOT NULL ORDER BY retained_from_ms LIMIT ?"
 )
-_PLANNED_BY_RETENTION: Final = (
-    f"SELECT retained_from_ms, run_id, state, digest, scheduled_for_ms, ended_ms, ({_ATTEMPTS}) {_BY_RETENTION}"
-)
-_MANUAL_BY_RETENTION: Final = (
-    f"SELECT retained_from_ms, run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}), trigger_id {_BY_RETENTION}"
-)
+_MARKED_PLANNED: Final = f"SELECT retained_from_ms, {_PLANNED_FIELDS} {_BY_RETENTION}"
+_MARKED_MANUAL: Final = f"SELECT {_MANUAL_FIELDS} {_BY_RETENTION}"
 # Notification ids do not sort by time, but run ids do.
 _NOTIFICATIONS: Final = (
     f"SELECT run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}) FROM runs"
@@ -191,10 +195,13 @@ def _expired_scheduled(
     """
     surplus = _runs_beyond_keep(db, schedule, before_ms)
     limit = max(surplus, 0) + MAX_PASSED_OVER
-    by_time = db.execute(_PLANNED, (schedule.schedule_id, limit))
-    unmarked = ((row[4], *row[1:]) for row in by_time if row[0] is None)
-    marked = db.execute(_PLANNED_BY_RETENTION, (schedule.schedule_id, False, limit)) if schedule.has_kept_work else ()
-    found = heapq.merge(unmarked, marked, key=itemgetter(0))
+    found: Iterable[Any]
+    if schedule.has_kept_work:
+        unmarked = db.execute(_UNMARKED_PLANNED, (schedule.schedule_id, limit))
+        marked = db.execute(_MARKED_PLANNED, (schedule.schedule_id, False, limit))
+        found = heapq.merge(unmarked, marked, key=itemgetter(0))
+    else:
+        found = db.execute(_PLANNED, (schedule.schedule_id, limit))
     for n, (from_ms, run_id, state, digest, at_ms, ended_ms, attempts) in enumerate(found):
         latest_ms = before_ms if n < surplus else cutoff_ms
         if from_ms > latest_ms:
@@ -229,7 +236,7 @@ def _expired_manual(
     values = (schedule.schedule_id, f"{stamp[:8]}-{stamp[8:]}", MAX_PASSED_OVER)
     unmarked = (row for row in db.execute(_MANUAL, values) if row[0] is None)
     of_marked = (schedule.schedule_id, True, MAX_PASSED_OVER)
-    marked = db.execute(_MANUAL_BY_RETENTION, of_marked) if schedule.has_kept_work else ()
+    marked = db.execute(_MARKED_MANUAL, of_marked) if schedule.has_kept_work else ()
     for from_ms, run_id, state, digest, at_ms, ended_ms, attempts, key in chain(unmarked, marked):
         old = max(from_ms or 0, ended_ms) <= cutoff_ms and key_time_ms(key, default_ms=now_ms) < too_old_ms
         if attempts is not None and old:

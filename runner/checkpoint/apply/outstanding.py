@@ -12,11 +12,10 @@ from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRan
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.occurrence import is_pruned
 from fencepost.runner.checkpoint.states.outstanding import KEPT, Effect, Outcome, decide, is_outstanding
-from fencepost.runner.checkpoint.states.run import SUPERSEDED, RunHistory
+from fencepost.runner.checkpoint.states.run import SUPERSEDED, WITHDRAWN, RunHistory
 from fencepost.runner.checkpoint.tables import coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
-WITHDRAWN: Final = "withdrawn"
 _CHECK_JOB: Final = "UPDATE schedules SET job_check_ms = ? WHERE schedule_id = ?"
 
 

@@ -1,7 +1,6 @@
 """Checks a queued rerun again, and withdraws it if new evidence would have refused the request."""
 
 from collections.abc import Sequence
-from typing import Final
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
@@ -10,9 +9,8 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states import run as run_states
 from fencepost.runner.checkpoint.states.completion import STILL_ALIVE, objections
 from fencepost.runner.checkpoint.states.resolution import result_outside_attempts
+from fencepost.runner.checkpoint.states.run import WITHDRAWN
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-
-WITHDRAWN: Final = "withdrawn"
 
 
 def withdraw_if_refused(commit: Commit, run_id: str, known: Sequence[Attempt], *, is_listed: bool = False) -> None:

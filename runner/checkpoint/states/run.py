@@ -44,6 +44,7 @@ __all__ = [
     "SUPERSEDED",
     "TERMINAL",
     "UNRESOLVED",
+    "WITHDRAWN",
     "Cancel",
     "Close",
     "Command",
@@ -63,6 +64,7 @@ __all__ = [
 
 MISSED_WINDOW: Final = "missed_window"
 SUPERSEDED: Final = "superseded"
+WITHDRAWN: Final = "withdrawn"
 
 _PENDING = RunState.PENDING
 _ACTIVE = RunState.ACTIVE

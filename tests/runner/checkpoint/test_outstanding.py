@@ -8,6 +8,7 @@ import pytest
 from fencepost.runner.checkpoint.apply import expired
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
+from fencepost.runner.checkpoint.ops.job_ops import StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Operation, RewindClock
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.outstanding import Effect, Outcome, decide
@@ -24,6 +25,18 @@ async def site_with(*schedules, **more):
     site = Site()
     await site.apply(*(schedules or [schedule()]), **more)
     return site
+
+
+def attest(site, run_id):
+    revision = queries.attempts(site.db, run_id)[0].revision
+    statement = {"attester": "Rita", "statement": "gone", "evidence": "seen", "row_revision": revision}
+    site.live.commit(AttestOp(operation=Operation("rita", "k", "d"), run_id=run_id, attempt=1, **statement))
+
+
+def rewind(site, to_ms):
+    steps = (RewindClock(Operation("rita", f"step {n}", "d"), to_ms) for n in range(10))
+    assert any(site.live.commit(each).detail["finished"] for each in steps)
+    site.clock.now_ms = to_ms
 
 
 def outcomes_in(state, circumstance):
@@ -157,9 +170,7 @@ async def test_a_released_run_needs_an_attestation_first():
     site.prune(400 * DAY_MS)
     (item,) = await site.items()
     assert (item["may_have_run"], item["run_command"], item["resolve_command"]) == (True, None, None)
-    revision = queries.attempts(site.db, run_id)[0].revision
-    statement = {"attester": "Rita", "statement": "gone", "evidence": "seen", "row_revision": revision}
-    site.live.commit(AttestOp(operation=Operation("rita", "k", "d"), run_id=run_id, attempt=1, **statement))
+    attest(site, run_id)
     (item,) = await site.items()
     assert (item["state"], item["may_have_run"]) == ("Quiesced", True)
     await site.follow(item["resolve_command"])
@@ -191,15 +202,59 @@ async def test_after_a_restore_it_may_have_run_and_no_command_runs_it():
     assert await site.items() == []
 
 
+async def test_a_restore_leaves_a_waiting_job_outstanding_and_excuses_a_paused_schedule():
+    site = await site_with(schedule(max_runs=10))
+    await site.named("/v1/disable")
+    await site.post("/v1/jobs", JOB)
+    site.clock.now_ms = site.at_ms(2)
+    restore(site.db, Restore(2, site.clock.now_ms, "olga", "gone"))
+    site.live.machine.clear_caches()
+    site.skip(1, 2, "restored")
+    (item,) = await site.items()
+    assert (item["job_id"], item["state"], item["may_have_run"]) == ("j", "Unknown", True)
+
+
+async def test_a_withdrawn_rerun_stays_outstanding_and_is_not_offered_again():
+    site = await site_with()
+    run_id = site.launch(site.due(1))
+    site.live.commit(LoseOp(run_id=run_id, attempt=1, why="worker_out_of_contact"))
+    site.clock.now_ms += DAY_MS
+    attest(site, run_id)
+    await site.follow((await site.items())[0]["run_command"])
+    site.finish(run_id, succeeded=True)
+    (item,) = await site.items()
+    assert (item["state"], item["may_have_run"], item["run_command"]) == ("Quiesced", True, None)
+
+
+async def test_earlier_history_is_outstanding_only_if_its_rerun_fails():
+    site = await site_with(schedule(required=False))
+    failed = site.fail(site.due(1))
+    await site.apply(schedule())
+    site.clock.now_ms += 1
+    await site.post("/v1/rerun", {"run_id": failed})
+    await site.post("/v1/cancel", {"run_id": failed})
+    assert await site.items() == []
+    await site.post("/v1/rerun", {"run_id": failed})
+    site.fail(failed)
+    assert len(await site.items()) == 1
+
+
+async def test_a_rewind_reopens_a_job_that_only_the_wrong_time_expired():
+    site = Site()
+    await site.post("/v1/jobs", JOB | {"at": site.at(10), "deadline_s": 60})
+    site.clock.now_ms = site.at_ms(1_000)
+    site.live.commit(StartJobs((site.row("job:j").schedule_id,)))
+    site.live.commit(CloseOp(*site.run_ids()))
+    assert len(await site.items()) == 1
+    rewind(site, site.at_ms(1))
+    assert await site.items() == []
+
+
 async def test_a_rewind_takes_back_what_only_the_wrong_time_skipped():
     site = await site_with(schedule("load"), schedule(after="load"))
     site.skip(1, 100, name="load")
     assert len(await site.items()) == 2
-    while not site.live.commit(
-        RewindClock(Operation("rita", str(queries.head(site.db).revision), "d"), site.at_ms(0) + 1)
-    ).detail["finished"]:
-        pass
-    site.clock.now_ms = site.at_ms(0) + 1
+    rewind(site, site.at_ms(0) + 1)
     assert await site.items() == []
     site.due(1, "load")
     assert site.work() == [("load", 1), ("payout", 1)]

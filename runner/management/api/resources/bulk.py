@@ -30,6 +30,7 @@ from fencepost.models.resolutions import DONE, UNDO
 from fencepost.runner.checkpoint.apply.follow_edit import has_earlier_definition
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
+from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.checkpoint.tables.selection import Selection, page_of_jobs, page_of_oldest_runs, page_of_runs
@@ -61,6 +62,8 @@ def get_matches(request: Request, query: MatchesQuery) -> ParsedRequest:
     if empty := [name for name, value in request.query.items() if not value]:
         raise bad_request(f"{empty[0]} is empty; give it a value, or leave it out.")
     default = DEFAULT_STATES[query.action] + COUNTED_STATES[query.action]
+    if query.outstanding and query.action != "cancel":
+        default += (RunState.SKIPPED.value,)  # an expired run is as outstanding as a failed one
     states = default if query.state is None else tuple(dict.fromkeys(query.state.split(",")))
     if other := [state for state in states if state not in STATES[query.action]]:
         raise bad_request(f"state is {other[0]!r}; to {query.action}, write any of: {', '.join(STATES[query.action])}.")

@@ -1,0 +1,72 @@
+"""`required` on a task, job and schedule, through the Python client."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+import fencepost
+from fencepost.worker import task_policy
+
+JOB = {"namespace": "shop", "id": "a"}
+
+
+@pytest.fixture
+def client():
+    return fencepost.testing.Client(now=datetime(2026, 1, 1, tzinfo=UTC))
+
+
+def flaky_task(**policy):
+    """Register a task that fails while the returned list is empty, and otherwise appends to it."""
+    paid = []
+
+    @fencepost.task("pay", **policy)
+    def pay():
+        paid.append(paid[-1])
+
+    return paid
+
+
+@pytest.mark.parametrize(
+    ("of_task", "of_job", "ids"), [(True, None, ["a"]), (False, True, ["a"]), (True, False, []), (False, None, [])]
+)
+def test_a_job_takes_the_setting_from_its_task_unless_it_has_its_own(client, of_task, of_job, ids):
+    flaky_task(required=of_task)
+    job = client.submit("pay", required=of_job, **JOB)
+    assert (job.wait().state, job.warnings) == ("Failed", ())
+    assert [each.id for each in client.jobs(outstanding=True)] == ids
+
+
+def test_the_failed_days_of_a_schedule_are_listed_oldest_first_and_rerun_together(client):
+    paid = flaky_task(required=True)
+    client.put_schedule("shop/pay", task="pay", cron="0 6 * * *")
+    client.advance(2 * 86_400)
+    paid.append("ok")
+    client.advance(86_400)
+    days = [run.outstanding.at for run in client.runs(outstanding=True)]
+    assert days == ["2026-01-01T06:00:00Z", "2026-01-02T06:00:00Z"]
+    client.rerun_many(outstanding=True)
+    client.advance()
+    assert (list(client.runs(outstanding=True)), len(paid)) == ([], 4)
+
+
+def test_a_bulk_rerun_of_outstanding_work_includes_expired_jobs(client):
+    flaky_task(required=True).append("ok")
+    job = client.submit("pay", at=datetime(2025, 1, 1, tzinfo=UTC), deadline=60, **JOB)
+    assert job.wait().state == "Skipped"
+    client.rerun_many(outstanding=True)
+    assert job.wait().state == "Succeeded"
+
+
+def test_a_caller_that_has_not_imported_the_task_is_warned(client, monkeypatch):
+    flaky_task(required=True)
+    client.advance()  # the worker advertises the task
+    monkeypatch.setattr(task_policy, "_policies", {})
+    for result in (client.submit("pay", **JOB), client.put_schedule("shop/pay", task="pay", every=60)):
+        (warning,) = result.warnings
+        assert "the setting `required` that task pay declares will not apply" in warning
+    assert client.submit("pay", namespace="shop", id="b", required=True).warnings == ()
+
+
+def test_the_setting_of_a_task_must_be_a_boolean():
+    with pytest.raises(TypeError, match="required must be True or False, not 'yes'"):
+        fencepost.task("pay", required="yes")
