@@ -139,7 +139,7 @@ class Client(BaseClient[ConnectionPool]):
             TypeError: an argument would not reach the task unchanged. Nothing was submitted.
 
         Example:
-            job = client.submit(fencepost.call(charge, order=42), namespace="shop", id="Order-42", delay=60)
+            job = client.submit(fencepost.call(charge, order=42), namespace="shop", id="customer-7/order-42", delay=60)
         """
         options = JobOptions(namespace, id, delay, at, deadline, retry, pool, retention, key, required)
         steps = self._operations.submit(
@@ -177,7 +177,7 @@ class Client(BaseClient[ConnectionPool]):
             OutcomeUnknown: the call was interrupted. Repeat it with the error's `key`.
 
         Example:
-            client.submit_many({f"Order-{n}": fencepost.call(charge, order=n) for n in orders}, namespace="shop")
+            client.submit_many({f"customer-7/order-{n}": fencepost.call(charge, order=n) for n in orders}, namespace="shop")
         """
         options = JobOptions(namespace, "", delay, at, deadline, retry, pool, retention, key, required)
         steps = self._operations.submit_many(jobs, options, CallOptions(run_timeout, retry_on, on_unknown))
