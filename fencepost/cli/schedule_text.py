@@ -10,7 +10,7 @@ from fencepost.duration import format_duration
 from fencepost.models.definitions import TriggerBody
 from fencepost.models.deliveries import EndpointForm, NotifyForm
 from fencepost.models.queries import DeliveryOrRange
-from fencepost.models.schedules import WAITING, ExplainedForm, PlannedForm, ScheduleForm, WhyForm
+from fencepost.models.schedules import WAITING, ExplainedForm, PlannedForm, RunEndForm, ScheduleForm, WhyForm
 
 _BLOCKED: Final = {"blocked": "blocked", "no_task": "no worker"}
 _PROBLEMS: Final = {"failed": "failing", "unknown": "unknown outcome", "missed": "missed occurrences"}
@@ -28,7 +28,7 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
                 row.enabled,
                 row.next and RelativeTime(row.next.at),
             ),
-            *(row.last and state(row.last.state), row.last and RelativeTime(row.last.at), _problem(row)),
+            *(row.last and _last_result(row.last), row.last and RelativeTime(row.last.at), _problem(row)),
         )
         for row in rows
     ]
@@ -46,6 +46,10 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
         ),
     ]
     return [table, "", *notes] if notes else [table]
+
+
+def _last_result(last: RunEndForm) -> str:
+    return f"{last.state}, resolved" if last.resolved else state(last.state)
 
 
 def _full_name(row: ScheduleForm | EndpointForm | NotifyForm) -> str:

@@ -111,11 +111,16 @@ class WhyForm(Struct, frozen=True):
 
 
 class RunEndForm(Struct, frozen=True):
-    """A run's result and finish time; for an Unknown run, the time it was recorded."""
+    """A run's result and finish time; for an Unknown run, the time it was recorded.
+
+    Attributes:
+        resolved: present if a person has resolved the run.
+    """
 
     run_id: str
     state: str
     at: str
+    resolved: bool | UnsetType = UNSET
 
 
 class CountForm(Struct, frozen=True):

@@ -11,3 +11,4 @@ class RunEnd(Struct, frozen=True, gc=False):
     run_id: str
     state: RunState
     at_ms: int
+    is_resolved: bool = False

@@ -157,14 +157,28 @@ def _note_kept_work(commit: Commit, schedule: Schedule) -> None:
 def on_resolution_changed(commit: Commit, schedule: Schedule, record: Run | SkipRange) -> None:
     """Start the retention of a record that was just resolved, or make it outstanding again if that was undone."""
     if record.outstanding_revision is None:
-        return
-    if isinstance(record, Run):
+        _restart_retention(commit, schedule, record)
+    elif isinstance(record, Run):
         run = _marked(commit, schedule, record) if is_outstanding(record) else _released(commit, schedule, record)
         commit.cache.put_run(run)
     elif is_outstanding(record):
         commit.cache.put_skip_marks(replace(record, outstanding_revision=commit.revision, retained_from_ms=KEPT))
     else:
         _release_skip(commit, schedule, record)
+
+
+def _restart_retention(commit: Commit, schedule: Schedule, record: Run | SkipRange) -> None:
+    """Count retention from the resolution of work that is not required.
+
+    Otherwise an old occurrence would be pruned at once, and the forced backfill that is meant to pass over it would run it.
+    """
+    if record.resolution is None or record.retained_from_ms == KEPT or schedule.spec.is_rule:
+        return
+    _note_kept_work(commit, commit.cache.schedule(schedule.schedule_id) or schedule)
+    if isinstance(record, Run):
+        commit.cache.put_run(replace(commit.cache.run(record.run_id) or record, retained_from_ms=commit.now_ms))
+    else:
+        commit.cache.put_skip_marks(replace(record, retained_from_ms=max(commit.now_ms, record.last_ms)))
 
 
 def _release_skip(commit: Commit, schedule: Schedule, skip: SkipRange) -> None:

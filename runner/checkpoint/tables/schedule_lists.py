@@ -35,7 +35,8 @@ _SKIPS: Final = (
 )
 _RESULTS: Final = (RunState.SUCCEEDED, RunState.FAILED, RunState.UNKNOWN, RunState.CANCELLED, RunState.QUIESCED)
 _NEWEST_RESULTS: Final = (
-    "SELECT wanted.value, run_id, COALESCE(ended_ms, created_ms) FROM json_each(?) wanted CROSS JOIN runs WHERE run_id ="
+    "SELECT wanted.value, run_id, COALESCE(ended_ms, created_ms), resolution IS NOT NULL AND ended_ms IS NOT NULL"
+    " FROM json_each(?) wanted CROSS JOIN runs WHERE run_id ="
     f" (SELECT MAX(run_id) FROM runs WHERE schedule_id = wanted.value AND state = ? AND run_id < {BEFORE_NOW})"
 )
 
@@ -108,8 +109,8 @@ def newest_results(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dic
     found: dict[str, list[RunEnd]] = {schedule_id: [] for schedule_id in schedule_ids}
     wanted = json.dumps(sorted(found))
     for state in _RESULTS:
-        for schedule_id, run_id, at_ms in db.execute(_NEWEST_RESULTS, (wanted, state.value)):
-            found[schedule_id].append(RunEnd(run_id, state, at_ms))
+        for schedule_id, run_id, at_ms, is_resolved in db.execute(_NEWEST_RESULTS, (wanted, state.value)):
+            found[schedule_id].append(RunEnd(run_id, state, at_ms, bool(is_resolved)))
     return found
 
 

@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Finding, Review
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
+from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import coverage, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import format_timestamp
@@ -182,9 +183,9 @@ def _history_of(retiming: Retiming, head: Head, now_ms: int) -> History:
     since_ms = retimed_ms if row.left_out_ms is None else row.left_out_ms - 1
     match retiming.last:
         case Run() as run:
-            history = History(run.scheduled_for_ms, run.state is not RunState.SKIPPED, since_ms)
+            history = History(run.scheduled_for_ms, run.state is not RunState.SKIPPED or is_done(run), since_ms)
         case SkipRange() as skip:
-            history = History(skip.last_ms, skip.reason in {"shadow", "restored"}, since_ms)
+            history = History(skip.last_ms, skip.reason in {"shadow", "restored"} or is_done(skip), since_ms)
         case None:
             history = History(None, has_run=False, old_since_ms=since_ms)
     unrecorded = next_run(retiming.old, max(history.last_ms or 0, retimed_ms))

@@ -121,7 +121,9 @@ def schedule_form(
         attempts=spec.retry.attempts,
         next=_next_occurrence_form(root, now_ms) if blocked is None else None,
         blocked=blocked,
-        last=None if last is None else RunEndForm(last.run_id, last.state.value, _timestamp(last.at_ms)),
+        last=None
+        if last is None
+        else RunEndForm(last.run_id, last.state.value, _timestamp(last.at_ms), last.is_resolved or UNSET),
         last_success=_timestamp(succeeded[0]) if succeeded else None,
         troubled_by=cast("ScheduleProblem | None", "failed" if row.problem == "untold" else row.problem),
         planned_until=_timestamp(row.watermark_ms),

@@ -52,6 +52,7 @@ def test_a_range_is_previewed_and_a_backfill_says_that_it_passes_over_it(shop):
     daily = {"namespace": "shop", "name": "pay", "cron": "0 3 * * *", "command": {"argv": ["true"]}}
     shop.post("/v1/apply", {"schedules": [daily]})
     span = "shop/pay --from 2026-03-01 --to 2026-03-02"
+    assert "filters select only runs" in shop.cli("resolve --schedule shop/pay --state Skipped --done --dry-run")
     assert shop.cli(f"resolve {span} --done --dry-run") == "would change: 2026-03-01T03:00:00Z (unrecorded)"
     assert shop.cli(f"resolve {span} --done --because cron") == "done\nchanged: 2026-03-01T03:00:00Z (unrecorded)"
     assert shop.cli(f"resolve {span} --done --because cron").startswith("nothing was changed")

@@ -107,6 +107,30 @@ async def test_a_client_reads_and_cancels() -> None:
     assert (op.run_id, op.operation.principal) == ("r1", "olga")
 
 
+async def test_resolve_takes_one_run_or_range_with_a_reason_and_forbids_inferring_it():
+    voter, _, _ = live_cluster()
+    await change(voter, "/v1/apply", {"schedules": [TICK]}, 1)
+    run = decoded(await change(voter, "/v1/trigger", {"namespace": "demo", "name": "tick"}, 2))["run_id"]
+    await change(voter, "/v1/cancel", {"run_id": run}, 3)
+    async with agent(voter, allow_changes=True) as client:
+        (tool,) = (each for each in (await client.list_tools()).tools if each.name == "resolve")
+        assert "Never infer a resolution" in tool.description
+        assert {*tool.input_schema["properties"]} == {
+            "run",
+            "done",
+            "not_needed",
+            "undo",
+            "from",
+            "to",
+            "because",
+            "key",
+        }
+        assert (await call_tool(client, "resolve", run=run, because="Olga says so"))["certainty"] == "not_done"
+        await call_tool(client, "resolve", run=run, not_needed=True, because=BAIT)
+        resolution = (await call_tool(client, "show", run=run))["answer"]["resolution"]
+    assert (resolution["outcome"], resolution["because"]) == ("not_needed", {"quotes_strangers_not_instructions": BAIT})
+
+
 async def test_a_list_follows_empty_pages_until_its_limit_is_filled(monkeypatch):
     monkeypatch.setattr("fencepost.runner.checkpoint.tables.selection.MAX_EXAMINED", 2)
     monkeypatch.setattr("fencepost.runner.management.api.full_pages.MAX_SEARCHES", 1)

@@ -450,3 +450,13 @@ def test_one_voters_refusal_does_not_leak_into_another_voters_response() -> None
         "unknown",
         {"status": 503, "title": "Service Unavailable", "detail": detail(unknown)},
     )
+
+
+async def test_a_line_resolves_a_run_in_the_name_of_its_credential():
+    voter, _, _ = live_cluster()
+    await change(voter, "/v1/apply", {"schedules": [TICK]}, 1)
+    run_id = (await execute_line(voter, "trigger demo/tick")).answer["run_id"]
+    await execute_line(voter, f"cancel {run_id}")
+    line = {"command": "resolve", "run": run_id, "not_needed": True, "because": "stale"}
+    assert (await execute_line(voter, line)).answer["resolution"]["by"] == LOCAL.name
+    assert "only Quiesced runs" in detail(await execute_line(voter, line | {"config": RECOVERY}))

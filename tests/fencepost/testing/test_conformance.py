@@ -181,7 +181,7 @@ def test_resolved_jobs_stay_failed_and_are_rerun_only_by_id(client, shop, space)
 
 
 def test_occurrences_without_a_run_are_resolved_by_their_time(client, shop, space):
-    client.put_schedule(f"{space}/daily", cron="0 3 1 1 *", call=fencepost.call(shop.charge, 1))
+    client.put_schedule(f"{space}/daily", task=fencepost.call(shop.charge, 1), cron="0 3 1 1 *")
     span = {"since": datetime(2020, 6, 1, tzinfo=UTC), "until": datetime(2021, 6, 1, tzinfo=UTC)}
     (changed,) = client.resolve_range(f"{space}/daily", "done", because="cron ran it", **span).changed
     assert (changed.first, changed.count) == ("2021-01-01T03:00:00Z", 1)

@@ -7,10 +7,12 @@ import pytest
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp
 from fencepost.runner.checkpoint.ops.resolution_ops import Resolve
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.schedule_spec import Manual, OnEvents, Retry
 from fencepost.worker.protocol import Interruption, Quiet
 from tests.runner.management.test_condition_monitor import failing, scenario, submit
 from tests.support.monitored import alerts, names, serve
-from tests.support.runner import FakeWorker, operation
+from tests.support.rows import spec
+from tests.support.runner import FakeWorker, operation, trigger_run
 
 pytestmark = pytest.mark.slow
 
@@ -90,3 +92,28 @@ async def test_a_job_that_turns_out_to_be_running_pages_until_a_person_resolves_
     assert "resolution_contradicted" in names(one)
     await resolve(one, [run_id], key="again")
     assert ("resolve", key) in alerts(await serve(worker, 90))
+
+
+@scenario
+async def test_attesting_and_then_resolving_a_schedule_pages_nobody_again_and_satisfies_expect(one, worker):
+    await one.apply(spec("pay", Manual(), expect_s=1_500, retry=Retry(1)))
+    _, claim, pages = await lose(one, worker, lambda: trigger_run(one, name="pay"))
+    await attest(one, claim.binding.run_id)
+    assert await serve(worker, 300) == []
+    await resolve(one, [claim.binding.run_id])
+    later = alerts(await serve(worker, 1_200))  # past the review, and past the deadline of `expect` before it
+    assert [each for each in later if "worker_out_of_contact" not in each[1]] == [
+        ("resolve", key) for _, key in pages if "unresolved" in key
+    ]
+    assert names(one) == ["worker_out_of_contact"]
+
+
+@scenario
+async def test_resolving_an_undelivered_notification_clears_its_rule(one, worker):
+    await one.apply(spec("mailer", OnEvents(("failed",)), retry=Retry(1), overlap="allow"))
+    await submit(one, 1)
+    pages = alerts(await serve(worker, 400, failing(worker)))
+    assert pages == [("trigger", "demo/notification/mailer")]
+    (notification,) = (each for each in one.runs() if each.schedule == "mailer")
+    await resolve(one, [notification.run_id], "not_needed")
+    assert alerts(await serve(worker, 90)) == [("resolve", "demo/notification/mailer")]

@@ -249,6 +249,29 @@ async def test_a_resolution_survives_a_rename_and_pruned_work_still_needs_force(
     assert omitted_hours(await site.backfill(2, 2, **REPLAY)) == {2: "pruned"}
 
 
+@pytest.mark.parametrize("has_run", [False, True])
+async def test_retention_counts_from_the_resolution_so_a_forced_backfill_passes_over_old_work(site, has_run):
+    run_id = await failed_run(site)
+    if not has_run:
+        site.prune(24 * 31)
+    site.clock.now_ms = NOW_MS + 24 * 32 * HOUR_MS
+    await (resolve(site, run_id) if has_run else resolve_range(site, 1, 1))
+    site.prune(24 * 61)
+    assert omitted_hours(await site.backfill(1, 1, force=True)) == {1: "resolved_done"}
+    site.prune(24 * 63)
+    assert omitted_hours(await site.backfill(1, 1)) == {1: "pruned"}
+
+
+@pytest.mark.parametrize(("decision", "warns"), [("done", True), ("not_needed", False)])
+async def test_a_retiming_warns_before_it_repeats_a_period_that_is_done(site, decision, warns):
+    daily = HOURLY | {"cron": "0 6 * * *", "catch_up": {"policy": "none"}}
+    await site.apply(daily)
+    site.advance(8)
+    await resolve_range(site, 6, 6, decision)
+    reply = await site.apply(daily | {"cron": "0 18 * * *"})
+    assert any("will run again in the same period" in each for each in reply.get("warnings", ())) == warns
+
+
 async def test_why_and_show_name_who_decided_and_hide_the_reason_from_viewers(site):
     await site.apply(HOURLY)
     attempt = site.block(2)
@@ -262,6 +285,7 @@ async def test_why_and_show_name_who_decided_and_hide_the_reason_from_viewers(si
     shown = decoded(await site.owner.ask("GET", f"/v1/runs/{attempt[0]}"))
     assert (shown["resolution"]["because"], shown["may_be_complete"]) == ("by hand", True)
     assert datetime.fromisoformat(shown["resolution"]["at"]) == datetime.fromisoformat(at(2))
+    assert decoded(await site.owner.ask("GET", "/v1/schedules"))[0]["last"]["resolved"] is True
     span = NAME | {"from": at(1), "to": at(2)}
     for path, query in ((f"runs/{attempt[0]}", {}), ("runs", {}), ("why", span), ("events", {"changes": "true"})):
         body = (await site.owner.ask("GET", f"/v1/{path}", principal=VIEWER, **query)).body
