@@ -8671,6 +8671,9 @@ components:
           type: string
         at:
           type: string
+        resolved:
+          description: present if a person has resolved the run.
+          type: boolean
     RunForm:
       description: Summary of a run. A manual run has `triggered_at` and a null `scheduled_for`.
       type: object

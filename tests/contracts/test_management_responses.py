@@ -449,6 +449,17 @@ async def outdated_rerun() -> Rig:
     return at
 
 
+async def resolved_webhooks(site: ScheduleDriver) -> None:
+    """Miss the webhooks of hours 4 and 5, and resolve the first."""
+    name = {"namespace": "demo", "name": "hook"}
+    hook = name | {"cron": "0 * * * *", "webhook": {"endpoint": "hook"}, "deadline_s": 60}
+    endpoint = name | {"url": "https://example.org/hook", "sign_with": []}
+    await site.post("apply", {"endpoints": [endpoint], "schedules": [hook]})
+    site.advance(5.5)
+    first = {"from": occurrences.at(4), "to": occurrences.at(4), "outcome": "done"}
+    await site.post("resolve/range", name | first, because="checked")
+
+
 async def resolutions() -> Rig:
     """Resolve a failed run that has a dependant, and a range of skipped occurrences."""
     site = ScheduleDriver()
@@ -469,6 +480,10 @@ async def resolutions() -> Rig:
             (200, "resolve", run),
         ):
             await at.ask(status, f"POST /v1/{path}?because=checked", body, key=site.key())
+        await resolved_webhooks(site)
+        for dry_run in (True, False):
+            since = {"endpoint": "demo/hook", "since": occurrences.at(3), "dry_run": dry_run}
+            await at.ask(200, "POST /v1/redeliver", since, key=site.key())
         site.live.version = 6
         for path, body in (("batch", runs | {"outcome": "undo"}), ("range", span)):
             await at.ask(409, f"POST /v1/resolve/{path}?because=checked", body, key=site.key())
