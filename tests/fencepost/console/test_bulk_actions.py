@@ -7,6 +7,7 @@ import re
 import pytest
 
 from fencepost.cluster.errors import OutcomeUnknown
+from fencepost.runner.checkpoint.ops.management_ops import ReserveKey
 from fencepost.runner.checkpoint.tables import queries, selection
 from fencepost.runner.management.api.resources import bulk as routes
 from tests.fencepost.console.test_job_pages import browser_sign_in
@@ -47,6 +48,8 @@ async def test_each_match_is_rerun_once_although_it_fails_again_and_a_response_i
 
     async def fail_again_at_once(op):
         result = await commit(op)
+        if isinstance(op, ReserveKey):
+            return result
         if not result.again:
             shop.run(op.run_id)
         if op.run_id in losses:
