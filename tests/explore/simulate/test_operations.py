@@ -6,6 +6,7 @@ import pytest
 
 from fencepost.runner.checkpoint.apply import pause
 from fencepost.runner.checkpoint.states import occurrence
+from fencepost.runner.checkpoint.tables import selection
 from tests.explore.simulate.operations import oracle, timetable
 from tests.explore.simulate.operations.cluster import Worker
 from tests.explore.simulate.operations.plans import draw_operations, held_at_version_1
@@ -153,3 +154,33 @@ def test_oracle_detects_the_backfill_of_a_served_period(old_minute, edited_s, mo
     monkeypatch.setattr(occurrence, "was_left_out", lambda *_: True)
     violations = backfill_after_retiming(old_minute, edited_s).violations
     assert violations[0].startswith("rule 2: backfill repeats a period")
+
+
+def violations_of_interrupted_backfill(*interruption):
+    """Backfill three jobs that each take longer than the period, and interrupt that."""
+    steps = [
+        (1, "apply", "a", {"every_s": 600, "overlap": "skip", "command": {"argv": ["work", "700"]}}),
+        (5, "disable", "a"),
+        (2_000, "enable", "a", False),
+        (2_010, "backfill", "a", 10, 1_900, {}),
+        *interruption,
+    ]
+    actions = tuple(Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
+    with logs_silenced():
+        return "\n".join(run_plan(Plan(0, kind="operations", actions=actions)).violations)
+
+
+@pytest.mark.slow
+def test_oracle_detects_live_runs_behind_an_unknown_backfill(monkeypatch):
+    steps = (2_005, "lose", "a"), (4_000, "attest")
+    assert not violations_of_interrupted_backfill(*steps)
+    monkeypatch.setattr("fencepost.runner.checkpoint.apply.overlap._has_uncertain_holder", lambda *_: False)
+    assert violations_of_interrupted_backfill(*steps).startswith("rule 2: a live run queued behind an Unknown run")
+
+
+@pytest.mark.slow
+def test_oracle_detects_a_live_run_that_is_cancelled_with_a_backfill(monkeypatch):
+    step = (2_500, "stop backfill", "a")
+    assert not violations_of_interrupted_backfill(step)
+    monkeypatch.setitem(selection._FILTERS, "backfilled", "TRUE")
+    assert violations_of_interrupted_backfill(step).startswith("rule 3: stopping a backfill cancelled a live run")

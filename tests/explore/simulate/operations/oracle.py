@@ -88,8 +88,8 @@ class History:
 
 
 class Oracle:
-    def __init__(self, now, report):
-        self._now, self._report = now, report
+    def __init__(self, now, report, version):
+        self._now, self._report, self._version = now, report, version
         self.intents: dict[str, Intent] = {}
         self.histories: dict[str, History] = defaultdict(History)
         self.counts = Counter()
@@ -127,11 +127,11 @@ class Oracle:
         self._cursor_s = now_s
 
     def _may_overlap(self, name, from_s, to_s):
-        """Return whether the overlap policy may skip an occurrence. A backfilled run is no reason to."""
+        """Return whether the overlap policy may skip an occurrence. A backfilled run is a reason only if it is lost."""
         return from_s <= self._blocked_until_s or any(
-            not each.backfilled and each.started_s - HANDOFF_S <= to_s and from_s <= each.ended_s + HANDOFF_S
+            each.started_s - HANDOFF_S <= to_s and from_s <= each.ended_s + HANDOFF_S
             for each in self.histories[name].launches
-            if each.occurrence != to_s
+            if each.occurrence != to_s and (not each.backfilled or (each.outcome == "lost" and self._version() >= 7))
         )
 
     def _has_runs_left(self, name, occurrence):
@@ -260,6 +260,24 @@ class Oracle:
         if force or history.launches_of(launch.occurrence)[-1].outcome != "succeeded":
             history.overrides[launch.occurrence] += 1
         self._forgive_expired(history)
+
+    def stopped_backfill(self, name, cancelled_s):
+        """Record the runs that `cancel --backfilled` cancelled. No other run is excused."""
+        history = self.histories[name]
+        for occurrence in (self._identify(name, at_s) for at_s in cancelled_s):
+            if occurrence not in history.backfilled and not history.launches_of(occurrence):
+                self._violation("rule 3: stopping a backfill cancelled a live run", name, occurrence)
+            self.counts["backfilled runs cancelled"] += 1
+            history.owed.pop(occurrence, None)
+            history.shadowed.add(occurrence)  # a person declined it
+
+    def previewed(self, name, unknown_since_s, live_due_s):
+        """Check the live runs that an attestation would let start. Under `skip`, none fell due behind the Unknown run."""
+        if name not in self.intents or self.intents[name].definition.get("overlap") != "skip" or self._version() < 7:
+            return
+        for at_s in live_due_s:
+            if at_s > unknown_since_s:
+                self._violation("rule 2: a live run queued behind an Unknown run", name, self._identify(name, at_s))
 
     def attested(self):
         """Every Unknown run was resolved."""

@@ -30,6 +30,7 @@ def draw_operations(seed):
     for _ in range(1 if restores else 3):
         steps.append((random.randrange(300, LENGTH_S), "tzdata", random.choice(("behind", "ahead"))))  # noqa: PERF401
     steps += _holds(Random(f"{seed} holds"), steps)
+    steps += () if restores else list(_interruptions(Random(f"{seed} interruptions"), steps))
     actions = (Action(at_s, kind, tuple(args)) for at_s, kind, *args in sorted(steps, key=lambda step: step[0]))
     return Plan(seed, kind="operations", version=version, actions=tuple(actions))
 
@@ -53,6 +54,16 @@ def _holds(random, steps):
         yield held_s, "disable", name, duration_s if is_timed else None, True
         if not is_timed:
             yield held_s + duration_s, "enable", name, random.random() < 0.5
+
+
+def _interruptions(random, steps):
+    """Yield steps that stop some of the backfills and reruns, or lose one of their runs."""
+    for at_s, _, name, *_ in [step for step in steps if step[1] in {"backfill", "rerun"} and random.random() < 0.3]:
+        if random.random() < 0.5:
+            yield at_s + random.randrange(1, 700), "stop backfill", name
+        else:
+            yield at_s - 1, "lose", name
+            yield at_s + random.randrange(700, 2_000), "attest"
 
 
 def _workflows(random, name, at_s, *, restores):

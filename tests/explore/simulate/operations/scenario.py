@@ -63,7 +63,7 @@ class Scenario:
     async def _run(self):
         async with asyncio.TaskGroup() as self._tasks:
             self.cluster = Cluster(self.plan, self._tasks)
-            self.oracle = Oracle(self.cluster.now_s, self._report)
+            self.oracle = Oracle(self.cluster.now_s, self._report, lambda: self.cluster.version)
             await self._start()
             watch = watch_idle_slots(self.cluster, lambda: SLOTS, self.oracle.counts, self._report)
             watching = self._tasks.create_task(watch)
@@ -246,8 +246,18 @@ class Scenario:
         if failed and await self._post("rerun", {"run_id": failed[-1].run_id, **options}, may_refuse=True):
             self.oracle.reran(failed[-1], force=force)
 
+    async def do_stop_backfill(self, name):
+        query = {"action": "cancel", "schedule": f"{NAMESPACE}/{name}", "state": "Pending", "backfilled": "true"}
+        status, page = await self.cluster.get("/v1/matches", **query)
+        for run in [each["run"] for each in page["matches"]] if status == 200 else ():
+            if await self._post("cancel", {"run_id": run["run_id"], "only_pending": True}, may_refuse=True):
+                self.oracle.stopped_backfill(name, [seconds(run["scheduled_for"])])
+
     async def do_attest(self):
         for row in (await self.cluster.get("/v1/unknown"))[1]:
+            if "queued" in row and row["since"] is not None:
+                live_s = [seconds(each["due"]) for each in row["queued"]["runs"] if each["origin"] == "scheduled"]
+                self.oracle.previewed(row["schedule"], seconds(row["since"]), live_s)
             await self._post("attest", {key: row[key] for key in ("run_id", "attempt", "row_revision")} | STATEMENT)
         self.oracle.attested()
 
