@@ -183,7 +183,7 @@ def _failing_worker(name: str | None, namespace: str, work: str, status: StatusF
     "warning",
     subject="task, or else schedule",
     cause="A schedule failed, was interrupted, missed an occurrence, is overdue or had an Unknown run, and has not"
-    " succeeded since. Or its occurrences are blocked by an earlier run, or fall behind.",
+    " recovered since. Or its occurrences are blocked by an earlier run, or fall behind.",
     next_step="See `fencepost schedules`.",
     notify_after_s=SOON_S,
     is_failed_work=True,

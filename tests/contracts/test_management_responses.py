@@ -381,10 +381,11 @@ async def without_room(voter: Voter) -> set[tuple[str, str, int]]:
 
 
 async def replays(attestation):
-    """Attest a run that caused skips, change the trigger, backfill and pause; return the rig."""
+    """Attest a run that caused skips and holds up a backfill, change the trigger, backfill and pause; return the rig."""
     site, name = occurrences.ScheduleDriver(), {"namespace": "demo", "name": "tick"}
     await site.apply(occurrences.HOURLY)
     run_id, _ = site.block(5)
+    await site.backfill(-3, -3)
     site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     await site.apply(occurrences.HOURLY | {"cron": "30 * * * *"})
     row = {"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision}
