@@ -121,6 +121,7 @@ async def test_no_backfill_is_suggested_for_occurrences_before_an_upstream_renam
 
 async def test_why_dates_the_return_of_a_dependant_that_was_deleted_when_its_upstream_succeeded():
     owner, live = await started(LOAD, REPORT)
+    live.version = 6  # later versions record a skip
     plan(owner, live, 1)
     claim_and_admit(owner, live, one := newest(owner, "tick"))
     assert (await change(owner, "/v1/delete", NAME | {"name": "report"}, 2)).status == 200

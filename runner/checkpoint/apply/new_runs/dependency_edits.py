@@ -25,7 +25,7 @@ class Handover(NamedTuple):
     One command records a bounded number; the rest count as covered by the earlier definition, and do not run.
 
     Attributes:
-        missed: they succeeded while the dependant was deleted.
+        missed: they succeeded while the dependant was stopped, and left no skip.
         waiting: they are unfinished, and the new definition does not wait for them.
         has_recorded_pause: the old definition is stopped, but has skips that a backfill may run for that period.
     """
@@ -104,13 +104,18 @@ def _is_waiting(commit: Commit, db: sqlite3.Connection, stored: Schedule, at_ms:
 
 
 def missed_successes(commit: Commit, db: sqlite3.Connection, stored: Schedule, upstream: Schedule) -> Iterator[Run]:
-    """Yield the upstream runs that a deleted dependant would have skipped as `disabled`, had it only been paused."""
-    if stored.deleted_ms is None or not commit.has(Feature.RECORDED_DEPENDANTS):
+    """Yield the upstream runs that a stopped dependant left out without a skip.
+
+    It records none while it is deleted, and recorded none in a pause before cluster version 7.
+    """
+    stop_times_ms = [at_ms for at_ms in (stored.paused_ms, stored.deleted_ms) if at_ms is not None]
+    if not stop_times_ms or not commit.has(Feature.RECORDED_DEPENDANTS):
         return
-    # A run that was in progress at the deletion has an earlier time.
-    since_ms = min(stored.deleted_ms, _newest_recorded_ms(db, stored) or coverage_of(stored).created_ms)
+    stopped_ms = min(stop_times_ms)
+    # A run that was in progress at that time has an earlier one.
+    since_ms = min(stopped_ms, _newest_recorded_ms(db, stored) or coverage_of(stored).created_ms)
     limit = max(0, commit.displace_budget)
-    for run in coverage.successes_since(db, upstream.schedule_id, since_ms, stored.deleted_ms, limit):
+    for run in coverage.successes_since(db, upstream.schedule_id, since_ms, stopped_ms, limit):
         success = Upstream(run_id=run.run_id, at_ms=scheduled_ms(run), succeeded=True)
         verdict = coverage.classify(
             db, commit.head, stored, success.at_ms, version=commit.version, assumed_success=run.run_id
