@@ -10260,7 +10260,7 @@ components:
         name:
           type: string
         by:
-          description: 'its problem since the last success: failed, unknown, missed or overdue.'
+          description: 'what keeps it unhealthy: failed, unknown, missed or overdue.'
           type: string
         task:
           description: the Python task that it calls, if any.

@@ -140,7 +140,7 @@ class TroubledForm(Struct, frozen=True):
     """An unhealthy schedule (`NAMESPACE/NAME`).
 
     Attributes:
-        by: its problem since the last success: failed, unknown, missed or overdue.
+        by: what keeps it unhealthy: failed, unknown, missed or overdue.
         task: the Python task that it calls, if any.
         problem: as `by`, but up to date and more exact: also interrupted, blocked or behind.
         may_heal: notifications wait, because it may soon succeed by itself, or its run has just been attested.

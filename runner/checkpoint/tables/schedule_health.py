@@ -39,7 +39,7 @@ class ScheduleHealth(Struct, frozen=True, gc=False):
 
     Attributes:
         is_rule: it is a notification rule.
-        problem: the kind of problem since the last success; None if healthy or disabled.
+        problem: what keeps it unhealthy; None if healthy or disabled.
         expected_ms: its `expect` deadline, if any.
         succeeded_ms: when its latest retained successful run finished.
         due_ms: the earliest start of its oldest Pending run; None while its runs are held.

@@ -39,7 +39,7 @@ _LATENESS: Final = "fencepost_schedule_lateness_seconds"
 _RUNS: Final = "fencepost_schedule_runs_total"
 _LEFT_OUT: Final = "fencepost_schedules_left_out"
 _FAMILIES: Final = {
-    _TROUBLED: ("gauge", "1 for a schedule with a problem since its last success."),
+    _TROUBLED: ("gauge", "1 for a schedule that has not recovered from a problem."),
     _SUCCEEDED: ("gauge", "When the latest successful run finished."),
     _DURATION: ("gauge", "Duration of the last attempt of the newest succeeded or failed run."),
     _EXPECTED: ("gauge", "Deadline for the next success, for schedules with expect."),
