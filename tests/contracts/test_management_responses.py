@@ -439,14 +439,22 @@ async def cautions():
 
 
 async def outdated_rerun() -> Rig:
-    """Rerun a run whose schedule has been edited since."""
-    site = ScheduleDriver()
+    """Rerun runs whose schedule has since been edited and has a dependant, and end a pause of that dependant."""
+    site, report = ScheduleDriver(), {"namespace": "demo", "name": "report"}
     await site.apply(HOURLY)
-    attempt = site.block(1)
-    site.finish(attempt, succeeded=False)
-    await site.apply(HOURLY | FIXED)
+    run_ids = []
+    for hour in (1, 2):
+        site.advance(hour)
+        attempt = site.start()
+        site.finish(attempt, succeeded=False)
+        run_ids.append(attempt[0])
+    await site.apply(HOURLY | FIXED, occurrences.REPORT)
+    await site.post("disable", report)
+    site.advance(3, work=True)
     async with serving(site.owner) as at:
-        await at.ask(200, "POST /v1/rerun/batch", {"run_ids": [attempt[0]]}, key=site.key())
+        await at.ask(200, "POST /v1/enable", report, key=site.key())
+        await at.ask(200, "POST /v1/rerun/batch", {"run_ids": run_ids[:1]}, key=site.key())
+        await at.ask(200, "POST /v1/rerun", {"run_id": run_ids[1]}, key=site.key())
     return at
 
 

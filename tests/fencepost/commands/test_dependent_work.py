@@ -91,15 +91,21 @@ def test_a_pause_does_not_excuse_an_occurrence_that_was_already_missing(site):
     assert paid(site) == [1]
 
 
-def test_resolved_occurrences_are_neither_offered_by_enable_nor_started_by_a_rerun(site):
+def test_enable_does_not_offer_resolved_occurrences(site):
+    site.deploy(file=[LOAD, PAYOUT])
+    site.cli("disable demo/payout")
+    site.advance(1, 2, work=True)
+    site.cli(f"resolve demo/payout --from {at(1)} --to {at(1)} --done --because 'paid by hand'")
+    assert follow_enable(site).endswith(f"--from {at(2)} --to {at(2)}")
+    assert paid(site) == [2]
+
+
+def test_a_rerun_neither_names_nor_starts_a_resolved_occurrence(site):
     site.deploy(file=[LOAD, PAYOUT])
     site.finish(site.block(1), succeeded=False)
-    site.cli("disable demo/payout")
-    site.advance(2, 3, work=True)
-    site.cli(f"resolve demo/payout --from {at(1)} --to {at(2)} --done --because 'paid by hand'")
-    assert follow_enable(site).endswith(f"--from {at(3)} --to {at(3)}")
+    site.cli(f"resolve demo/payout --from {at(1)} --to {at(1)} --done --because 'paid by hand'")
     assert "dependant" not in site.cli("rerun --schedule demo/tick")
-    assert paid(site) == [3]
+    assert paid(site) == []
 
 
 def test_a_pause_does_not_let_a_plain_backfill_repeat_what_a_restore_may_have_lost(site):
