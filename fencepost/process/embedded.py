@@ -24,6 +24,7 @@ from fencepost.process.system import SystemClock
 from fencepost.process.worker_startup import WorkerSetup, open_worker
 from fencepost.worker import errors
 from fencepost.worker.engine.isolated_tasks import check_importable
+from fencepost.worker.engine.sentinel import Sentinels
 from fencepost.worker.engine.signature import Signature, signatures
 from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
@@ -57,7 +58,8 @@ async def run_embedded(
         tasks = _find_tasks()
         ledger, folder = await _open_ledger(settings, clock, randomness)
     setup = WorkerSetup(settings, tasks, ledger, folder, host, clock, _stopping(scope, hands_over=False))
-    engine = TaskEngine(tasks, clock, folder)
+    sentinels = Sentinels()
+    engine = TaskEngine(tasks, clock, folder, sentinels)
     try:
         async with open_worker(setup, engine, others={}) as worker:
             if WITHHELD.variables:
@@ -72,6 +74,7 @@ async def run_embedded(
                 worker.drain(_stopping(scope, hands_over=hands_over()), hands_over=hands_over())
                 await _wait_drained(worker_task)
     finally:
+        sentinels.close()
         if engine.calls:
             _log.warning("tasks_still_run", worker=ledger.worker, attempts=sorted(map(str, engine.calls)))
         await ledger.aclose(keep_lock=bool(engine.calls))  # while they run, no successor may report them stopped

@@ -93,6 +93,29 @@ def test_an_embedded_worker_changes_no_setting_of_its_process(python):
     assert python({"main.py": SNAPSHOT, "jobs.py": JOBS}) == f"{['Succeeded'] * 3}\n[]\n"
 
 
+SIGNALLED_GROUP = """
+import os, signal, subprocess, sys, threading, fencepost
+os.setpgid(0, 0)
+signal.signal(signal.SIGTERM, lambda *_: None)  # a server that drains its requests first
+started = threading.Event()
+
+@fencepost.task("convert")
+def convert():
+    with subprocess.Popen(["sleep", "600"]):
+        started.set()
+
+with fencepost.serving(sys.argv[1]), fencepost.Client.from_config(sys.argv[2]) as client:
+    job = client.submit("convert", namespace="test", id="convert")
+    started.wait(50)
+    os.killpg(0, signal.SIGTERM)
+    print(job.wait(50).reason)
+"""
+
+
+def test_a_signal_to_the_whole_application_interrupts_a_task_before_its_worker_is_stopped(python):
+    assert python({"main.py": SIGNALLED_GROUP}) == "interrupted\n"
+
+
 SITE = {
     "settings.py": """
 SECRET_KEY, ROOT_URLCONF = "test", "urls"

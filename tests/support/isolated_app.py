@@ -167,6 +167,38 @@ def unaware(_run, place: Path, how: str):
     signal.signal(signal.SIGTERM, previous)
 
 
+@task("had-helper", isolation="process")
+def had_helper(run, place: Path, how: str, age_s: float):
+    """Have a subprocess that exits `age_s` before a SIGTERM, and return without reading `run.cancelled`."""
+    reaped_children = sys.modules["fencepost.worker.engine.reaped_children"]
+    reaped_children.monotonic = lambda: 0.0
+
+    async def in_asyncio():
+        await (await asyncio.create_subprocess_shell("kill $$")).communicate()
+
+    def poll():
+        process = subprocess.Popen(["true"])
+        while process.poll() is None:
+            time.sleep(0.01)
+
+    def unobserved():
+        os.posix_spawnp("true", ["true"], os.environ)
+        os.wait()
+
+    {
+        "run": lambda: subprocess.run(["sh", "-c", "kill $$"], check=False),
+        "system": lambda: os.system("kill $$"),
+        "asyncio": lambda: asyncio.run(in_asyncio()),
+        "poll": poll,
+        "orphan": lambda: os.system("sleep 600 &"),
+        "unobserved": unobserved,
+    }[how]()
+    reaped_children.monotonic = lambda: age_s
+    (place / "started").write_text(f"{os.getpid()}\n")
+    while not run._cancelled.is_announced:
+        time.sleep(0.01)
+
+
 @task("mail", isolation="process", retry_on=())
 def mail(run, place: Path, looks: bool):
     """Send with a subprocess, and fail to record that after SIGTERM. Reads `run.cancelled` only if it `looks`."""

@@ -244,10 +244,11 @@ def _observe_failure(thread: threading.Thread) -> Callable[[], bool]:
 
 def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
     """Start a process, and track it if application code started it or one of `_WAITING_CALLS` did."""
+    circumstances = tracker.before_process()
     start(process, *args, **kwargs)
     _observe_signals()
     handle = getattr(process, "_popen", process)  # `exitcode` would reap it, and fails after `close`
-    tracker.watch_exit(process.pid, handle)
+    tracker.watch_exit(process.pid, handle, circumstances)
     if _called_by_application(tracker) or any((module, code.co_name) in _WAITING_CALLS for module, code in _callers()):
         is_joined = isinstance(process, BaseProcess) and not process.daemon
         tracker.add_process(process.pid, handle, background=True, delays_exit=is_joined)
@@ -257,10 +258,10 @@ def _run_shell(tracker: Tracker, system: Original, /, *args: Any, **kwargs: Any)
     """Call `os.system`, and record how its shell exited."""
     if tracker.exits is None:
         return system(*args, **kwargs)
-    preceded_shutdown = not tracker.exits.is_worker_stopping()
+    start = tracker.exits.before_start()
     status = system(*args, **kwargs)
     if status > 0:  # -1 is no wait status: the shell could not be started
-        tracker.exits.record(os.waitstatus_to_exitcode(status), preceded_shutdown=preceded_shutdown)
+        tracker.exits.record(os.waitstatus_to_exitcode(status), start)
     return status
 
 
@@ -274,7 +275,7 @@ def _start_asyncio_process(
         _observe_signals()
         if not isinstance(transport, BaseSubprocessTransport):
             _wrap_native_signals()
-        tracker.watch_exit(process.pid, process)
+        tracker.watch_exit(process.pid, process, tracker.before_process())
         tracker.add_process(process.pid, process, background=False)
 
 

@@ -7,9 +7,12 @@ import signal
 import threading
 from collections.abc import Callable
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
+    from subprocess import Popen
+
+    from fencepost.worker.engine.sentinel import Sentinels
     from fencepost.worker.engine.tracked_process import TrackedProcess
 
 SIGNAL_WAIT_S: Final = 1.0
@@ -20,6 +23,17 @@ _TERMINATED: Final = (-signal.SIGTERM, 128 + signal.SIGTERM)  # the latter from 
 _MIN_POLL_AT: Final = 32
 
 
+class Start(NamedTuple):
+    """The circumstances in which a subprocess started.
+
+    Attributes:
+        sentinel: in an embedded worker, a process that any later signal to the whole application kills.
+    """
+
+    preceded_shutdown: bool
+    sentinel: "Popen[bytes] | None" = None
+
+
 class SubprocessExits:
     """The exits of one attempt's subprocesses, including those of libraries, for which it does not wait. Thread-safe.
 
@@ -27,19 +41,25 @@ class SubprocessExits:
         signal_wait_s: how long to wait for a shutdown that would explain an exit, before a return counts as a success.
     """
 
-    def __init__(self, is_worker_stopping: Callable[[], bool]) -> None:
-        self.is_worker_stopping = is_worker_stopping
+    def __init__(self, is_worker_stopping: Callable[[], bool], sentinels: "Sentinels | None" = None) -> None:
+        """`sentinels` is for a worker that does not itself handle the signal."""
+        self._is_worker_stopping = is_worker_stopping
+        self._sentinels = sentinels
         self.signal_wait_s = _ERROR_WAIT_S
-        self._running: dict[TrackedProcess, bool] = {}  # True if it started before the shutdown
-        self._has_recent_exit = False
+        self._running: dict[TrackedProcess, Start] = {}
+        self._recent_exits: set[Start] = set()
         self._expires_at_s: float | None = None
         self._poll_at = _MIN_POLL_AT
         self._lock = threading.RLock()  # a finalizer may start or signal a process while the lock is held
 
-    def watch(self, process: "TrackedProcess") -> None:
+    def before_start(self) -> Start:
+        """Return what `watch` or `record` needs to know about a process that is about to start."""
+        return Start(not self._is_worker_stopping(), None if self._sentinels is None else self._sentinels.current())
+
+    def watch(self, process: "TrackedProcess", start: Start) -> None:
         """Watch a process that has just started."""
         with self._lock:
-            self._running[process] = not self.is_worker_stopping()
+            self._running[process] = start
             if len(self._running) >= self._poll_at:
                 self._record_new_exits()
 
@@ -50,12 +70,12 @@ class SubprocessExits:
                 if each.key[0] == pid and each.is_running():
                     self._running.pop(each, None)
 
-    def record(self, status: int | None, *, preceded_shutdown: bool) -> None:
+    def record(self, status: int | None, start: Start) -> None:
         """Record an exit status. A program that handles SIGTERM chooses its own, as ffmpeg and rsync do."""
         is_terminated = status in _TERMINATED
-        if is_terminated or (status and preceded_shutdown):
+        if is_terminated or (status and start.preceded_shutdown):
             with self._lock:
-                self._has_recent_exit = True
+                self._recent_exits.add(start)
                 self._expires_at_s = None
                 self.signal_wait_s = SIGNAL_WAIT_S if is_terminated else self.signal_wait_s
 
@@ -65,23 +85,30 @@ class SubprocessExits:
         An exit ages only from the first such call, because a blocked loop also delays the worker's signal handler.
         """
         with self._lock:
-            if not self.may_have_been_signalled() or self.is_worker_stopping():
+            if not self.may_have_been_signalled() or self.has_shutdown_begun():
                 return
+            if self._sentinels is not None and any(each.sentinel is None for each in self._recent_exits):
+                return  # the application may have received the signal, and stop this worker much later
             if self._expires_at_s is None:
                 self._expires_at_s = monotonic() + SIGNAL_WAIT_S
             if monotonic() >= self._expires_at_s:
-                self._has_recent_exit = False
+                self._recent_exits.clear()
                 self.signal_wait_s = _ERROR_WAIT_S
 
     def may_have_been_signalled(self) -> bool:
         """Return whether a shutdown's signal would explain an exit."""
         self._record_new_exits()
-        return self._has_recent_exit
+        return bool(self._recent_exits)
+
+    def has_shutdown_begun(self) -> bool:
+        """Return whether the worker is stopping, or its application was signalled during a subprocess that failed."""
+        sentinels = [each.sentinel for each in self._recent_exits.copy() if each.sentinel is not None]
+        return self._is_worker_stopping() or any(each.poll() is not None for each in sentinels)
 
     def _record_new_exits(self) -> None:
         with self._lock:
-            for each, preceded_shutdown in self._running.copy().items():
+            for each, start in self._running.copy().items():
                 if not each.is_running():
                     self._running.pop(each, None)
-                    self.record(each.status, preceded_shutdown=preceded_shutdown)
+                    self.record(each.status, start)
             self._poll_at = max(_MIN_POLL_AT, 2 * len(self._running))

@@ -161,13 +161,15 @@ def _call(call: _Call, run: Run, folder: Path, drain_s: float) -> int:
     """
     import asyncio  # noqa: PLC0415 - see above
 
-    from fencepost.worker.engine import instrumentation, tracking  # noqa: PLC0415 - they import asyncio
+    from fencepost.worker.engine import instrumentation, reaped_children, tracking  # noqa: PLC0415 - they import asyncio
 
     instrumentation.install()
     tracker = tracking.Tracker(call.package)
     CURRENT_TRACKER.set(tracker)
     ending = TaskExit(folder, run, tracker)
-    signals = TaskSignals(run, tracker, folder, drain_s)
+    children = reaped_children.ReapedChildren()
+    children.install()
+    signals = TaskSignals(run, tracker, children, folder, drain_s)
     if not call.is_async:
         signals.install()
         return ending.finish(call_blocking(call.function, run, call.hooks))

@@ -4,7 +4,6 @@ Heroku and systemd's default `KillMode` signal every process when they stop a wo
 """
 
 import os
-import resource
 import signal
 from _thread import start_new_thread  # bound before gevent can replace it, like `sleep`
 from pathlib import Path
@@ -18,13 +17,14 @@ from fencepost.worker.task import Run, stop_request
 if TYPE_CHECKING:
     import asyncio
 
+    from fencepost.worker.engine.reaped_children import ReapedChildren
     from fencepost.worker.engine.tracking import Tracker
 
 
 class TaskSignals:
     """The SIGTERM handlers of a task's process."""
 
-    def __init__(self, run: Run, tracker: "Tracker", folder: Path, drain_s: float) -> None:
+    def __init__(self, run: Run, tracker: "Tracker", children: "ReapedChildren", folder: Path, drain_s: float) -> None:
         """`folder` has the keeper's marker file. `drain_s` is the time that a stopping worker gives its tasks."""
         self._run = run
         self._tracker = tracker
@@ -32,7 +32,7 @@ class TaskSignals:
         self._drain_s = drain_s
         self._is_drain_over = drain_s <= 0
         self._is_body_cancelled = False
-        self._reaped_before = resource.getrusage(resource.RUSAGE_CHILDREN)
+        self._children = children
 
     def install(self, body: "asyncio.Task[Any] | None" = None) -> None:
         """Install the handlers. `body` runs an `async def`."""
@@ -42,7 +42,7 @@ class TaskSignals:
 
     def _on_sigterm(self, *_: object) -> None:
         request = stop_request(self._run)
-        if not request.is_set and self._has_had_subprocess():
+        if not request.is_set and self._children.may_have_been_signalled():
             request.reached_subprocesses = True
         if self._must_stop():
             self._note_timeout()
@@ -78,17 +78,6 @@ class TaskSignals:
         sleep(delay_s)
         self._is_drain_over = True
         os.kill(os.getpid(), signal.SIGTERM)
-
-    def _has_had_subprocess(self) -> bool:
-        """Return whether the same signal may have killed a subprocess, which could be why the task returns.
-
-        By the time the handler runs, that one may have been reaped, so any subprocess that the task has had counts.
-        """
-        try:
-            os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-        except ChildProcessError:
-            return resource.getrusage(resource.RUSAGE_CHILDREN) != self._reaped_before
-        return True
 
 
 def is_stopped_by_keeper(folder: Path) -> bool:

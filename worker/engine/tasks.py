@@ -23,6 +23,7 @@ from fencepost.worker.engine.outcome_table import Ending, StopCause, apply_verdi
 from fencepost.worker.engine.pid_namespace import proof_of_end
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.running_calls import RunningCalls
+from fencepost.worker.engine.sentinel import Sentinels
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.subprocess_exits import SubprocessExits
 from fencepost.worker.engine.task_attempt import (
@@ -66,8 +67,11 @@ class TaskEngine:
         calls: the calls whose function or tracked work is still running.
     """
 
-    def __init__(self, tasks: Mapping[str, Signature], clock: Clock, data_dir: Path) -> None:
-        """Install work tracking if there are tasks. `data_dir` holds the ledger."""
+    def __init__(
+        self, tasks: Mapping[str, Signature], clock: Clock, data_dir: Path, sentinels: Sentinels | None = None
+    ) -> None:
+        """Install work tracking if there are tasks. `data_dir` holds the ledger. An embedded worker has `sentinels`."""
+        self._sentinels = sentinels
         self._tasks = tasks
         self._clock = clock
         self._disk = DiskSpace(data_dir)
@@ -105,7 +109,7 @@ class TaskEngine:
             run,
             self.calls,
             self._clock,
-            Tracker(task.package, SubprocessExits(self.calls.is_worker_stopping)),
+            Tracker(task.package, SubprocessExits(self.calls.is_worker_stopping, self._sentinels)),
             is_async=task.is_async,
             timeout_s=None if target.timeout_ms is None else target.timeout_ms / 1000,
             expires_at_s=capability.expires_at_s,
@@ -352,7 +356,7 @@ class Call:
         """
         exits = self._tracker.exits
         if result is not None and result.succeeded and exits is not None and exits.may_have_been_signalled():
-            if self._calls.is_worker_stopping():  # the task may have returned only because its subprocess died
+            if exits.has_shutdown_begun():  # the task may have returned only because its subprocess died
                 stop_request(self._run).reached_subprocesses = True
                 self._request_stop(StopCause.SHUTDOWN)
             elif not self._has_awaited_signal:

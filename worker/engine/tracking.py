@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from fencepost.worker.task import EXITING_HOOKS
 
 if TYPE_CHECKING:
-    from fencepost.worker.engine.subprocess_exits import SubprocessExits
+    from fencepost.worker.engine.subprocess_exits import Start, SubprocessExits
     from fencepost.worker.engine.tracked_process import ProcessHandle
 
 _MIN_PRUNE_AT: Final = 32
@@ -97,12 +97,16 @@ class Tracker:
         item = _Item(f"process {pid}", process.is_running, process.has_failed, background, delays_exit, is_process=True)
         self._add(process, item)
 
-    def watch_exit(self, pid: int, handle: "ProcessHandle") -> None:
+    def before_process(self) -> "Start | None":
+        """Return what `watch_exit` needs to know about a process that is about to start."""
+        return None if self.exits is None else self.exits.before_start()
+
+    def watch_exit(self, pid: int, handle: "ProcessHandle", start: "Start | None") -> None:
         """Report a process's exit to `exits`, whether or not it is tracked."""
         from fencepost.worker.engine.tracked_process import TrackedProcess  # noqa: PLC0415 - only for Unix
 
-        if self.exits is not None:
-            self.exits.watch(TrackedProcess(pid, handle))
+        if self.exits is not None and start is not None:
+            self.exits.watch(TrackedProcess(pid, handle), start)
 
     def before_signal(self, pid: int, *, orphans: bool) -> None:
         """Note that the task is about to signal a process. For `orphans`, see `add_descendants`."""

@@ -348,6 +348,23 @@ async def test_a_platforms_sigterm_leaves_the_task_its_drain_time(folder, name, 
     assert (outcome.reason, outcome.before_stop) == (reason, then != "cancel")
 
 
+@pytest.mark.parametrize(
+    ("how", "age_s", "reason"),
+    [
+        *((how, 3, None) for how in ("run", "system", "asyncio", "poll")),
+        *((how, 3, "interrupted") for how in ("orphan", "unobserved")),
+        ("run", 0.5, "interrupted"),
+    ],
+)
+async def test_a_subprocess_counts_unless_it_is_known_to_have_exited_before_the_signal(folder, how, age_s, reason):
+    work = await submit(
+        engine(folder, drain_s=3600), "had-helper", folder.name, place=str(folder), how=how, age_s=age_s
+    )
+    pid, _ = await started(folder)
+    os.killpg(os.getpgid(pid), signal.SIGTERM)
+    assert (await work.observe()).reason == reason
+
+
 async def test_a_return_after_a_platform_killed_the_tasks_subprocess_is_interrupted(folder):
     work = await submit(engine(folder, drain_s=3600), "unaware", folder.name, place=str(folder), how="subprocess")
     pid, _ = await started(folder)

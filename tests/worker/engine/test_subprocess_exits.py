@@ -6,10 +6,11 @@ import pickle
 import signal
 import subprocess
 import threading
+from contextlib import closing
 
 import pytest
 
-from fencepost.worker.engine import subprocess_exits
+from fencepost.worker.engine import sentinel, subprocess_exits
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from tests.support.commands import HostClock
@@ -30,8 +31,8 @@ def stopping():
 
 @pytest.fixture
 def launch(tmp_path, monkeypatch, stopping):
-    async def launch(work):
-        engine = TaskEngine(signatures({"work": work}), HostClock(), tmp_path)
+    async def launch(work, sentinels=None):
+        engine = TaskEngine(signatures({"work": work}), HostClock(), tmp_path, sentinels)
         engine.calls.is_worker_stopping = stopping.is_set
         call = await submit(engine)
         return call, asyncio.ensure_future(call.observe())
@@ -108,11 +109,73 @@ def test_an_exit_counts_if_the_shutdown_follows_within_a_second(monkeypatch, sta
     now_s = 0.0
     monkeypatch.setattr(subprocess_exits, "monotonic", lambda: now_s)
     exits = subprocess_exits.SubprocessExits(lambda: now_s >= shutdown_s)
-    exits.record(status, preceded_shutdown=True)
+    exits.record(status, exits.before_start())
     for tick in range(600):
         now_s = tick / 10
         exits.forget_old_exits()
     assert exits.may_have_been_signalled() == counts
+
+
+@pytest.fixture
+def sentinels():
+    with closing(sentinel.Sentinels()) as sentinels:
+        yield sentinels
+
+
+@each_starter
+@pytest.mark.parametrize("script", ["kill $$", "exit 20"])
+@pytest.mark.parametrize("is_stopped", [True, False])
+@pytest.mark.parametrize("reaches_all", [True, False])
+async def test_an_embedded_worker_dates_the_shutdown_from_the_signal(
+    launch, stopping, sentinels, shell, script, is_stopped, reaches_all
+):
+    died, release = threading.Event(), threading.Event()
+    witness = sentinels.current()
+
+    def work():
+        shell(f"kill {witness.pid}; {script}" if reaches_all else script)
+        died.set()
+        release.wait(30)
+
+    call, outcome = await launch(work, sentinels)
+    await until(died.is_set)
+    if reaches_all:
+        witness.wait()
+    call.poll_subprocesses()
+    if is_stopped:
+        stopping.set()
+    release.set()
+    assert (await outcome).reason == ("interrupted" if reaches_all else None)
+
+
+async def test_an_error_after_the_applications_signal_does_not_count(launch, sentinels):
+    def work():
+        subprocess.call(["true"])
+        witness = sentinels.current()
+        witness.terminate()
+        witness.wait()
+        subprocess.call(["false"])
+
+    _, outcome = await launch(work, sentinels)
+    assert (await outcome).succeeded
+
+
+def test_without_a_sentinel_an_embedded_worker_forgets_no_exit(monkeypatch, sentinels):
+    monkeypatch.setattr(subprocess_exits, "SIGNAL_WAIT_S", 0)
+    monkeypatch.setattr(sentinel.shutil, "which", lambda _: "/missing/cat")
+    exits = subprocess_exits.SubprocessExits(lambda: False, sentinels)
+    exits.record(-signal.SIGTERM, exits.before_start())
+    exits.forget_old_exits()
+    assert exits.may_have_been_signalled()
+
+
+@pytest.mark.parametrize("has_cat", [True, False])
+def test_a_sentinel_exits_when_its_worker_does(monkeypatch, sentinels, has_cat):
+    if not has_cat:
+        monkeypatch.setenv("PATH", "")
+    process = sentinels.current()
+    process.stdin.close()
+    assert process.wait() == 0
 
 
 async def test_the_tasks_own_signal_and_a_completed_subprocess_do_not_count(launch, stopping):
