@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import next_attempt_numb
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp
 from fencepost.runner.schedule_spec import Missed
-from fencepost.worker.protocol import Finish
+from fencepost.worker.protocol import Accept, Finish
 from tests.support.live_management import live_cluster
 from tests.support.management import decoded
 
@@ -104,7 +104,9 @@ class Site:
         return self.finish(self.launch(run_id), succeeded=False)
 
     def succeed(self, run_id):
-        return self.finish(self.launch(run_id), succeeded=True)
+        """Report an acceptance first, as a worker does, so that the success can take the short path."""
+        self.report(self.launch(run_id), Accept, execution_id="x", started_ms=self.clock.now_ms)
+        return self.finish(run_id, succeeded=True)
 
     def work(self):
         """Let every waiting run succeed, also those that this starts. Return the schedule and minute of each."""

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
-from fencepost.runner.checkpoint.states.occurrence import is_pruned
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, is_pruned
 from fencepost.runner.checkpoint.states.outstanding import KEPT, Effect, Outcome, decide, is_outstanding
 from fencepost.runner.checkpoint.states.run import SUPERSEDED, WITHDRAWN, RunHistory
 from fencepost.runner.checkpoint.tables import coverage
@@ -51,6 +51,18 @@ def marked_run(commit: Commit, before: Run, after: Run, history: RunHistory, cau
         return after  # its rerun never launched, so the resolution still holds
     # An outstanding run whose rerun has ended needs a person again. The new revision makes it page.
     return _marked(commit, schedule, after) if effect is Effect.OUTSTANDING or was_marked else after
+
+
+def on_released(commit: Commit, run: Run) -> None:
+    """Have the dependants of a released run record its occurrence, as they do a skip. Its result may never arrive.
+
+    A late success still starts them.
+    """
+    if run.scheduled_for_ms is None or run.is_job:
+        return
+    span = (run.scheduled_for_ms, run.scheduled_for_ms, 1)
+    unstored = SkipRange(run.schedule_id, run.namespace, run.schedule, *span, NOT_SUCCEEDED, commit.revision, 0, 0)
+    commit.skips_to_copy.append(replace(unstored, retained_from_ms=run.retained_from_ms))
 
 
 def without_marks(commit: Commit, run: Run) -> Run:

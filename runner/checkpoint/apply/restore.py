@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.freeze import current_rollback, set_frozen
 from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
+from fencepost.runner.checkpoint.apply.new_runs.inherited_skips import follow_skips
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_lost_runs_downstream
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
@@ -99,6 +100,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         after, status = run_states.step(history, command, now_ms=now_ms)
         assert status is not None, "every run that has not ended can be restored"
         states[write_transition(commit, run, history, after, cause).state.value] += 1
+    follow_skips(commit)
     cache.finish_command(commit.head)
     cache.flush()
     return dict(sorted(states.items()))

@@ -202,6 +202,9 @@ def _put_run(
         if status.state in run_states.TERMINAL and run.scheduled_for_ms is not None:
             commit.finished_runs.append(after)
 
+    if ended and run.ended_ms is None and status.state not in run_states.TERMINAL:
+        outstanding.on_released(commit, after)
+
     # `holds_slot` is refreshed from the schedule's row whenever the run is read. A released run that finishes later
     # therefore cannot pass on a slot that another run now holds.
     if ended and run.holds_slot:

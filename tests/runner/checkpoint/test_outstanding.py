@@ -329,6 +329,22 @@ async def test_a_failure_is_recorded_down_the_whole_chain():
     assert await site.items() == []
 
 
+@pytest.mark.parametrize("by_restore", [False, True])
+async def test_a_released_upstream_leaves_its_required_dependant_outstanding(by_restore):
+    site = await site_with(*chain(on_unknown="release"))
+    run_id = site.launch(site.due(1, "load"))
+    if by_restore:
+        restore(site.db, Restore(2, site.clock.now_ms, "olga", "gone"))
+        site.live.machine.clear_caches()
+    else:
+        site.live.commit(LoseOp(run_id=run_id, attempt=1, why="worker_out_of_contact"))
+    assert await site.summary() == [("payout", 1, 1, "not_succeeded")]
+    if not by_restore:
+        site.finish(run_id, succeeded=True)
+        assert site.work() == [("check", 1), ("payout", 1)]
+        assert await site.items() == []
+
+
 async def test_a_skipped_range_is_copied_and_follows_a_partial_backfill():
     site = await site_with(*chain())
     site.skip(1, 2, "excluded", "load")
