@@ -458,6 +458,20 @@ async def outdated_rerun() -> Rig:
     return at
 
 
+async def required_work() -> Rig:
+    """Fail a required run, list it, and ask to make an existing job required."""
+    site = ScheduleDriver()
+    await site.apply(HOURLY | {"required": True})
+    site.finish(site.block(2), succeeded=False)
+    job = {"namespace": "demo", "id": "j", "call": {"task": "pay"}}
+    async with serving(site.owner) as at:
+        for path in ("schedules", "status", "runs?outstanding=true"):
+            await at.ask(200, f"GET /v1/{path}")
+        for body in (job, job | {"required": True}):
+            await at.ask(200, "POST /v1/jobs", body, key=site.key())
+    return at
+
+
 async def resolved_webhooks(site: ScheduleDriver) -> None:
     """Miss the webhooks of hours 4 and 5, and resolve the first."""
     name = {"namespace": "demo", "name": "hook"}
@@ -514,6 +528,7 @@ async def test_every_status_of_every_path_matches_the_document(monkeypatch: pyte
     seen = at.seen | await without_room(owner)
     at.members |= (await cautions()).members | (await outdated_rerun()).members
     at.members |= (await wait_after_restore()).members
+    at.members |= (await required_work()).members
     resolved = await resolutions()
     at.members, seen = at.members | resolved.members, seen | resolved.seen
     for attestation in ("attest", "attest/incarnation", "attest/host"):

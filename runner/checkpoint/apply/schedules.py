@@ -355,6 +355,7 @@ def _build_edit(
     if stored is not None and has_same_times(spec, stored):
         left_out_ms = stored.left_out_ms
     edit = msgspec.structs.replace(edit, former_targets=former_targets, left_out_ms=left_out_ms)
+    edit = msgspec.structs.replace(edit, required_times=found.required_times.get(spec.qualified_name, ()))
     if not commit.has(Feature.RECORDED_DEPENDANTS) or edit.outcome == "unchanged":
         return edit
     is_replacement = spec.full_name in found.replaced

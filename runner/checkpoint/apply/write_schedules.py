@@ -17,7 +17,6 @@ from fencepost.runner.checkpoint.apply import notifications, overlap, rule_edits
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import Handover, record_handover
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
-from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.apply.restraints import is_paused
 from fencepost.runner.checkpoint.ops.features import Feature
 from fencepost.runner.checkpoint.records import Schedule
@@ -88,6 +87,7 @@ class Edit(Struct, frozen=True, gc=False):
     former_names: str | None = None
     former_targets: str | None = None
     left_out_ms: int | None = None
+    required_times: tuple[int, ...] = ()
     predecessor_until_ms: int | None = None
 
     @property
@@ -160,14 +160,14 @@ def put_schedules(commit: Commit, edits: Sequence[Edit], principal: str) -> list
 def _record_left_out(commit: Commit, edits: Sequence[Edit]) -> None:
     """Record as skipped each occurrence of required work that one of these stored edits has left out by a retiming."""
     for edit in edits:
-        stored, at_ms = edit.stored, edit.left_out_ms
-        if stored is None or at_ms is None or at_ms == stored.left_out_ms:
+        if edit.stored is None:
             continue
-        schedule = commit.cache.schedule(stored.schedule_id)
-        assert schedule is not None, "it was stored a moment ago"
-        is_needed = schedule.spec.required or has_required_dependant(commit, schedule)
-        if is_needed and queries.run_or_skip_at(commit.tables, stored.schedule_id, at_ms) is None:
-            insert_skip(commit, schedule, (at_ms, at_ms, 1), occurrence.RETIMED)
+        for at_ms in edit.required_times:
+            schedule = commit.cache.schedule(edit.stored.schedule_id)
+            assert schedule is not None, "it was stored a moment ago"
+            will_be_planned = at_ms > schedule.watermark_ms
+            if not will_be_planned and queries.run_or_skip_at(commit.tables, schedule.schedule_id, at_ms) is None:
+                insert_skip(commit, schedule, (at_ms, at_ms, 1), occurrence.RETIMED)
 
 
 def _write_in_batches(commit: Commit, statement: str, rows: Sequence[tuple[object, ...]]) -> None:

@@ -46,12 +46,14 @@ class Finding(Struct, frozen=True):
 
     Attributes:
         left_out_ms: see `Schedule.left_out_ms`.
+        required_times: the occurrences that are or may be left out, if required work depends on them.
     """
 
     caution: Caution
     from_ms: int = 0
     until_ms: int | None = None
     left_out_ms: int | None = None
+    required_times: tuple[int, ...] | UnsetType = UNSET
 
     def holds_at(self, now_ms: int) -> bool:
         return self.from_ms <= now_ms and (self.until_ms is None or now_ms < self.until_ms)

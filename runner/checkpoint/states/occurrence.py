@@ -427,7 +427,7 @@ def _may_be_served_earlier(schedule: Schedule, at_ms: int, evidence: Evidence) -
         if record.reason == EARLIER_DEFINITION:
             return True  # the schedule that it was skipped for may have left no other trace
         if record.reason == RETIMED:
-            return True  # a later retiming may have served the period that this one left out
+            return True  # the gap was not certain, or a later retiming may have served its period
         # A range names only its ends. A time between them is known to be skipped only if the calendar yields the range.
         was_skipped = evidence.reproduced or at_ms in {record.first_ms, record.last_ms}
         return not was_skipped

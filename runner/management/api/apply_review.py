@@ -4,6 +4,7 @@ import sqlite3
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
@@ -14,6 +15,7 @@ from fencepost.runner.checkpoint.apply.deployment.former_names import declared_f
 from fencepost.runner.checkpoint.apply.deployment.plan import Deployment
 from fencepost.runner.checkpoint.apply.deployment.pruning import MAX_ROWS
 from fencepost.runner.checkpoint.apply.new_runs.first_watermark import new_past_times, planning_start
+from fencepost.runner.checkpoint.apply.outstanding import has_required_dependant
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Finding, Review
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, has_same_times
@@ -69,6 +71,7 @@ class Retiming:
     Attributes:
         last: the newest run or skip of `row`.
         overdue_ms: the first past `at` time that the new definition still runs, if any.
+        is_required: it has a calendar of its own, and is required or leads to required work.
     """
 
     spec: ScheduleSpec
@@ -77,6 +80,7 @@ class Retiming:
     new: Timing
     last: Run | SkipRange | None
     overdue_ms: int | None = None
+    is_required: bool = False
 
 
 def read_retiming(
@@ -99,7 +103,9 @@ def read_retiming(
     times = coverage.recorded_times(commit.tables, row.schedule_id, (0, commit.now_ms), 1, newest=True)
     last = queries.run_or_skip_at(commit.tables, row.schedule_id, max(times)) if times else None
     overdue_ms = min(new_past_times(spec, plan.rows.get(spec.full_name), commit.head), default=None)
-    return Retiming(spec, row, old, new, last, overdue_ms)
+    # A dependant inherits the skips of its upstream.
+    is_required = not isinstance(spec.trigger, After) and bool(spec.required or has_required_dependant(commit, row))
+    return Retiming(spec, row, old, new, last, overdue_ms, is_required)
 
 
 def _has_periods(old: Timing, new: Timing) -> bool:
@@ -143,16 +149,17 @@ def _findings_of(retiming: Retiming, head: Head) -> Iterator[Finding]:
     following = [next_run(timing, head.now_ms) for timing in (retiming.old, retiming.new)]
     due_ms = min((each.at_ms for each in following if each is not None), default=None)
     if found := _compare(retiming, head, head.now_ms):
-        yield _finding_of(retiming.spec, found, 0, due_ms)
+        yield _finding_of(retiming, found, 0, due_ms)
     if due_ms is not None and (found := _compare(retiming, head, due_ms)):
         # No run is left out once the old calendar has had it.
         until_ms = found.dropped_ms if isinstance(found, Gap) else None
-        yield _finding_of(retiming.spec, found, due_ms, until_ms)
+        yield _finding_of(retiming, found, due_ms, until_ms)
 
 
-def _finding_of(spec: ScheduleSpec, found: Repeat | Gap, from_ms: int, until_ms: int | None) -> Finding:
+def _finding_of(retiming: Retiming, found: Repeat | Gap, from_ms: int, until_ms: int | None) -> Finding:
     left_out_ms = found.missed_ms[0] if isinstance(found, Gap) and found.is_certain else None
-    return Finding(_caution_of(spec, found), from_ms, until_ms, left_out_ms)
+    required_times = found.missed_ms if isinstance(found, Gap) and retiming.is_required else ()
+    return Finding(_caution_of(retiming.spec, found), from_ms, until_ms, left_out_ms, required_times or UNSET)
 
 
 def _compare(retiming: Retiming, head: Head, now_ms: int) -> Repeat | Gap | None:

@@ -293,6 +293,19 @@ async def test_a_retiming_records_the_day_that_it_leaves_out():
     assert await site.items() == []
 
 
+async def test_a_retiming_records_every_time_that_it_leaves_out_for_a_required_dependant():
+    site = await site_with(schedule("load", cron="0 18,20 * * *", required=False), schedule(after="load"))
+    for hour in (18, 20):
+        site.due(hour * 60, "load")
+        site.work()
+    site.clock.now_ms = site.at_ms(36 * 60)
+    await site.apply(schedule("load", cron="0 6,8 * * *", required=False))
+    assert await site.summary() == [("payout", hour * 60, 1, "not_succeeded") for hour in (30, 32)]
+    for item in await site.items():
+        await site.follow(item["run_command"])
+    assert sorted(site.work()) == [(name, hour * 60) for name in ("load", "payout") for hour in (30, 32)]
+
+
 async def test_a_left_out_day_may_have_run_once_the_retiming_is_rolled_back():
     site = await site_with(schedule(cron="0 18 * * *"))
     site.succeed(site.due(18 * 60))

@@ -39,6 +39,7 @@ class Deployment:
         inferred: the new names of the schedules that it renames without `renamed_from`.
         replaced: for a new schedule, the removed one that did the same work.
         left_out_ms: the `Schedule.left_out_ms` to store for a retimed schedule, by NAMESPACE/NAME.
+        required_times: the occurrences to record as skipped for it, by the same key.
     """
 
     rows: dict[FullName, Schedule]
@@ -50,6 +51,7 @@ class Deployment:
     inferred: set[FullName] = field(default_factory=set)
     replaced: dict[FullName, Schedule] = field(default_factory=dict)
     left_out_ms: dict[str, int] = field(default_factory=dict)
+    required_times: dict[str, tuple[int, ...]] = field(default_factory=dict)
     cautions: list[Caution] = field(default_factory=list)
 
     @property
