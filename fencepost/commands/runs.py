@@ -16,7 +16,7 @@ def register(commands: Commands) -> None:
     runs = add_read(
         commands,
         "runs",
-        "List runs and skipped occurrences, newest first, or outstanding ones oldest first.",
+        "List runs and skipped occurrences, newest first.",
         _list_runs,
     )
     runs.add_argument("--schedule", metavar="NS/NAME", help="show only this schedule")

@@ -247,8 +247,7 @@ class _StatusCollector(Collector):
         yield _labelled_gauge(
             "fencepost_certificate_days", "Days until a certificate expires.", "holder", form.certificates
         )
-        outstanding = "Occurrences of required work that have neither succeeded nor been resolved."
-        yield _labelled_gauge("fencepost_outstanding_occurrences", outstanding, "namespace", form.outstanding_counts)
+        yield _outstanding_gauge(form.outstanding_counts)
         yield _condition_gauge(form.conditions)
         yield from _resource_gauges(form)
         if form.workers is not None:
@@ -295,6 +294,11 @@ def _worker_label(name: str) -> str:
     """Instance names change with each deployment, so they share a series."""
     credential, is_instance, _ = name.partition("/")
     return f"{credential}/*" if is_instance else credential
+
+
+def _outstanding_gauge(counts: Mapping[str, int]) -> GaugeMetricFamily:
+    help_text = "Occurrences of required work that have neither succeeded nor been resolved."
+    return _labelled_gauge("fencepost_outstanding_occurrences", help_text, "namespace", counts)
 
 
 def _condition_gauge(conditions: Iterable[ConditionForm]) -> GaugeMetricFamily:
