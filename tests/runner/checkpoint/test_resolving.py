@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.states.resolution import resolution_of
 from fencepost.runner.checkpoint.tables import jobs
 from fencepost.runner.ids import job_name
 from fencepost.runner.schedule_spec import After, At, Retry
-from fencepost.worker.protocol import CannotTell, Forfeit, TaskTarget
+from fencepost.worker.protocol import Accept, CannotTell, Forfeit, TaskTarget
 from tests.support.checkpoint import (
     CLUSTER,
     HOUR_MS,
@@ -157,6 +157,7 @@ def test_a_rerun_that_launches_removes_the_resolution(succeeds):
     assert outcome(driver, run_id) is None
     driver.claim(run_id, 2)
     assert driver.admit(run_id, 2).kind == "granted"
+    driver.report(Accept, run_id, 2, execution_id="e", started_ms=driver.now_ms)  # a success then takes the short path
     driver.finish(run_id, 2, succeeded=succeeds)
     assert driver.run(run_id).resolution is None
 
