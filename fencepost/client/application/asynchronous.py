@@ -370,7 +370,7 @@ class AsyncClient(BaseClient[SessionPool]):
 
         See `Client.resolve_range`.
         """
-        return await self._run(self._operations.resolve_range(schedule, outcome, (since, until), because, key))
+        return await self._run(self._operations.resolve_range(schedule, outcome, since, until, because, key))
 
     async def get_run(self, run_id: str) -> RunStatus:
         """Fetch a run with its attempts and audit events, or raise `NotFound`."""

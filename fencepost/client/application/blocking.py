@@ -446,7 +446,7 @@ class Client(BaseClient[ConnectionPool]):
         Raises:
             Refused: the range ends in the future, or an occurrence in it waits for its upstream schedule.
         """
-        return self._run(self._operations.resolve_range(schedule, outcome, (since, until), because, key))
+        return self._run(self._operations.resolve_range(schedule, outcome, since, until, because, key))
 
     def get_run(self, run_id: str) -> RunStatus:
         """Fetch a run with its attempts and audit events, or raise `NotFound`."""

@@ -389,11 +389,11 @@ class Operations:
         return bulk_steps(self.retrier, "resolve", options, resolution=(outcome, because), undo=outcome == UNDO)
 
     def resolve_range(
-        self, schedule: str, outcome: Decision, span: tuple[datetime, datetime], because: str, key: str | None
+        self, schedule: str, outcome: Decision, since: datetime, until: datetime, because: str, key: str | None
     ) -> Steps[RangeResolved]:
         check_resolution(outcome, because)
         namespace, name = split_name(schedule)
-        first, last = to_timestamp("since", span[0]), to_timestamp("until", span[1])
+        first, last = to_timestamp("since", since), to_timestamp("until", until)
         if first is None or last is None:
             raise TypeError("since and until must be datetimes, not None")
         body = ResolveRangeBody(namespace=namespace, name=name, first=first, last=last, outcome=outcome)

@@ -249,7 +249,8 @@ def classify_response(method: str, status: int, text: str, foreign: Sequence[str
     if status == 403:
         return "refused"
     has_none = method == "GET" and status == 200 and foreign and not any(word in text for word in foreign)
-    return "not there" if status == 404 or has_none or '"code":"no_such_run"' in text else "let in"
+    is_left_by_batch = method == "POST" and '"code":"no_such_run"' in text  # a backup holds stored refusals too
+    return "not there" if status == 404 or has_none or is_left_by_batch else "let in"
 
 
 @pytest.mark.slow
