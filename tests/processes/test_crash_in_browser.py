@@ -110,7 +110,8 @@ async def test_one_person_finishes_the_incident(tmp_path, required):
     with tenant() as (port, requests), running_cluster(tmp_path, made=configured_cluster(tmp_path)) as cluster:
 
         def pages():
-            return [json.loads(body)["text"] for *_, body in requests]
+            """Return each notification once. The receiver rejects its first delivery, and its text has its time."""
+            return list(dict.fromkeys(json.loads(body)["text"] for *_, body in requests))
 
         cluster.apply(RULE.replace("PORT", str(port)))
         recovery_token = on_call_token(cluster, "shop-recovery", "recovery")
