@@ -9,8 +9,10 @@ from fencepost.client import api
 from fencepost.conditions import find_conditions
 from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll, LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import AttestOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.lost_work import REVIEW_MS, is_under_review, never_launched
+from fencepost.runner.schedule_spec import Manual
 from fencepost.worker.ledger import recovery
 from fencepost.worker.ledger.row import RowState
 from fencepost.worker.protocol import CannotTell
@@ -29,9 +31,9 @@ RESERVED = recovery._describe_loss(ReservedRow, None, is_hidden=False).evidence
 
 def lost(report=None, **sender):
     driver = owned_checkpoint()
-    assert driver.apply(spec()).kind == "done"
+    assert driver.apply(spec(trigger=Manual())).kind == "done"
     driver.now_ms = 1_000
-    run_id = driver.create_run()
+    run_id = driver.do(Trigger(driver.operation(), "demo", "tick")).detail["run_id"]
     driver.claim(run_id)
     driver.admit(run_id)
     driver.do(LoseOp(run_id, 1, "incarnation_replaced", "", LastPoll("w1", 68, "649e", "reserved")))
@@ -85,7 +87,11 @@ def test_an_attested_run_pages_only_after_its_attester_had_time(elapsed_ms, wait
     driver, run_id = lost(RESERVED)
     assert not is_under_review([driver.attempt(run_id)], driver.now_ms)
     attest(driver, run_id)
-    assert is_under_review([driver.attempt(run_id)], driver.now_ms + elapsed_ms) == waits
+    owner, _ = served(driver)
+    owner.clock.now_ms = driver.now_ms + elapsed_ms
+    status = incident.client(owner).read(api.status()).value
+    (found,) = [each.finding for each in find_conditions(status) if each.name == "unhealthy_schedules"]
+    assert found.may_heal == waits
 
 
 def test_the_page_for_an_attested_run_that_never_launched_advises_a_rerun():
