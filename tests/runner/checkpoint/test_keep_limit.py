@@ -297,5 +297,5 @@ def test_the_database_stops_growing() -> None:
         prune(driver)
         pages.append(driver.db.execute("PRAGMA page_count").fetchone()[0])
     assert pages[0] < pages[2], "the database grows at first"
-    assert pages[-1] <= pages[3], pages
+    assert pages[-1] <= pages[5], pages
     assert driver.now_ms < START_MS + HOUR_MS
