@@ -1,10 +1,13 @@
 """Required work stays outstanding until its own success or resolution, and its printed commands close it."""
 
 import re
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from bench.scenarios import outstanding as benchmark
 from fencepost.runner.checkpoint.apply import expired
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp, LoseOp
@@ -477,6 +480,24 @@ async def test_a_job_is_deduplicated_until_its_retention_after_the_resolution():
     assert not (await site.post("/v1/jobs", JOB))["created"]
     site.prune(2 * MINUTE_MS)
     assert (await site.post("/v1/jobs", JOB))["created"]
+
+
+@pytest.mark.slow
+def test_no_read_takes_more_steps_as_outstanding_work_grows(monkeypatch):
+    monkeypatch.setattr(expired, "MAX_PASSED_OVER", 10)
+    steps = []
+    for runs in (440, 880):
+        with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+            benchmark.fill(db, runs)
+            steps.append({title: count_steps(db, read) for title, read in benchmark.READS.items()})
+    assert steps[0] == steps[1]
+
+
+def count_steps(db, read):
+    steps = []
+    db.set_progress_handler(lambda: steps.append(1), 1)
+    read(db)
+    return len(steps)
 
 
 # The setting and the list
