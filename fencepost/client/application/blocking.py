@@ -366,6 +366,7 @@ class Client(BaseClient[ConnectionPool]):
         since: datetime | None = None,
         until: datetime | None = None,
         ended_since: datetime | None = None,
+        outstanding: bool = False,
         schedule: str | None = None,
         one_off: bool = False,
         backfilled: bool = False,
@@ -379,7 +380,7 @@ class Client(BaseClient[ConnectionPool]):
         `backfilled` selects only backfills and reruns, and leaves live and triggered runs.
         Only the result's `cancelled` items have stopped. Those in `cancelling` may still succeed.
         """
-        filters = Filters(namespace, task, prefix, host, since, until, ended_since)
+        filters = Filters(namespace, task, prefix, host, since, until, ended_since, outstanding)
         options = BulkOptions(filters, schedule, one_off, state, dry_run, progress, key)
         return self._run(self._operations.cancel_many(options, backfilled=backfilled))
 
