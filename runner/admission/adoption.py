@@ -167,8 +167,9 @@ class Adoptions:
         head, run = queries.head(db), self._memory.run(db, attempt.run_id)
         assert run is not None, "an attempt without its run"
         own = replace(attempt, worker=contact.worker, incarnation=contact.incarnation, ledger=contact.ledger)
-        is_remote = own.kind == "remote"
-        claim = build_claim(db, self._memory, head, own, queries.verified_target(db, own.digest)) if is_remote else None
+        claim = None
+        if own.kind == "remote":
+            claim = build_claim(db, self._memory, head, own, queries.verified_target(db, run.schedule_id, own.digest))
         return Orphan(
             binding=binding_of(head, run, own),
             kind=own.kind,

@@ -144,7 +144,7 @@ def read_listing(
         if _is_monitored_by_worker(held[key]) and _should_record_monitoring(db, memory, attempt, ledger):
             resumed.append(key)
     oldest = sorted(claims, key=itemgetter(0))[:MAX_ITEMS]
-    targets = {digest: queries.verified_target(db, digest) for digest in {attempt.digest for _, attempt in oldest}}
+    targets = _targets_by_digest(db, memory, (attempt for _, attempt in oldest))
     listed = {key: build_claim(db, memory, head, attempt, targets[attempt.digest]) for key, attempt in oldest}
     return Listing(
         resumed=tuple(sorted(resumed)),
@@ -155,6 +155,19 @@ def read_listing(
         stops=tuple(stops[:MAX_ITEMS]),
         retired=queries.is_retired(db, worker, incarnation),
     )
+
+
+def _targets_by_digest(
+    db: sqlite3.Connection, memory: CheckpointCache, attempts: Iterable[Attempt]
+) -> dict[str, Target | None]:
+    """Read each distinct target of these attempts once; None if no stored bytes fit its digest."""
+    targets = {}
+    for attempt in attempts:
+        if attempt.digest not in targets:
+            run = memory.run(db, attempt.run_id)
+            assert run is not None, "an attempt without its run"
+            targets[attempt.digest] = queries.verified_target(db, run.schedule_id, attempt.digest)
+    return targets
 
 
 def _should_record_monitoring(db: sqlite3.Connection, memory: CheckpointCache, attempt: Attempt, ledger: str) -> bool:
@@ -220,7 +233,7 @@ def build_claim(
 
 def _derived_target(db: sqlite3.Connection, run: Run, attempt: Attempt) -> Target | None:
     """Return the unstored target of a claim with `without_unset` or a rerun's timeout; None for any other claim."""
-    if (stored := queries.verified_target(db, run.digest)) is None:
+    if (stored := queries.verified_target(db, run.schedule_id, run.digest)) is None:
         return None
     target = run.with_timeout(stored)
     candidates = (target, for_older_release(target)) if isinstance(target, TaskTarget) else (target,)

@@ -410,7 +410,7 @@ def _find_jobs(
     passing = slots.passing(oldest, due_by_need, MAX_STARTED) if len(oldest) == MAX_STARTED else ()
     rows = [*memory.schedules(db, passing), *slots.jobs_to_start(oldest, query.paced)]
     first = rows[: slots.total]
-    claimable = predict_job_runs(first, cache(partial(queries.verified_target, db)), head.cluster_id)
+    claimable = predict_job_runs(first, partial(queries.verified_target, db), head.cluster_id)
     start = StartJobs(tuple(row.schedule_id for row in rows)) if rows else None
     return DueJobs(start, found.prune, found.next_ms, claimable)
 

@@ -154,19 +154,19 @@ def predict_new_runs(
 
 
 def predict_job_runs(
-    jobs: Iterable[Schedule], target_of: Callable[[str], Target | None], cluster_id: str
+    jobs: Iterable[Schedule], target_of: Callable[[str, str], Target | None], cluster_id: str
 ) -> list[Claimable]:
     """Predict the runs that starting these due one-off jobs will create, like `predict_new_runs`.
 
     Args:
-        target_of: returns the target with a digest, or None if it is corrupt.
+        target_of: returns the target for a job's schedule ID and digest, or None if it is corrupt.
     """
     predicted = []
     for row in jobs:
         spec, at_ms = row.spec, row.watermark_ms
         if spec.is_delivery or at_times(spec.trigger) != (at_ms,):
             continue  # a rescheduled job's ID is older than its place in the queue
-        if (target := target_of(row.digest)) is not None and not _has_nested_arguments(target):
+        if (target := target_of(row.schedule_id, row.digest)) is not None and not _has_nested_arguments(target):
             new_run_id = run_id(cluster_id, row.schedule_id, format_timestamp(at_ms), at_ms)
             predicted.append(claimable_with(new_run_id, spec.namespace, spec.pool, target, row.schedule_id, Lane.JOB))
     return predicted

@@ -118,7 +118,7 @@ class AttemptHistory:
         """
         run, attempts = queries.run(self._db, op.report.run_id), queries.attempts(self._db, op.report.run_id)
         attempt = find_attempt(attempts, op.report.attempt)
-        target = None if run is None else queries.verified_target(self._db, run.digest)
+        target = None if run is None else queries.verified_target(self._db, run.schedule_id, run.digest)
         if run is None or attempt is None or target is None:
             return None
         worker = next((each for each in self._connected if each.incarnation == attempt.incarnation), None)

@@ -99,9 +99,10 @@ class TargetSupport:
         """Return the run with its target's user and extensions. A corrupt target requires nothing."""
         if self._all_current and not run.may_name_user:
             return run
-        (digest,) = self._db.execute("SELECT digest FROM runs WHERE run_id = ?", (run.run_id,)).fetchone()
+        query = "SELECT schedule_id, digest FROM runs WHERE run_id = ?"
+        schedule_id, digest = self._db.execute(query, (run.run_id,)).fetchone()
         if digest not in self._by_digest:
-            self._by_digest[digest] = queries.verified_target(self._db, digest)
+            self._by_digest[digest] = queries.verified_target(self._db, schedule_id, digest)
         target = self._by_digest[digest]  # a corrupt target is never sent to a worker
         return run if target is None else replace(run, extensions=extensions_of(target), user=user_of(target))
 

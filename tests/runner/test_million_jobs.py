@@ -111,7 +111,7 @@ def test_a_million_jobs_a_day_are_accepted_run_once_and_pruned_at_the_same_rate(
             one.clock.suspended_s += WEEK_S - FILLING_S - 60
             assert not await application.submit(0), "it is still deduplicated"
             await application.work_for(STEADY_S)
-            for table in ("schedules", "runs", "attempts", "payloads"):
+            for table in ("schedules", "runs", "attempts", "job_payloads"):
                 assert count(table) == pytest.approx(retained, abs=JOBS_PER_S * 180), table
             assert count("operations") < retained + JOBS_PER_S * 3_700, "they are pruned hourly"
             assert db.execute("PRAGMA page_count").fetchone()[0] < 1.08 * pages

@@ -132,7 +132,7 @@ def _digest_for(commit: Commit, run: Run, op: ClaimOp) -> str:
     """
     if not op.without_unset and not run.timeout_ms:
         return run.digest
-    stored = queries.verified_target(commit.tables, run.digest)
+    stored = queries.verified_target(commit.tables, run.schedule_id, run.digest)
     if stored is None:
         # The stored target is corrupt. A digest computed from it would make it pass as genuine.
         # Under the original digest, the owner detects the corruption and does not send the claim to the worker.

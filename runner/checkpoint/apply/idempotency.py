@@ -6,11 +6,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation, Refuse, ReserveKey
+from fencepost.runner.checkpoint.ops import Change
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Refuse, ReserveKey
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.checkpoint.tables import events, queries
 from fencepost.runner.checkpoint.tables.insert_buffer import ResultRow
+from fencepost.runner.checkpoint.tables.result_keys import idempotency_key_of, result_keys
 from fencepost.runner.checkpoint.tables.transaction import Commit, Handlers
 
 RESULT_RETENTION_MS: Final = 7 * 24 * 3_600_000
@@ -26,13 +28,14 @@ _HEX: Final = frozenset("0123456789abcdef")
 _encoder = msgspec.msgpack.Encoder()
 
 
-def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResult]) -> OpResult:
+def apply_once(commit: Commit, op: Change, change: Callable[[], OpResult]) -> OpResult:
     """Apply a change once per key, and return the stored result to retries. Refusals are stored too.
 
     A key is refused if it is too long, was used for another request, or predates a restore or pruning.
     """
-    is_new = operation.key in commit.cache.unused.keys
-    stored = None if is_new else queries.stored_result(commit.cache.db, operation.key)
+    operation, row_keys = op.operation, result_keys(op)
+    is_new = commit.cache.unused.keys.issuperset(row_keys)
+    stored = None if is_new else queries.result_of(commit.cache.db, op)
     if stored is not None:
         digest, result = stored
         if digest != operation.digest:
@@ -47,7 +50,7 @@ def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResu
     if result.kind == "partial":  # its key stays unused until the last step
         return result
     # If the client's clock is ahead, retention counts from the key's own timestamp.
-    row = ResultRow(operation.key, operation.digest, _encoder.encode(result), max(commit.now_ms, minted_ms))
+    row = ResultRow(row_keys[0], operation.digest, _encoder.encode(result), max(commit.now_ms, minted_ms))
     commit.cache.insert_result(row)
     return result
 
@@ -79,9 +82,10 @@ def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
     oldest = "SELECT key FROM operations WHERE kept_from_ms < ? ORDER BY kept_from_ms, key LIMIT ?"
     rows = commit.tables.execute(oldest, (before_ms, max(op.limit, 0))).fetchall()
     commit.tables.executemany("DELETE FROM operations WHERE key = ?", rows)
-    for (key,) in rows:
+    keys = [idempotency_key_of(row_key) for (row_key,) in rows]
+    for key in keys:
         commit.mark_changed(f"operation:{key}")
-    after_ms = max((key_time_ms(key, default_ms=-1) + 1 for (key,) in rows), default=0)
+    after_ms = max((key_time_ms(key, default_ms=-1) + 1 for key in keys), default=0)
     commit.head = replace(commit.head, forgotten_ms=max(commit.head.forgotten_ms, after_ms))
     count = len(rows)
     if op.events is True:

@@ -139,6 +139,7 @@ def _new_row(commit: Commit, job: Job, encoded_spec: bytes, *, has_delay: bool) 
         created_ms=commit.now_ms,
         definition_revision=commit.revision,
         revision=commit.revision,
+        has_own_payload=1 if commit.has(Feature.ORDERED_JOB_WRITES) else None,
     )
 
 
@@ -317,7 +318,7 @@ def _delete_job(commit: Commit, job: Job) -> None:
     else:
         prune.delete_runs(commit, schedule, [ExpiredRun(run_id, run.state.value, run.digest, job.at_ms, 1)])
     commit.cache.delete_job(schedule_id)
-    payloads.delete_unused(commit.tables, job.digest)
+    payloads.delete_of_job(commit.tables, schedule_id, job.digest)
 
 
 def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:

@@ -311,7 +311,7 @@ def _apply_change(commit: Commit, op: ops.Change) -> OpResult:
     handler = _CHANGES[type(op)]
     # While this is set, the caller's audit events include the request's comment.
     commit.operation = op.operation
-    result = idempotency.apply_once(commit, op.operation, lambda: _check_scope(commit, op) or handler(commit, op))
+    result = idempotency.apply_once(commit, op, lambda: _check_scope(commit, op) or handler(commit, op))
     commit.operation = None
     if result.reason not in _RESULT_MAY_BE_LOST:
         return result

@@ -211,3 +211,5 @@ class Feature(Enum):
     """A schedule or job can be required, which keeps its unsuccessful occurrences outstanding."""
     STORED_REFUSALS = 7
     """A refusal that precedes the state machine is stored under its idempotency key, so a retry is settled."""
+    ORDERED_JOB_WRITES = 7
+    """A job's target is stored under its time-ordered ID, and the results of a batch in the order of the jobs' names."""

@@ -29,6 +29,7 @@ class SubmitJob(Struct, frozen=True, tag="submit_job"):
         delay_ms: if set, replaces that time with one relative to the commit.
         bounded: the namespace's job quota applies.
         quota: that quota, according to the owner.
+        in_batch: its key derives from a batch's key and its name, so no other job can have it.
     """
 
     operation: Operation
@@ -36,6 +37,7 @@ class SubmitJob(Struct, frozen=True, tag="submit_job"):
     delay_ms: int | None
     bounded: bool
     quota: JobQuota | UnsetType = UNSET
+    in_batch: bool | UnsetType = UNSET
 
 
 class CancelJob(Struct, frozen=True, tag="cancel_job"):

@@ -60,6 +60,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], Feature]] = {
     (ForgetOperations, "events"): Feature.EVENTS_EXPIRE,
     JobQuota: Feature.JOB_QUOTAS,
     (SubmitJob, "quota"): Feature.JOB_QUOTAS,
+    (SubmitJob, "in_batch"): Feature.ORDERED_JOB_WRITES,
     CancelJob: Feature.JOBS,
     StartJobs: Feature.JOBS,
     PruneJobs: Feature.JOBS,
@@ -147,12 +148,12 @@ EVENTS_SINCE: Final[Mapping[str, Feature]] = {STRANDED: Feature.STRANDED_WORK, C
 """The feature that introduced each event type that a rule can subscribe to."""
 ROLES_SINCE: Final[Mapping[str, Feature]] = {"inspector": Feature.INSPECTORS}
 """The feature that introduced each role. An older owner could not revoke such a credential."""
-_DISPENSABLE: Final[Mapping[type[Struct], str]] = {
-    ReportOp: "rejected_by",
-    ClaimOp: "host",
-    SubmitJob: "quota",
-    ForgetOperations: "events",
-    Rerun: "unless_resolved",  # earlier versions have no resolutions
+_DISPENSABLE: Final[Mapping[type[Struct], tuple[str, ...]]] = {
+    ReportOp: ("rejected_by",),
+    ClaimOp: ("host",),
+    SubmitJob: ("quota", "in_batch"),
+    ForgetOperations: ("events",),
+    Rerun: ("unless_resolved",),  # earlier versions have no resolutions
 }
 _DISPENSABLE_IN_REPORTS: Final[Mapping[type[Struct], tuple[str, ...]]] = {
     ConfirmStopped: ("result", "in_flight"),
@@ -166,8 +167,9 @@ def downgrade(op: Op, version: int) -> Op:
 
     A field that forbids or delays a launch is never dispensable. Its operation is denied, and the worker asks again.
     """
-    if (name := _DISPENSABLE.get(type(op))) is not None and not SINCE[type(op), name].is_in(version):
-        op = replace(op, **{name: UNSET})
+    for name in _DISPENSABLE.get(type(op), ()):
+        if not SINCE[type(op), name].is_in(version):
+            op = replace(op, **{name: UNSET})
     if type(op) is ReportOp:
         kind = type(op.report)
         names = ("host", *_DISPENSABLE_IN_REPORTS.get(kind, ()))

@@ -287,8 +287,7 @@ class Cache:
 
     def insert_job(self, row: JobRow, target: bytes) -> None:
         """Buffer a new job with its encoded target, and charge it to its namespace's quota."""
-        self._inserts.jobs.append(row)
-        self._inserts.targets[row.digest] = target
+        self._inserts.add_job(row, target)
         # The same command may submit this job again.
         self.unused.names.discard((row.namespace, row.name))
         self.unused.schedule_ids.discard(row.schedule_id)

@@ -18,6 +18,7 @@ from typing import Any, Final, Protocol
 
 from msgspec import Struct
 
+from fencepost.runner.checkpoint.tables.payloads import target_sql
 from fencepost.runner.checkpoint.tables.schema import (
     CONCURRENT,
     HOLDING,
@@ -73,7 +74,7 @@ _NEXT_SCHEDULE: Final = (
     f"SELECT MIN(waits.schedule_id) {_IN_LINE} AND waits.namespace = :namespace"
     " AND waits.schedule_id < :stop AND waits.schedule_id"
 )
-_TARGET: Final = "(SELECT target FROM payloads WHERE payloads.digest = runs.digest)"
+_TARGET: Final = target_sql("runs.schedule_id", "runs.digest")
 _FIELDS: Final = f"""runs.not_before_ms, {LANE}, runs.run_id, runs.namespace, runs.pool, {NEXT_ATTEMPT}, runs.needs,
     IIF(runs.needs NOT GLOB '@*', {_TARGET}, NULL), runs.needs IS NULL AND instr({_TARGET}, CAST('"user":"' AS BLOB)) > 0"""
 _MAY_START: Final = f"""(runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)

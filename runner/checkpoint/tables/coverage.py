@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.states.resolution import is_done
 from fencepost.runner.checkpoint.tables import predecessors, queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, SKIP_COLUMNS, schedule_of
-from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST, RESTORES
+from fencepost.runner.checkpoint.tables.schema import JOB_RUN, LAST_DIGEST, RESTORES
 from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, At, ScheduleSpec
 from fencepost.worker.protocol.unset_fields import equivalent_digests
@@ -40,15 +40,19 @@ _RESTORE_REVISION: Final = f"SELECT IFNULL(MAX(revision), 0) FROM events INDEXED
 _RESTORED_BETWEEN: Final = (
     f"SELECT 1 FROM events INDEXED BY events_of_restores WHERE {RESTORES} AND at_ms BETWEEN ? AND ?"
 )
-_TARGET_RUNS: Final = "runs INDEXED BY runs_of_target WHERE digest = :digest"
-_ANY_SAME_TARGET: Final = f"SELECT 1 FROM {_TARGET_RUNS} AND run_id >= :low AND run_id < :high LIMIT 1"
+_SCHEDULE_RUNS: Final = f"runs INDEXED BY runs_by_target WHERE NOT {JOB_RUN} AND digest = :digest"
+_JOB_RUNS: Final = f"runs INDEXED BY runs_of_job_target WHERE {JOB_RUN}"
+_ANY_CANDIDATE: Final = f"""
+    SELECT 1 FROM {_SCHEDULE_RUNS} AND run_id >= :low AND run_id < :high
+    UNION ALL SELECT 1 FROM {_JOB_RUNS} AND scheduled_for_ms BETWEEN :at AND :last LIMIT 1"""
 _ID_PREFIX: Final = "printf('%08x-%04x', value >> 16, value & 0xffff)"
 """SQL: `RunCursor.first_run_id` of a time."""
-_SAME_TARGET: Final = (
-    f"SELECT value, run_id FROM json_each(:times) CROSS JOIN {_TARGET_RUNS}"
-    f" AND run_id >= {_ID_PREFIX} AND run_id < {_ID_PREFIX} || '~'"
-    " AND scheduled_for_ms = value AND namespace = IFNULL(:namespace, namespace) ORDER BY run_id"
-)
+_AT_TIME: Final = f"""scheduled_for_ms = value AND run_id >= {_ID_PREFIX} AND run_id < {_ID_PREFIX} || '~'
+    AND namespace = IFNULL(:namespace, namespace)"""
+_SAME_TARGET: Final = f"""
+    SELECT value, run_id FROM json_each(:times) CROSS JOIN {_SCHEDULE_RUNS} AND {_AT_TIME}
+    UNION ALL SELECT value, run_id FROM json_each(:times) CROSS JOIN {_JOB_RUNS} AND digest = :digest AND {_AT_TIME}
+    ORDER BY run_id"""
 _SAME_TARGET_PRUNED: Final = (
     f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_pruned WHERE {LAST_DIGEST} = :digest"
     " AND pruned_before_ms >= :at AND namespace = IFNULL(:namespace, namespace) ORDER BY pruned_before_ms, schedule_id"
@@ -191,7 +195,7 @@ def _with_upstream_result(db: sqlite3.Connection, schedule: Schedule, at_ms: int
 def first_run_of_target(
     db: sqlite3.Connection, head: Head, spec: ScheduleSpec, times_ms: Sequence[int], *, same_namespace: bool
 ) -> tuple[int, str] | None:
-    """Return the first of the ascending times at which a retained schedule may have run the same target, and its name.
+    """Return the first of the ascending times at which a retained schedule or job may have run the same target, and its name.
 
     The search is limited to the namespace of `spec` if `same_namespace` is set or the target uses an endpoint.
     """
@@ -208,12 +212,13 @@ def _first_run_of_digest(
         "digest": digest,
         "namespace": namespace,
         "at": times_ms[0],
+        "last": times_ms[-1],
         "times": msgspec.json.encode(times_ms).decode(),
         "low": RunCursor(times_ms[0], 0, "").first_run_id,
         "high": RunCursor(times_ms[-1] + 1, 0, "").first_run_id,
     }
     found: list[tuple[int, str]] = []
-    has_runs = db.execute(_ANY_SAME_TARGET, values).fetchone() is not None  # usually not, which saves a seek per time
+    has_runs = db.execute(_ANY_CANDIDATE, values).fetchone() is not None  # if not, this saves two seeks per time
     for at_ms, run_id in db.execute(_SAME_TARGET, values).fetchall() if has_runs else ():
         run = queries.run(db, run_id)
         assert run is not None, "it was listed a moment ago"

@@ -15,6 +15,7 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.tables import payloads
 from fencepost.runner.checkpoint.tables.batch_writes import TableWriter, execute_for_rows
 from fencepost.runner.checkpoint.tables.jobs import JobCharge, charge_quota
+from fencepost.runner.checkpoint.tables.result_keys import result_keys
 from fencepost.runner.checkpoint.tables.schema import LISTENS_OF_JOB
 from fencepost.runner.schedule_spec import FullName
 
@@ -37,6 +38,7 @@ class JobRow(Struct, frozen=True, gc=False, kw_only=True):
     created_ms: int
     definition_revision: int
     revision: int
+    has_own_payload: int | None
     enabled: int = 0
     listens: int = LISTENS_OF_JOB
 
@@ -53,9 +55,10 @@ class ResultRow(Struct, frozen=True, gc=False):
 _JOBS: Final = TableWriter("schedules", JobRow)
 _RESULTS: Final = TableWriter("operations", ResultRow)
 _IN_USE: Final = """
-    WITH submitted (key, namespace, name, schedule_id) AS (VALUES {rows})
+    WITH submitted (key, other_key, namespace, name, schedule_id) AS (VALUES {rows})
     SELECT * FROM submitted
     WHERE EXISTS (SELECT 1 FROM operations WHERE key = submitted.key)
+        OR EXISTS (SELECT 1 FROM operations WHERE key = submitted.other_key)
         OR EXISTS (SELECT 1 FROM schedules WHERE namespace = submitted.namespace AND name = submitted.name)
         OR EXISTS (SELECT 1 FROM schedules WHERE schedule_id = submitted.schedule_id)"""
 
@@ -70,12 +73,12 @@ class Unused:
 
 
 def look_up(db: sqlite3.Connection, submissions: Sequence[SubmitJob]) -> Unused:
-    """Return the idempotency keys, names and schedule IDs of the submissions that share none with a stored row."""
-    wanted = [(op.operation.key, op.spec.namespace, op.spec.name, op.spec.schedule_id) for op in submissions]
+    """Return the `result_keys`, names and schedule IDs of the submissions that share none with a stored row."""
+    wanted = [(*result_keys(op), op.spec.namespace, op.spec.name, op.spec.schedule_id) for op in submissions]
     in_use = execute_for_rows(db, _IN_USE, wanted)
     unused = Unused()
-    for key, namespace, name, schedule_id in set(wanted).difference(in_use):
-        unused.keys.add(key)
+    for key, other_key, namespace, name, schedule_id in set(wanted).difference(in_use):
+        unused.keys.update((key, other_key))
         unused.names.add((namespace, name))
         unused.schedule_ids.add(schedule_id)
     return unused
@@ -83,20 +86,38 @@ def look_up(db: sqlite3.Connection, submissions: Sequence[SubmitJob]) -> Unused:
 
 @dataclass(slots=True)
 class InsertBuffer:
-    """Rows that are not in the tables yet. `targets` holds the jobs' encoded targets by digest."""
+    """Rows that are not in the tables yet.
+
+    Attributes:
+        own_targets: the jobs' encoded targets, by schedule ID.
+        shared_targets: the same by digest, before cluster version 7.
+    """
 
     jobs: list[JobRow] = field(default_factory=list)
-    targets: dict[str, bytes] = field(default_factory=dict)
+    own_targets: dict[str, bytes] = field(default_factory=dict)
+    shared_targets: dict[str, bytes] = field(default_factory=dict)
     results: list[ResultRow] = field(default_factory=list)
+
+    def add_job(self, row: JobRow, target: bytes) -> None:
+        """Buffer a job with its encoded target."""
+        self.jobs.append(row)
+        if row.has_own_payload:
+            self.own_targets[row.schedule_id] = target
+        else:
+            self.shared_targets[row.digest] = target
 
     def write(self, db: sqlite3.Connection) -> None:
         """Insert and forget the rows, inside the caller's transaction."""
         if self.jobs:
             _JOBS.insert(db, self.jobs)
             charge_quota(db, _charges_of(self.jobs))
-            payloads.store_all(db, self.targets)
             self.jobs.clear()
-            self.targets.clear()
+        if self.own_targets:
+            payloads.store_of_jobs(db, self.own_targets)
+            self.own_targets.clear()
+        if self.shared_targets:
+            payloads.store_all(db, self.shared_targets)
+            self.shared_targets.clear()
         if self.results:
             _RESULTS.insert(db, self.results)
             self.results.clear()

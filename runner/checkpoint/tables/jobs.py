@@ -50,7 +50,7 @@ class Job(Struct, frozen=True, gc=False):
     """A job's row.
 
     Attributes:
-        spec: its target lacks the arguments or body, which are stored once under `digest`.
+        spec: its target lacks the arguments or body, which `payloads.py` stores.
         is_scheduled: it has no run yet and was not cancelled.
         cancelled_ms: set only if it was cancelled before it had a run.
         size: bytes charged to the namespace's job quota.

@@ -1,4 +1,11 @@
-"""Stores targets by digest."""
+"""Stores targets.
+
+A schedule and its runs share one row of `payloads`, keyed by digest. Nearly every one-off job has a target of its own,
+and a digest would put each on another page. From cluster version 7, a job's target is therefore in `job_payloads`, under
+the job's time-ordered ID. Those of earlier jobs stay where they are.
+"""
+
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
 
 import sqlite3
 from collections.abc import Iterable, Mapping
@@ -7,17 +14,27 @@ from typing import Final
 
 import msgspec
 
+from fencepost.runner.checkpoint.tables.schema import JOB_RUN, SHARES_PAYLOAD
 from fencepost.worker.protocol import Target
 
 _STORE: Final = "INSERT OR IGNORE INTO payloads (digest, target) VALUES (?, ?)"
-_UNUSED: Final = (
-    "DELETE FROM payloads WHERE digest = :digest AND NOT EXISTS (SELECT 1 FROM runs WHERE digest = :digest)"
-    " AND NOT EXISTS (SELECT 1 FROM schedules WHERE digest = :digest)"
-)
+_STORE_OF_JOB: Final = "INSERT INTO job_payloads (schedule_id, target) VALUES (?, ?)"
+# The runs of jobs need no search: a job is never edited, and its row outlives its run.
+_UNUSED: Final = f"""
+    DELETE FROM payloads WHERE digest = :digest
+        AND NOT EXISTS (SELECT 1 FROM runs INDEXED BY runs_by_target WHERE digest = :digest AND NOT {JOB_RUN})
+        AND NOT EXISTS (SELECT 1 FROM schedules INDEXED BY schedules_by_payload WHERE digest = :digest AND {SHARES_PAYLOAD})"""
 _MAX_CACHED_BYTES: Final = 4_096
 
 _decode = msgspec.json.Decoder(Target).decode
 _decode_cached = lru_cache(maxsize=4_096)(_decode)  # most runs of a schedule have the same target
+
+
+def target_sql(schedule_id: str, digest: str) -> str:
+    """Return SQL for the stored target of a run, schedule or job, given SQL for these two of its columns."""
+    own = f"SELECT target FROM job_payloads WHERE job_payloads.schedule_id = {schedule_id}"
+    shared = f"SELECT target FROM payloads WHERE payloads.digest = {digest}"
+    return f"IFNULL(({own}), ({shared}))"
 
 
 def decode_target(encoded: bytes) -> Target:
@@ -36,8 +53,20 @@ def store_all(db: sqlite3.Connection, targets: Mapping[str, bytes]) -> None:
     db.executemany(_STORE, targets.items())
 
 
+def store_of_jobs(db: sqlite3.Connection, targets: Mapping[str, bytes]) -> None:
+    """Store the targets of new jobs by schedule ID."""
+    db.executemany(_STORE_OF_JOB, targets.items())
+
+
+def delete_of_job(db: sqlite3.Connection, schedule_id: str, digest: str) -> None:
+    """Delete the target of a deleted job, unless it is shared and still in use."""
+    had_own = db.execute("DELETE FROM job_payloads WHERE schedule_id = ?", (schedule_id,)).rowcount > 0
+    if not had_own:
+        delete_unused(db, digest)
+
+
 def delete_unused(db: sqlite3.Connection, digest: str) -> None:
-    """Delete a target unless a run or schedule refers to it."""
+    """Delete a shared target unless a run, schedule or job refers to it."""
     db.execute(_UNUSED, {"digest": digest})
 
 

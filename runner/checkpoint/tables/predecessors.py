@@ -30,7 +30,7 @@ _DEFINED_EARLIER: Final = (
 )
 # Its runs are the only trace of a target that a schedule has since been edited away from.
 _RAN: Final = (
-    "SELECT 1 FROM runs INDEXED BY runs_of_target WHERE digest = :digest AND run_id >= :low AND run_id < :high"
+    "SELECT 1 FROM runs INDEXED BY runs_by_target WHERE digest = :digest AND run_id >= :low AND run_id < :high"
     f" AND NOT {JOB_RUN} AND {_IN_SCOPE} AND schedule_id NOT IN ({_UPSTREAM}) LIMIT 1"
 )
 

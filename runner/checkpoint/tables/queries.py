@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from fencepost.runner.checkpoint.ops import Change
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import (
     Attempt,
@@ -25,7 +26,8 @@ from fencepost.runner.checkpoint.states.endpoint import FAILURE_THRESHOLD
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
-from fencepost.runner.checkpoint.tables.payloads import decode_target
+from fencepost.runner.checkpoint.tables.payloads import decode_target, target_sql
+from fencepost.runner.checkpoint.tables.result_keys import result_keys
 from fencepost.runner.checkpoint.tables.routine_events import OF_RUN, run_key
 from fencepost.runner.checkpoint.tables.rows import (
     ATTEMPT_COLUMNS,
@@ -63,6 +65,7 @@ _RUNS: Final = f"SELECT {RUN_COLUMNS} FROM runs JOIN schedules USING (schedule_i
 _OPEN_STATES: Final = ", ".join(f"'{state.value}'" for state in RunState if state not in ENDED)
 _ATTEMPTS: Final = f"SELECT {ATTEMPT_COLUMNS} FROM attempts"
 _SKIPS: Final = f"SELECT {SKIP_COLUMNS} FROM skips"
+_TARGET: Final = f"SELECT {target_sql('?', '?')}"
 _SCHEDULES: Final = f"SELECT {SCHEDULE_COLUMNS} FROM schedules"
 _NO_JOBS: Final = f"INDEXED BY schedules_defined WHERE {NOT_JOB}"
 
@@ -241,7 +244,7 @@ def attempts_by_run(db: sqlite3.Connection, run_ids: Collection[str]) -> dict[st
 
 
 def target(db: sqlite3.Connection, digest: str) -> Target:
-    """Return the frozen target that a run or claim names by digest.
+    """Return the frozen target that a schedule or its run names by digest. For a job, use `verified_target`.
 
     Raises:
         KeyError: no target with this digest is stored.
@@ -252,10 +255,10 @@ def target(db: sqlite3.Connection, digest: str) -> Target:
     return decode_target(row[0])
 
 
-def verified_target(db: sqlite3.Connection, digest: str) -> Target | None:
-    """Return the frozen target that a claim binds by digest; None if no stored bytes fit that digest."""
-    row = db.execute("SELECT target FROM payloads WHERE digest = ?", (digest,)).fetchone()
-    return None if row is None or digest_of(row[0]) != digest else decode_target(row[0])
+def verified_target(db: sqlite3.Connection, schedule_id: str, digest: str) -> Target | None:
+    """Return the frozen target with this digest, of a schedule or job; None if no stored bytes fit that digest."""
+    (encoded,) = db.execute(_TARGET, (schedule_id, digest)).fetchone()
+    return None if encoded is None or digest_of(encoded) != digest else decode_target(encoded)
 
 
 def pools(db: sqlite3.Connection) -> list[Pool]:
@@ -440,8 +443,13 @@ def stored_result(db: sqlite3.Connection, key: str) -> tuple[str, OpResult] | No
     return None if row is None else (row[0], _result_decoder.decode(row[1]))
 
 
+def result_of(db: sqlite3.Connection, op: Change) -> tuple[str, OpResult] | None:
+    """Return the `stored_result` of an operation's key, which for a job can be in either of two rows."""
+    return next(filter(None, (stored_result(db, key) for key in result_keys(op))), None)
+
+
 def stored_results(db: sqlite3.Connection, keys: Sequence[str]) -> dict[str, tuple[str, OpResult]]:
-    """Return the `stored_result` of each of these UUIDs that has one."""
+    """Return the `stored_result` of each of these keys that has one."""
     query = "SELECT key, digest, result FROM operations WHERE key IN (SELECT value FROM json_each(?))"
     rows = db.execute(query, (json.dumps(keys),))
     return {key: (digest, _result_decoder.decode(result)) for key, digest, result in rows}

@@ -30,6 +30,7 @@ CREATE TABLE pools (
 # `defined_ms`: when its definition took effect.
 # `beside_limit`: the slot holder starts only while there are fewer concurrent runs than this.
 # `tail_skip_ms`: start of the skip range that contains the latest occurrence, if that was skipped.
+# `has_own_payload`: it is a job whose target is in `job_payloads`.
 # `listens`: see `listens_of`. `job_due_ms` is set until a one-off job gets its run or is cancelled; from then on,
 # `job_check_ms` is the earliest time at which its retention can end. `job_delayed_ms`: the time from which its delay counts.
 _SCHEDULES: Final = """
@@ -54,6 +55,7 @@ CREATE TABLE schedules (
     former_targets TEXT, left_out_ms INTEGER,
     predecessor_until_ms INTEGER,
     has_kept_work INTEGER,
+    has_own_payload INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -100,9 +102,14 @@ CREATE TABLE open_failures (
 
 _LOST_SUCCESSES: Final = "CREATE TABLE lost_successes (run_id TEXT PRIMARY KEY) STRICT, WITHOUT ROWID"
 
+# See `payloads.py`.
 _PAYLOADS: Final = """
 CREATE TABLE payloads (
     digest TEXT PRIMARY KEY, target BLOB NOT NULL
+) STRICT, WITHOUT ROWID"""
+_JOB_PAYLOADS: Final = """
+CREATE TABLE job_payloads (
+    schedule_id TEXT PRIMARY KEY, target BLOB NOT NULL
 ) STRICT, WITHOUT ROWID"""
 
 # `spec` is sent to the worker with each claim. The columns with defaults are the circuit breaker.
@@ -321,6 +328,8 @@ EXPIRING: Final = (
 
 LAST_DIGEST: Final = "IFNULL(deleted_digest, digest)"
 """SQL: the digest of a schedule's target, also after it was deleted."""
+SHARES_PAYLOAD: Final = "has_own_payload IS NULL"
+"""SQL: the target of the schedule or job is in `payloads`."""
 PLANNED: Final = f"enabled = 1 AND {IS_SCHEDULE}"
 """SQL: the schedule plans work."""
 PAUSED: Final = f"enabled = 0 AND {IS_SCHEDULE} AND deleted_ms IS NULL AND resume_ms IS NULL"
@@ -400,8 +409,10 @@ _INDEXES: Final = (
     f"CREATE INDEX runs_resolved_jobs ON runs ({JOB_TASK}, state, ended_ms) WHERE {RESOLVED} AND {JOB_RUN}",
     f"CREATE INDEX runs_abandoned_jobs ON runs ({HAS_EXPIRED}, {JOB_TASK}, ended_ms) WHERE {ABANDONED_JOB}",
     f"CREATE INDEX runs_contradicted ON runs (run_id) WHERE {CONTRADICTED}",
-    "CREATE INDEX runs_of_target ON runs (digest)",
-    "CREATE INDEX schedules_of_target ON schedules (digest)",
+    # No index that starts with a digest may hold new jobs, because each would change another page.
+    f"CREATE INDEX runs_by_target ON runs (digest) WHERE NOT {JOB_RUN}",
+    f"CREATE INDEX runs_of_job_target ON runs (scheduled_for_ms, digest) WHERE {JOB_RUN}",
+    f"CREATE INDEX schedules_by_payload ON schedules (digest) WHERE {SHARES_PAYLOAD}",
     f"CREATE INDEX schedules_by_target ON schedules ({LAST_DIGEST}) WHERE {IS_SCHEDULE}",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
     "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
@@ -475,6 +486,7 @@ STATEMENTS: Final = (
     _ALERT_MEMBERS,
     _ROLLBACKS,
     _PAYLOADS,
+    _JOB_PAYLOADS,
     _RUNS,
     _SKIPS,
     _ATTEMPTS,

@@ -8,7 +8,15 @@ from typing import Final
 
 from fencepost.runner.checkpoint.tables import schema
 
-RETIRED_INDEXES: Final = ("runs_abandoned", "runs_beside", "runs_failed", "runs_waiting", "schedules_listed")
+RETIRED_INDEXES: Final = (
+    "runs_abandoned",
+    "runs_beside",
+    "runs_failed",
+    "runs_of_target",
+    "runs_waiting",
+    "schedules_listed",
+    "schedules_of_target",
+)
 """Released indexes that no query needs. Never reuse these names.
 
 Every release creates the indexes that it misses, by name. An older voter therefore rebuilds these after a downgrade,

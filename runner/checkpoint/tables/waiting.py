@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.attempt_commands import NOT_STARTED
+from fencepost.runner.checkpoint.tables.payloads import target_sql
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, listed_schedule_of
 from fencepost.runner.checkpoint.tables.schema import CONCURRENT, JOB_NEED, NOT_DELIVERY, NOT_HELD, NOT_JOB
 from fencepost.runner.ids import NOTIFICATION_PREFIX
@@ -59,7 +60,7 @@ class Waiting(Struct, frozen=True, gc=False):
 
 
 def _payload(table: str) -> str:
-    return f"(SELECT target FROM payloads WHERE payloads.digest = {table}.digest)"
+    return target_sql(f"{table}.schedule_id", f"{table}.digest")
 
 
 # Each query starts with the two columns of its key and the bytes to decode, and filters no rows outside its index.

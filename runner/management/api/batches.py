@@ -170,7 +170,7 @@ async def submit_all(voter: Voter, ops: Sequence[Item | SubmitJob]) -> Sequence[
     try:
         return await voter.owner.submit_all(ops) if ops else ()
     except (NotApplied, OutcomeUnknown) as error:
-        is_partial = await voter.node.read(lambda db: any(queries.stored_result(db, op.operation.key) for op in ops))
+        is_partial = await voter.node.read(lambda db: any(queries.result_of(db, op) for op in ops))
         if isinstance(error, NotApplied) and not is_partial:
             raise not_applied(error) from error
         raise outcome_unknown(f"Part of the batch may have been applied ({error})") from error

@@ -49,7 +49,8 @@ def _target_warnings(commit: Commit, run: Run, op: Rerun, diagnose: DiagnoseTarg
     pool = schedule.spec.pool
     if op.current:
         return RerunWarnings(_cannot_start(run, current_target(db, run, schedule), pool, "has the current", diagnose))
-    cannot_start = _cannot_start(run, queries.verified_target(db, run.digest), run.pool, "keeps its original", diagnose)
+    original = queries.verified_target(db, run.schedule_id, run.digest)
+    cannot_start = _cannot_start(run, original, run.pool, "keeps its original", diagnose)
     if cannot_start is not None:
         edited = edited_target(db, replace(run, state=RunState.PENDING), schedule)
         if edited is not None and diagnose(edited, pool, run.namespace) is None:

@@ -36,7 +36,7 @@ class _Side(NamedTuple):
 def find_same_job(db: sqlite3.Connection, spec: ScheduleSpec, fleet: Fleet) -> jobs.Job | None:
     """Return the job with a submission's ID if it is the same call; otherwise None."""
     job = jobs.by_name(db, spec.namespace, spec.name)
-    stored = None if job is None else queries.verified_target(db, job.digest)
+    stored = None if job is None else queries.verified_target(db, job.spec.schedule_id, job.digest)
     if job is None or not isinstance(stored, TaskTarget) or not isinstance(spec.target, TaskTarget):
         return None
     forms = fleet.task_forms(stored.task, job.spec.pool, spec.namespace)

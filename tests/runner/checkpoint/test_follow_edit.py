@@ -19,7 +19,8 @@ def edit_and_follow(driver, run_id, **changes):
     """Return the run's target afterwards."""
     assert driver.apply(spec(**{"target": NEW, **changes}), pools=(PoolSpec("other", 1),)).kind == "done"
     driver.do(FollowEdit(run_id, queries.schedule(driver.db, SCHEDULE).definition_revision))
-    return queries.verified_target(driver.db, driver.run(run_id).digest)
+    run = driver.run(run_id)
+    return queries.verified_target(driver.db, run.schedule_id, run.digest)
 
 
 def test_a_run_takes_the_call_pool_and_retries_and_keeps_its_identity():
@@ -33,7 +34,7 @@ def test_a_run_takes_the_call_pool_and_retries_and_keeps_its_identity():
         before.start_deadline_ms,
         True,
     )
-    assert queries.verified_target(driver.db, before.digest) is None
+    assert queries.verified_target(driver.db, before.schedule_id, before.digest) is None
     assert driver.claim(before.run_id, authorities=("other",)).kind == "claimed"
 
 

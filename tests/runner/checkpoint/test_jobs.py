@@ -68,7 +68,7 @@ def test_job_gets_one_run_when_due(driver):
     driver.now_ms = 5_000
     assert driver.do(start).detail == {"started": 1}
     run_id = launch(driver)
-    assert queries.target(driver.db, driver.run(run_id).digest) == CHARGE
+    assert queries.verified_target(driver.db, op.spec.schedule_id, driver.run(run_id).digest) == CHARGE
     driver.finish(run_id)
     assert (driver.do(start).detail, job(driver).state) == ({"started": 0}, "Succeeded")
 
@@ -218,7 +218,7 @@ def test_freeze_delays_jobs(driver):
 @pytest.mark.parametrize("cancelled", [False, True])
 def test_retention_counts_from_the_finish_and_leaves_no_rows(driver, cancelled):
     def usage():
-        tables = ("schedules", "runs", "attempts", "payloads", "events")
+        tables = ("schedules", "runs", "attempts", "payloads", "job_payloads", "events")
         counts = [driver.db.execute(f"SELECT COUNT(*) FROM {table}").fetchone() for table in tables]
         return (
             counts,
@@ -466,10 +466,10 @@ def test_webhook_job_may_have_been_delivered_if_an_attempt_got_no_response(drive
 def test_reading_large_arguments_leaves_them_out_of_memory(driver):
     for n in range(20):
         submit(driver, str(n), call=TaskTarget("charge", {"text": f"{n:06}" * 10_000}))
-    digests = [digest for (digest,) in driver.db.execute("SELECT digest FROM runs")]
+    stored = driver.db.execute("SELECT schedule_id, digest FROM runs").fetchall()
     tracemalloc.start()
     try:
-        assert sum(len(queries.target(driver.db, each).args["text"]) for each in digests) == 20 * 60_000
+        assert sum(len(queries.verified_target(driver.db, *each).args["text"]) for each in stored) == 20 * 60_000
         assert tracemalloc.get_traced_memory()[0] < 60_000
     finally:
         tracemalloc.stop()

@@ -113,3 +113,13 @@ async def test_a_job_that_needs_a_later_cluster_version_is_refused_alone(version
     reply = await change(owner, PATH, {"jobs": [*batch([0])["jobs"], newer]}, 1)
     assert outcomes(reply) == [(True, False), "upgrade_pending"]
     assert decoded(await change(owner, "/v1/jobs", newer, 2))["code"] == "upgrade_pending"
+
+
+@pytest.mark.parametrize(("version", "is_ordered"), [(6, False), (7, True)])
+async def test_a_batch_is_stored_by_name_from_version_7_and_resumes_across_the_upgrade(version, is_ordered):
+    owner, _, live = live_cluster()
+    live.version = version
+    assert outcomes(await change(owner, PATH, batch([0]), 1)) == [(True, False)]
+    assert any(" demo/job:j0 " in key for (key,) in owner.db.execute("SELECT key FROM operations")) == is_ordered
+    live.version = 7
+    assert outcomes(await change(owner, PATH, batch([1, 0]), 1)) == [(True, False), (True, True)]

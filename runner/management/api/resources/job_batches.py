@@ -33,6 +33,7 @@ from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.checkpoint.tables.result_keys import ordered_key
 from fencepost.runner.management.api.apply import check_base64
 from fencepost.runner.management.api.batches import submit_all
 from fencepost.runner.management.api.idempotency_key import digest_prefix, operation_of
@@ -127,7 +128,9 @@ async def _submit(
             del new[allowed:]
         bounded = principal.namespaces is not None
         ops = (
-            SubmitJob(each.operation, replace(each.spec, schedule_id=voter.new_id()), each.delay_ms, bounded)
+            SubmitJob(
+                each.operation, replace(each.spec, schedule_id=voter.new_id()), each.delay_ms, bounded, in_batch=True
+            )
             for each in new
         )
         for job, result in zip(new, await submit_all(voter, list(map(voter.with_quota, ops))), strict=True):
@@ -140,10 +143,9 @@ async def _submit(
 
 def _decide_known(db: sqlite3.Connection, valid: Sequence[_Job], base64_args: Collection[str], fleet: Fleet) -> None:
     """Set the outcome of each job that has a stored result, or whose bytes a worker would misread."""
-    results = queries.stored_results(db, [job.operation.key for job in valid])
-    for job in valid:
+    for job, stored in zip(valid, _stored_results(db, valid), strict=True):
         spec = job.spec
-        if (stored := results.get(job.operation.key)) is not None:
+        if stored is not None:
             job.outcome = _result_of_repeat(db, job, *stored)
         elif isinstance(spec.target, TaskTarget) and (base64_args or spec.target.base64_args):
             if jobs.by_name(db, spec.namespace, spec.name) is not None:
@@ -152,6 +154,13 @@ def _decide_known(db: sqlite3.Connection, valid: Sequence[_Job], base64_args: Co
                 job.warning = check_base64(fleet, spec.target, spec.pool, spec.namespace, base64_args)
             except Problem as problem:
                 job.outcome = problem
+
+
+def _stored_results(db: sqlite3.Connection, valid: Sequence[_Job]) -> list[tuple[str, OpResult] | None]:
+    """Return each job's request digest and result, if it was decided under its key: in a batch, or alone."""
+    row_keys = [(ordered_key(job.operation.key, job.spec), job.operation.key) for job in valid]
+    results = queries.stored_results(db, [key for both in row_keys for key in both])
+    return [results.get(ordered) or results.get(plain) for ordered, plain in row_keys]
 
 
 def _refuse_unsupported(valid: Sequence[_Job], version: int) -> None:
@@ -187,8 +196,8 @@ def _review_conflicts(db: sqlite3.Connection, *, valid: Sequence[_Job], fleet: F
             continue
         if job.outcome.reason == "key_reused":
             # The batch may list this ID twice. The first had no stored result yet when `_decide_known` looked.
-            key = job.operation.key
-            if (stored := queries.stored_results(db, [key]).get(key)) is not None:
+            (stored,) = _stored_results(db, [job])
+            if stored is not None:
                 job.outcome = _result_of_repeat(db, job, *stored)
         job.outcome = review_conflict(job.spec, db, job.outcome, fleet)
 

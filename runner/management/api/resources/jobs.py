@@ -174,7 +174,7 @@ def find_job(
     if job is None:
         raise not_found("job", f"{namespace}/{caller_id}")
     form = job_form(db, queries.head(db).cluster_id, job, principal)
-    target = queries.verified_target(db, job.digest)
+    target = queries.verified_target(db, job.spec.schedule_id, job.digest)
     if diagnose is not None and form.state in {SCHEDULED, "Pending"}:
         problem = diagnose(target, form.pool, namespace)
         form = replace(form, cannot_start=problem.message) if problem and problem.waits else form

@@ -289,7 +289,7 @@ def _read_waiting_reason(
         return waits
     holder, first = (None, None) if run.concurrent or schedule is None else _blocker_and_queue_head(db, schedule, run)
     problem = diagnose(None, run.pool, run.namespace)
-    if problem is None and (target := queries.verified_target(db, run.digest)) is not None:
+    if problem is None and (target := queries.verified_target(db, run.schedule_id, run.digest)) is not None:
         problem = diagnose(target, run.pool, run.namespace)
     return waiting_reason(
         run,
