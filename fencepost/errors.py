@@ -53,10 +53,7 @@ class Failure(Exception):
         summary: the message without CLI advice and transport details, where the server provides that.
         stale_index: if a voter refused a read on its local state, that state's log index.
         retry_after_s: after a restore, when to repeat the request, whose key is still unused.
-        is_lasting: the request itself is at fault, so that repeating it would fail again.
     """
-
-    is_lasting = True
 
     def __init__(self, message: str, *, code: str | None = None, summary: str | None = None) -> None:
         """Store the server's error `code` and a short `summary`, which defaults to the message."""
@@ -78,8 +75,6 @@ class Unprocessable(Failure):
 class NoResponse(Failure):
     """No voter was reachable or returned a complete response."""
 
-    is_lasting = False
-
 
 class StaleRead(NoResponse):
     """Voters responded only from their local state, which the caller does not accept."""
@@ -91,8 +86,6 @@ class Forbidden(Failure):
 
 class Unauthenticated(Failure):
     """No voter that was asked knows the credential (HTTP 401)."""
-
-    is_lasting = False
 
 
 class Uncertain(Exception):

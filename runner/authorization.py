@@ -132,7 +132,6 @@ MANAGEMENT: Final[RoutePermissions] = MappingProxyType(
         ("POST", "/v1/resolve"): _RESOLVE_RUNS,
         ("POST", "/v1/resolve/batch"): _RESOLVE_RUNS,
         ("POST", "/v1/resolve/range"): _CHANGE_NAMED,
-        ("POST", "/v1/keys/close"): Access(_OPERATOR | _RECOVERY, NamespaceScope.UNRESTRICTED, stdin=True, remote=True),
         ("POST", "/v1/freeze"): _CHANGE_ALL,
         ("POST", "/v1/unfreeze"): _CHANGE_ALL,
         ("POST", "/v1/drain"): _CHANGE_ALL,

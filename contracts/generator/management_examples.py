@@ -97,7 +97,6 @@ BODIES: Final[dict[str, dict[str, Any]]] = {
     "/v1/drain": {"worker": "worker1"},
     "/v1/undrain": {"worker": "worker1"},
     "/v1/clock/accept": {},
-    "/v1/keys/close": {},
     "/v1/clock/rewind": {},
     "/v1/backup": {"voter": "node1", "applied_index": 40},
     "/v1/voters/replace": {"voter": "node2", "disk_id": "f" * 32},

@@ -246,9 +246,9 @@ OPERATIONS: Final = {
         description="This is also the dry run. A run whose state changes between pages may appear twice.",
         refusals=(404,),
     ),
-    ("POST", "/v1/rerun/batch"): _change("rerun_batch", "Rerun up to 200 runs", "409", description=_BATCH),
+    ("POST", "/v1/rerun/batch"): _change("rerun_batch", "Rerun up to 200 runs", "404 409", description=_BATCH),
     ("POST", "/v1/cancel/batch"): _change(
-        "cancel_batch", "Cancel up to 200 runs and 200 jobs", "409", description=_BATCH
+        "cancel_batch", "Cancel up to 200 runs and 200 jobs", "404 409", description=_BATCH
     ),
     ("POST", "/v1/resolve"): _change(
         "resolve",
@@ -257,7 +257,7 @@ OPERATIONS: Final = {
         needs_reason=True,
     ),
     ("POST", "/v1/resolve/batch"): _change(
-        "resolve_batch", "Resolve up to 200 runs", "409", description=_BATCH, needs_reason=True
+        "resolve_batch", "Resolve up to 200 runs", "404 409", description=_BATCH, needs_reason=True
     ),
     ("POST", "/v1/resolve/range"): _change(
         "resolve_range",
@@ -270,11 +270,6 @@ OPERATIONS: Final = {
         "redeliver",
         "Redeliver finished or missed webhooks",
         stale=True,
-    ),
-    ("POST", "/v1/keys/close"): _change(
-        "close_key",
-        "Close an idempotency key, and learn whether a request took effect under it",
-        refusals="409 422",
     ),
     ("POST", "/v1/freeze"): _change(
         "freeze",

@@ -2881,6 +2881,8 @@ paths:
           $ref: '#/components/responses/Unauthorized'
         '403':
           $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
         '408':
           $ref: '#/components/responses/Timeout'
         '409':
@@ -2934,6 +2936,8 @@ paths:
           $ref: '#/components/responses/Unauthorized'
         '403':
           $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
         '408':
           $ref: '#/components/responses/Timeout'
         '409':
@@ -3047,6 +3051,8 @@ paths:
           $ref: '#/components/responses/Unauthorized'
         '403':
           $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
         '408':
           $ref: '#/components/responses/Timeout'
         '409':
@@ -3165,61 +3171,6 @@ paths:
           $ref: '#/components/responses/Forbidden'
         '404':
           $ref: '#/components/responses/NotFound'
-        '408':
-          $ref: '#/components/responses/Timeout'
-        '409':
-          $ref: '#/components/responses/Conflict'
-        '413':
-          $ref: '#/components/responses/TooLarge'
-        '415':
-          $ref: '#/components/responses/UnsupportedMediaType'
-        '421':
-          $ref: '#/components/responses/Misdirected'
-        '422':
-          $ref: '#/components/responses/Unprocessable'
-        '429':
-          $ref: '#/components/responses/TooManyRequests'
-        '431':
-          $ref: '#/components/responses/HeadersTooLarge'
-        '500':
-          $ref: '#/components/responses/Failed'
-        '503':
-          $ref: '#/components/responses/Unavailable'
-  /v1/keys/close:
-    post:
-      operationId: close_key
-      summary: Close an idempotency key, and learn whether a request took effect under it
-      security:
-      - bearer:
-        - operator
-      - bearer:
-        - recovery
-      parameters:
-      - $ref: '#/components/parameters/because'
-      - $ref: '#/components/parameters/key'
-      requestBody:
-        description: At most 1048576 bytes.
-        required: true
-        content:
-          application/json:
-            schema:
-              $ref: '#/components/schemas/EmptyBody'
-      responses:
-        '200':
-          description: Success.
-          headers:
-            Fencepost-Relayed:
-              $ref: '#/components/headers/Fencepost-Relayed'
-          content:
-            application/json:
-              schema:
-                $ref: '#/components/schemas/KeyClosed'
-        '400':
-          $ref: '#/components/responses/BadRequest'
-        '401':
-          $ref: '#/components/responses/Unauthorized'
-        '403':
-          $ref: '#/components/responses/Forbidden'
         '408':
           $ref: '#/components/responses/Timeout'
         '409':
@@ -5284,6 +5235,12 @@ components:
           description: leave whatever is neither Scheduled nor Pending when its turn comes.
           type: boolean
           default: false
+        schedule:
+          description: as in a batch of reruns.
+          type:
+          - string
+          - 'null'
+          default: null
     CancelBody:
       description: Body of POST /v1/cancel.
       type: object
@@ -5831,7 +5788,7 @@ components:
           description: how many of them are Unknown.
           type: integer
     EmptyBody:
-      description: 'Body of a change without parameters, such as POST /v1/freeze: an empty object.'
+      description: 'Body of POST /v1/freeze, /v1/unfreeze, /v1/clock/accept and /v1/clock/rewind: an empty object.'
       type: object
       additionalProperties: false
       properties: {}
@@ -6969,15 +6926,6 @@ components:
         certificate:
           description: host certificate in PEM, if requested and the cluster uses TLS.
           type: string
-    KeyClosed:
-      description: The key has a stored result now, so no new request can take effect under it.
-      type: object
-      required:
-      - unused
-      properties:
-        unused:
-          description: no request has taken effect under it. If false, one has, or a bulk action has begun.
-          type: boolean
     Launch:
       title: Launch
       description: Whether an occurrence was launched.
@@ -8312,6 +8260,13 @@ components:
           description: as in a single rerun.
           type: boolean
           default: false
+        schedule:
+          description: NAMESPACE/NAME that the selection names. If there is none, the request is refused with 404.
+            Unless the action has begun under this key, that refusal is stored for all of its batches.
+          type:
+          - string
+          - 'null'
+          default: null
     RerunBody:
       description: Body of POST /v1/rerun.
       type: object
@@ -8433,6 +8388,12 @@ components:
           - done
           - not_needed
           - undo
+        schedule:
+          description: as in a batch of reruns.
+          type:
+          - string
+          - 'null'
+          default: null
     ResolveBody:
       description: Body of POST /v1/resolve, which requires the parameter `because`.
       type: object

@@ -111,7 +111,7 @@ def _subject_fields(subject: Subject, arguments: Namespace, shell: Shell) -> dic
         case Subject.JOB:
             return asdict(parse_job_name(arguments.job))
         case Subject.RUN:
-            return {"run_id": resolve_run_for_change(arguments.run, arguments.key, shell)}
+            return {"run_id": resolve_run_for_change(arguments, shell)}
         case Subject.WORKER:
             return {"worker": arguments.worker}
         case Subject.VOTER:

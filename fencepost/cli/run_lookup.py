@@ -1,20 +1,25 @@
 """Resolves abbreviated run references: an ID's last digits, or `NS/NAME` for a one-off job or a schedule's latest run."""
 
 import re
+from argparse import Namespace
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 from fencepost.cli.arguments import parse_job_name
 from fencepost.cli.shell import Shell
 from fencepost.client import api
+from fencepost.client.bulk import NO_SUCH_SCHEDULE
 from fencepost.client.records import is_of_job, schedule_of
 from fencepost.client.results import Result
 from fencepost.errors import Failure, InputError
+from fencepost.models.calls import Change
 from fencepost.models.jobs import JobForm
 from fencepost.runner.ids import job_ids_meant_by
 
 RUN_HELP: Final = "run ID, its last 8 digits, or NS/NAME for a one-off job or a schedule's latest run"
 _KEY_NEEDS_ID: Final = "--key requires the full run ID, as printed by the first try"
+_MAX_RUN_ID_CHARS: Final = 64
 _SHORT: Final = re.compile(r"[0-9A-Fa-f-]{8,35}|.*/.*")
 
 
@@ -26,21 +31,33 @@ def resolve_run_id(reference: str, shell: Shell) -> str:
     return reference if _SHORT.fullmatch(reference) is None else shell.client.read(api.run(reference)).value.run_id
 
 
-def resolve_run_for_change(reference: str, key: str | None, shell: Shell) -> str:
+def resolve_run_for_change(
+    arguments: Namespace, shell: Shell, request_for: Callable[[str], Change[object]] | None = None
+) -> str:
     """Return the full ID of the run to change. A short reference is looked up, and the match printed on stderr.
 
-    A schedule's latest run can change at any time, so its name needs confirmation at a terminal. A retry with `key`
+    A schedule's latest run can change at any time, so its name needs confirmation at a terminal. A retry with `--key`
     must target the same run as before, so it needs the full ID or a job's name.
+
+    Args:
+        request_for: builds the command's request for a run. An unknown name is sent as one, for the owner to refuse.
 
     Raises:
         InputError: the full ID is required.
         Failure: there is no unique match, the response is stale, or the user declined.
     """
+    reference: str = arguments.run
+    key = arguments.key
     if _SHORT.fullmatch(reference) is None:
         return reference
     if key is not None and "/" not in reference:
         raise InputError(_KEY_NEEDS_ID)
-    run = shell.read(api.run(reference))
+    try:
+        run = shell.read(api.run(reference))
+    except Failure as error:
+        if error.code != NO_SUCH_SCHEDULE or request_for is None:
+            raise
+        shell.settle_lookup(error, request_for(reference[:_MAX_RUN_ID_CHARS]), arguments)
     description = f"run {run.run_id} of {schedule_of(run)}, {run.state}"
     if "/" in reference and not is_of_job(run):
         if key is not None:

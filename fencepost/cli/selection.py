@@ -106,7 +106,13 @@ def run_bulk_action(
         as_of=arguments.as_of,
         undo=decision == UNDO,
     ).with_query(**filters(arguments, shell), **options)
-    key, found = shell.key(arguments), _list_matches(selection, shell)
+    key = shell.key(arguments)
+    try:
+        found = _list_matches(selection, shell)
+    except Failure as error:
+        if error.code != bulk.NO_SUCH_SCHEDULE:
+            raise
+        shell.settle_lookup(error, bulk.empty_batch(selection, decision), arguments)
     result = bulk.start_result(key, found)
     if arguments.dry_run:
         result.add(map(bulk.preview, found.matches))

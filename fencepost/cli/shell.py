@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 from secrets import SystemRandom
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, NoReturn, TypeAlias, TypeVar
 
 from msgspec import Struct, to_builtins
 
@@ -18,7 +18,7 @@ from fencepost.client.operator_calls import unsettled
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Failure, InputError, OutputError, StaleRead
+from fencepost.errors import Exit, Failure, InputError, OutputError, StaleRead, Uncertain
 from fencepost.models.calls import Change, Read
 from fencepost.runner.ids import uuid7, uuid7_ms
 
@@ -144,6 +144,27 @@ class Shell:
             return Exit.REFUSED, result
         return Exit.DONE, result
 
+    def settle_lookup(self, error: Failure, call: Change[object], arguments: Namespace) -> NoReturn:
+        """Raise the error of a lookup that did not find a name. Under `--key`, first have the owner store a refusal.
+
+        Args:
+            call: the command's request for that name, which cannot take effect.
+
+        Raises:
+            Uncertain: no such refusal is stored, so an earlier try may have found the name and taken effect.
+        """
+        if arguments.key is None or getattr(arguments, "dry_run", False):
+            raise error
+        key = self.key(arguments)
+        try:
+            with suppress(Uncertain):
+                self.client.change(call, key, arguments.because)
+        except Failure as refusal:
+            if refusal.code in {"no_such_schedule", "no_such_run"}:
+                advice = "this refusal is stored under the key, so use a new key to try again"
+                raise Failure(f"{error}; {advice}", code=error.code, summary=error.summary) from refusal
+        raise unsettled(key, error) from error
+
     def key(self, arguments: Namespace) -> str:
         """Return the operation key from `--key`, or a new one on each call; raises InputError if it is invalid."""
         return self.new_key() if arguments.key is None else parse_key(arguments.key)
@@ -219,8 +240,7 @@ def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) 
     """Call `handler` with a client that rejects stale reads, since they could decide what is changed.
 
     A dry run keeps the client's setting. An earlier process may have sent a `--key`, so a command that fails before the
-    cluster has answered for that key, for example in a lookup, has an unknown outcome too, unless closing the key shows
-    that it is unused.
+    cluster has answered for that key, for example in a lookup, has an unknown outcome too.
     """
     is_dry_run = getattr(arguments, "dry_run", False)
     retried_key = None if arguments.key is None or is_dry_run else parse_key(arguments.key)
@@ -235,13 +255,10 @@ def _run_mutating_command(handler: Handler, arguments: Namespace, shell: Shell) 
         allow_stale = client.allow_stale and is_dry_run
         return replace(client, retried_key=retried_key, on_settled=note_settled, allow_stale=allow_stale)
 
-    keyed_shell = replace(shell, connect=cache(connect))
     try:
-        return handler(arguments, keyed_shell)
+        return handler(arguments, replace(shell, connect=cache(connect)))
     except Failure as error:
         if retried_key is None or is_settled:
-            raise
-        if error.is_lasting and keyed_shell.client.close_key(retried_key):
             raise
         raise unsettled(retried_key, error) from error
 

@@ -29,6 +29,7 @@ from fencepost.models.jobs import JobName
 from fencepost.models.resolutions import Decision
 from fencepost.models.runs import DependantForm
 
+NO_SUCH_SCHEDULE: Final = "no_such_schedule"
 EXPECTED_REFUSALS: Final = frozenset(
     {"terminal", "not_pending", "not_ended", "no_such_run", "no_such_job", "permanent", NOT_SELECTED.code}
     | {"resolved", "not_resolved", "already_succeeded"}
@@ -177,3 +178,14 @@ def batches(
         else:
             jobs = [JobName(each.job.namespace, each.job.id) for each in batch if each.job is not None]
             yield CANCEL_BATCH.call(CancelBatchBody(run_ids, jobs, only_pending))
+
+
+def empty_batch(selection: Read[MatchesForm], decision: Decision | None = None) -> Change[BatchResult]:
+    """Return a request that changes nothing. It has the owner store the refusal of a selection's unknown schedule."""
+    action, schedule = selection.query["action"], str(selection.query["schedule"])
+    if action == "rerun":
+        return RERUN_BATCH.call(RerunBatchBody([], schedule=schedule))
+    if action == "cancel":
+        return CANCEL_BATCH.call(CancelBatchBody(schedule=schedule))
+    assert decision is not None, "a resolution has no default outcome"
+    return RESOLVE_BATCH.call(ResolveBatchBody([], decision, schedule))

@@ -26,7 +26,6 @@ from fencepost.errors import (
 )
 from fencepost.failover.selector import QUIET_S
 from fencepost.models.calls import Call
-from fencepost.models.keys import is_lasting_refusal
 from fencepost.worker.protocol.retry_after import retry_after_ms
 
 T = TypeVar("T")
@@ -209,7 +208,6 @@ def refusal_error(voter: str, response: Response) -> Failure:
     error = kind(response.error_message(voter), code=problem.code, summary=problem.summary or problem.detail)
     error.stale_index = response.stale_index
     error.retry_after_s = problem.retry_after_s
-    error.is_lasting = is_lasting_refusal(response.status, problem.code, problem.retry_after_s)
     return error
 
 

@@ -16,10 +16,9 @@ from fencepost.client.messages import (
 )
 from fencepost.client.results import Result
 from fencepost.client.retry_engine import Fault, FaultKind, Limits, RetryEngine, Tries
-from fencepost.errors import Failure, NoResponse, StaleRead, Uncertain
+from fencepost.errors import BadRequest, Failure, NoResponse, StaleRead, Uncertain, Unprocessable
 from fencepost.failover.selector import VoterSelector
 from fencepost.models.calls import Change, Read
-from fencepost.models.keys import KEY_REUSED
 
 T = TypeVar("T")
 
@@ -85,7 +84,7 @@ class OperatorCalls:
             return result
         error = self._error(tries.cause)
         # The key's stored result belongs to another request, so this one can never take effect.
-        is_other_request = error.code == KEY_REUSED and not tries.went_unanswered
+        is_other_request = error.code == "key_reused" and not tries.went_unanswered
         if tries.is_result_lost:
             raise Uncertain(key, str(error), is_final=True) from error
         if tries.is_unknown and not is_other_request:
@@ -93,10 +92,6 @@ class OperatorCalls:
         if tries.cause.kind is FaultKind.UNAVAILABLE:
             raise Failure(f"not done: {error}", code=error.code)
         raise error
-
-    def close_key(self, key: str) -> Steps[bool]:
-        """See `RetryEngine.close_key`."""
-        return self._engine.close_key(key, self._limits)
 
     def _error(self, fault: Fault) -> Failure:
         if fault.response is not None:
@@ -117,6 +112,7 @@ def unsettled(key: str, error: Failure, *, went_unanswered: bool = False) -> Unc
     """Return the outcome of a change that may have been sent, and whose last try ended with `error`."""
     if went_unanswered:
         return Uncertain(key, f"the change may have taken effect. Last error: {error}")
-    return Uncertain(
-        key, f"an earlier try with this key may have taken effect. This try failed: {error}", refusal=error
-    )
+    reason = f"an earlier try with this key may have taken effect. This try failed: {error}"
+    if isinstance(error, BadRequest | Unprocessable) or (error.code or "").startswith("no_such_"):
+        reason += "; if the request is wrong, correct it and keep the key"
+    return Uncertain(key, reason, refusal=error)

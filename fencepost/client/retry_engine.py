@@ -2,8 +2,7 @@
 
 Each try of a change has the same idempotency key. Once one may have taken effect, in this process or an earlier one,
 only the result stored under that key settles the outcome. Any other refusal, such as "no owner" or one for a token that
-was revoked in between, describes the latest try and proves nothing about the earlier ones. If the owner did not store a
-lasting refusal, such as that of an invalid body, the client closes the key, which gives it a result.
+was revoked in between, describes the latest try and proves nothing about the earlier ones.
 """
 
 import math
@@ -14,11 +13,9 @@ from http import HTTPStatus
 from typing import Final, Generic, TypeAlias, TypeVar
 
 from fencepost.client import older_voters
-from fencepost.client.messages import RELAYED_HEADER, NotSent, Request, Response, ResponseLost, Steps, parse_result
+from fencepost.client.messages import RELAYED_HEADER, NotSent, Request, Response, ResponseLost, Steps
 from fencepost.failover.selector import VoterSelector
-from fencepost.models.cluster import EmptyBody
 from fencepost.models.common import LOST_RESULT_CODES
-from fencepost.models.keys import CLOSE_KEY, is_lasting_refusal
 
 T = TypeVar("T")
 
@@ -37,8 +34,6 @@ counts against a slow request to a healthy one, and that request must finish in 
 _TEMPORARY: Final = frozenset(
     {HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT}
 )
-_UNRECORDED_PATHS: Final = ("/v1/jobs/batch", "/v1/join", "/v1/voters/")
-"""These can take effect without a result under the request's own key, so closing that key proves nothing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -197,27 +192,7 @@ class RetryEngine:
         self._throttle: tuple[float, list[Fault]] = (-math.inf, [])  # until when a 429 asked to wait, and that 429
 
     def run(self, tries: Tries[T], limits: Limits) -> Steps[T | None]:
-        """Return the result of a call, or None; `tries` then has the outcome."""
-        deadline_s = self._mono_s() + limits.total_s
-        result = yield from self._run_rounds(tries, limits)
-        if result is None and _should_close_key(tries):
-            remaining = replace(limits, total_s=max(0.0, deadline_s - self._mono_s()))
-            tries.is_refusal_stored = yield from self.close_key(tries.request.headers["Idempotency-Key"], remaining)
-        return result
-
-    def close_key(self, key: str, limits: Limits) -> Steps[bool]:
-        """Ask the owner to refuse all requests under a key. Return whether none has taken effect, or ever will."""
-        call = CLOSE_KEY.call(EmptyBody())
-
-        def is_unused(response: Response) -> bool:
-            closed = parse_result(call, response).value_or_none
-            return closed is not None and closed.unused
-
-        tries = Tries(request=Request.of(call, key), parse=is_unused, is_change=True)
-        return (yield from self._run_rounds(tries, limits)) is True
-
-    def _run_rounds(self, tries: Tries[T], limits: Limits) -> Steps[T | None]:
-        """Repeat rounds over the addresses, with backoff."""
+        """Repeat rounds over the addresses, with backoff. Return the result, or None; `tries` then has the outcome."""
         budget = _Budget(limits, self._mono_s)
         backoff_s = FIRST_BACKOFF_S
         max_backoff_s = MAX_INTERACTIVE_BACKOFF_S if limits.is_interactive else MAX_BACKOFF_S
@@ -303,17 +278,6 @@ def _needs_confirmation(tries: Tries[T], fault: Fault) -> bool:
     """Return whether a refusal may have just been stored. Not all are, so only its replay settles earlier tries."""
     is_new_refusal = fault.response is not None and fault.response.problem.again is False
     return is_new_refusal and tries.is_unknown and not tries.is_result_lost
-
-
-def _should_close_key(tries: Tries[T]) -> bool:
-    """Return whether a change is unknown only because its refusal, which every retry would get, is not stored."""
-    if not tries.is_unknown or tries.request.target.startswith(_UNRECORDED_PATHS):
-        return False
-    cause = tries.cause
-    if cause.kind is not FaultKind.REFUSED or cause.response is None or tries.is_result_lost:
-        return False
-    problem = cause.response.problem
-    return is_lasting_refusal(cause.response.status, problem.code, problem.retry_after_s)
 
 
 def _is_rate_limit(fault: Fault) -> bool:

@@ -150,10 +150,6 @@ class Client:
         self.on_settled()
         return result
 
-    def close_key(self, key: str) -> bool:
-        """Close a key whose change will not be sent; return whether no earlier try has taken effect, or ever will."""
-        return self._run(self._calls().close_key(key))
-
     def _calls(self) -> OperatorCalls:
         retry = self.retry
         settle_s = retry.total_s if retry.settle_s is None else retry.settle_s

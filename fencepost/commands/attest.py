@@ -189,7 +189,7 @@ def _prepare_attestation(arguments: Namespace, shell: Shell) -> Attestation:
 
 def _prepare_for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
     """Build one attempt's attestation; without --row-revision, fetch the attempt and require confirmation."""
-    run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
+    run_id = resolve_run_for_change(arguments, shell)
     row_revision = arguments.row_revision
     if row_revision is None:
         run = shell.read(api.run(run_id))

@@ -37,7 +37,7 @@ def _cancel(arguments: Namespace, shell: Shell) -> Exit:
     if arguments.backfilled:
         raise InputError("--backfilled is not allowed with RUN; give one run, or filters")
     try:
-        run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
+        run_id = resolve_run_for_change(arguments, shell, lambda name: CANCEL_RUN.call(CancelBody(name)))
     except Failure as error:
         if error.code != JOB_HAS_NO_RUN:
             raise

@@ -6,7 +6,7 @@ from fencepost.cli.declared import add_mutation
 from fencepost.cli.output import Good
 from fencepost.cli.parser import Commands, add_command
 from fencepost.cli.shell import Shell, add_change
-from fencepost.errors import Exit
+from fencepost.errors import Exit, Failure
 from fencepost.models.cluster import ACCEPT_CLOCK, REWIND_CLOCK, EmptyBody
 
 
@@ -30,7 +30,11 @@ def _rewind(arguments: Namespace, shell: Shell) -> Exit:
     call = REWIND_CLOCK.call(EmptyBody())
     step = shell.client.change(call, shell.key(arguments), arguments.because)
     while not step.value.finished:
-        step = shell.client.change(call, shell.new_key(), arguments.because)
+        try:
+            step = shell.client.change(call, shell.new_key(), arguments.because)
+        except Failure as error:
+            message = f"the rewind has begun but is unfinished; run it again. Its next step failed: {error}"
+            raise Failure(message, code=error.code) from error
     runs = f"fencepost runs --until {step.value.before}"
     page = [Good("done"), f"cluster time is {step.value.now}", f"to list the runs from the wrong time: {runs}"]
     shell.write(shell.render(page, False), step.json)  # noqa: FBT003 -- signature of `Render`

@@ -52,8 +52,11 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
     if arguments.dry_run and not by_endpoint:
         raise InputError("--dry-run requires --endpoint and --since")
     endpoint = None if arguments.endpoint is None else full_name(arguments.endpoint, "endpoint")
+    run_id = None
+    if arguments.run is not None:
+        run_id = resolve_run_for_change(arguments, shell, lambda name: REDELIVER.call(RedeliverBody(run_id=name)))
     body = RedeliverBody(
-        run_id=None if arguments.run is None else resolve_run_for_change(arguments.run, arguments.key, shell),
+        run_id=run_id,
         endpoint=endpoint,
         since=None if arguments.since is None else time_argument(arguments.since, "--since"),
         delivered=arguments.delivered,

@@ -46,7 +46,7 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
             raise InputError("--wait and --despite-evidence apply to one run; give RUN in place of the filters")
         options = {name: getattr(arguments, name) for name in ("succeeded", "force", "permanent", "current")}
         return selection.run_bulk_action("rerun", arguments.state, arguments, shell, timeout_ms, **options)
-    run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
+    run_id = resolve_run_for_change(arguments, shell, lambda name: RERUN.call(RerunBody(name)))
     body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force, timeout_ms, arguments.current)
     sleep = sleep_for_wait(arguments, shell)
     before = () if sleep is None else finished_attempts(run_id, shell)

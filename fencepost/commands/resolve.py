@@ -56,7 +56,7 @@ def _resolve(arguments: Namespace, shell: Shell) -> Exit:
         if arguments.outstanding or "Skipped" in (arguments.state or ()):
             shell.warn("filters select only runs; for skipped occurrences without one, give NS/NAME, --from and --to")
         return selection.run_bulk_action("resolve", arguments.state, arguments, shell, decision=decision)
-    run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
+    run_id = resolve_run_for_change(arguments, shell, lambda name: RESOLVE.call(ResolveBody(name, decision)))
     return shell.change(arguments, RESOLVE.call(ResolveBody(run_id, decision)))
 
 

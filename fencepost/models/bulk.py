@@ -100,6 +100,8 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         permanent: also rerun runs that failed with `PermanentError`.
         timeout_ms: as in a single rerun.
         current: as in a single rerun.
+        schedule: NAMESPACE/NAME that the selection names. If there is none, the request is refused with 404. Unless the
+            action has begun under this key, that refusal is stored for all of its batches.
     """
 
     run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
@@ -108,6 +110,7 @@ class RerunBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     permanent: bool = False
     timeout_ms: RunTimeoutMs | None = None
     current: bool = False
+    schedule: str | None = None
 
 
 class CancelBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -115,22 +118,26 @@ class CancelBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
 
     Attributes:
         only_pending: leave whatever is neither Scheduled nor Pending when its turn comes.
+        schedule: as in a batch of reruns.
     """
 
     run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)] = []
     jobs: Annotated[list[JobName], Meta(max_length=MAX_BATCH)] = []
     only_pending: bool = False
+    schedule: str | None = None
 
 
-class ResolveBatchBody(Struct, frozen=True, forbid_unknown_fields=True):
+class ResolveBatchBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """Body of POST /v1/resolve/batch, which requires the parameter `because`. It replaces no existing resolution.
 
     Attributes:
         outcome: as for a single run.
+        schedule: as in a batch of reruns.
     """
 
     run_ids: Annotated[list[RunId], Meta(max_length=MAX_BATCH)]
     outcome: Decision
+    schedule: str | None = None
 
 
 class ItemResult(Struct, frozen=True, kw_only=True):

@@ -403,7 +403,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
 
 
 class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of a change without parameters, such as POST /v1/freeze: an empty object."""
+    """Body of POST /v1/freeze, /v1/unfreeze, /v1/clock/accept and /v1/clock/rewind: an empty object."""
 
 
 class Frozen(Decided):

@@ -24,7 +24,6 @@ from fencepost.cluster.http.problem import Certainty
 from fencepost.cluster.token_file import load_token
 from fencepost.deprecated import StdinAliases
 from fencepost.errors import Failure, InputError, StaleRead, Uncertain
-from fencepost.models.keys import CLOSE_KEY
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.stdin.line_splitter import MAX_LINE_BYTES, Line, LineDefect
 
@@ -222,7 +221,7 @@ def _send_recording(send: Send, reply: LineResponse, bearer: Mapping[str, str], 
     before = reply.key, reply.problem
     reply.key, reply.problem = request.headers.get("Idempotency-Key"), None
     response = send(replace(request, headers={**request.headers, **bearer}))
-    if response is None or request.target == CLOSE_KEY.path or _confirms(response, before[1]):
+    if response is None or _confirms(response, before[1]):
         reply.key, reply.problem = before
     else:
         _record_error(reply, response)

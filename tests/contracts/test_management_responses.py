@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import replace
 from typing import Any
-from unittest.mock import AsyncMock, patch
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -19,7 +19,6 @@ from fencepost.models.deliveries import Redelivered
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver, RewindClock, SetDrained
-from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.replies import result_reply
 from fencepost.runner.management.api.routes import management_routes
@@ -128,11 +127,8 @@ async def changes(at: Rig, incident: IncidentDriver) -> None:
     await at.ask(200, "POST /v1/rerun", {"run_id": runs["failed"]})
     await at.ask(409, "POST /v1/rerun", {"run_id": runs["unknown"]})
     await batches(at, runs)
-    for path in ("freeze", "unfreeze", "clock/accept", "keys/close"):
+    for path in ("freeze", "unfreeze", "clock/accept"):
         await at.ask(200, f"POST /v1/{path}", {})
-    for status, reason in ((409, "key_before_restore"), (422, "key_too_old")):
-        with patch.object(at.voter.owner, "submit", AsyncMock(return_value=OpResult("refused", reason))):
-            await at.ask(status, "POST /v1/keys/close", {})
     await at.ask(409, "POST /v1/clock/rewind", {})
     submit = at.voter.owner.submit
     with patch.object(at.voter.owner, "submit", lambda op: submit(RewindClock(op.operation, NOW_MS - 1))):
@@ -259,6 +255,10 @@ async def batches(at, runs):
         await at.ask(409, "POST /v1/jobs/batch", {"jobs": [job]})
     await at.ask(200, "GET /v1/matches?action=rerun&state=Cancelled,Succeeded")
     await at.ask(404, "GET /v1/matches?action=cancel&schedule=no/such")
+    missing = {"run_ids": [], "schedule": "no/such"}
+    await at.ask(404, "POST /v1/rerun/batch", missing)
+    await at.ask(404, "POST /v1/cancel/batch", missing)
+    await at.ask(404, "POST /v1/resolve/batch?because=paid", missing | {"outcome": "done"})
     for action, run_id in (("rerun", runs["waiting"]), ("cancel", runs["failed"])):
         await at.ask(200, f"POST /v1/{action}/batch", {"run_ids": ["none"]})
         with patch.object(at.voter.owner, "submit", side_effect=NotApplied(NotAppliedReason.STORE_LOW)):
@@ -342,9 +342,7 @@ async def refused_alike(at: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
         if method == "POST":
             text = request_bytes(method, path, right, b"Content-Type: text/plain", body=b"{}")
             assert (await at.raw(method, path, text)).status == 415
-            if path == "/v1/keys/close":
-                assert await at.ask(200, f"POST {path}", {}, key=used) == {"unused": False}
-            elif path != "/v1/voters/replace" and not path.endswith("/batch"):  # they do not compare the request
+            if path != "/v1/voters/replace" and not path.endswith("/batch"):  # these store no result under their key
                 await at.ask(422, f"POST {path}?because=checked", BODIES[path], key=used)
 
 

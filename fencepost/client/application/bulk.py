@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import datetime
 from typing import Any, NamedTuple
 
@@ -14,7 +15,6 @@ from fencepost.client.messages import Steps
 from fencepost.models.bulk import BulkAction, MatchesForm
 from fencepost.models.calls import Read
 from fencepost.models.common import JobStateName
-from fencepost.models.keys import is_lasting_refusal
 from fencepost.models.resolutions import Decision
 from fencepost.models.runs import DEFINITION_CHANGED
 
@@ -75,9 +75,13 @@ def bulk_steps(
     try:
         found = yield from _list_matches(retrier, selection)
     except NotDone as error:
-        if options.key and not options.dry_run:
-            yield from _require_unused_key(retrier, str(options.key), error)
-        raise
+        if not options.key or options.dry_run:
+            raise
+        if error.code == bulk.NO_SUCH_SCHEDULE:
+            refused = bulk.empty_batch(selection, decision).with_query(because=because)
+            with suppress(OutcomeUnknown):  # this raises `NotDone` only for a stored refusal
+                yield from retrier.change(refused, str(options.key))
+        raise unsettled(str(options.key), error) from error
     matches, result = found.matches, bulk.start_result(str(options.key or new_key()), found)
     if options.dry_run:
         result.add(map(bulk.preview, matches))
@@ -103,12 +107,6 @@ def _log_warnings(result: BulkResult) -> None:
         logger.warning("%d of the reruns: %s", len(result.outdated), DEFINITION_CHANGED)
     for warning in rerun_dependants.describe_warnings(result.dependants):
         logger.warning("%s", warning)
-
-
-def _require_unused_key(retrier: Retrier, key: str, error: NotDone) -> Steps[None]:
-    """Raise `OutcomeUnknown` for a failed listing, unless no earlier call with this key has changed anything."""
-    if not (is_lasting_refusal(error.status, error.code) and (yield from retrier.close_key(key))):
-        raise unsettled(key, error) from error
 
 
 def _list_matches(retrier: Retrier, selection: Read[MatchesForm]) -> Steps[MatchesForm]:

@@ -137,10 +137,6 @@ class Retrier:
             message = f"the change may have taken effect; {advice}. Last error: {error}"
         raise OutcomeUnknown(message, key=key, code=error.code, status=error.status)
 
-    def close_key(self, key: str) -> Steps[bool]:
-        """See `RetryEngine.close_key`."""
-        return self._engine.close_key(checked_key(key), self._limits(self._timeout_s))
-
     def _run_in_turn(self, tries: Tries[T], within_s: float) -> Steps[T | None]:
         """Wait for the client's earlier calls, then retry this one. Only a read may have a finite `within_s`.
 
@@ -169,16 +165,13 @@ class Retrier:
 
     def _retry(self, tries: Tries[T], total_s: float, availability: _Availability) -> Steps[T | None]:
         """Retry a call for `total_s`, and record how it ended."""
-        result = yield from self._engine.run(tries, self._limits(total_s))
+        result = yield from self._engine.run(tries, Limits(total_s=total_s, try_s=min(MAX_TRY_S, self._timeout_s / 2)))
         if result is not None or tries.cause.kind in _FINAL_FAULTS:
             availability.answered_s = self.mono_s()
         else:
             availability.cause = tries.cause
             availability.gave_up_s = self.mono_s()
         return result
-
-    def _limits(self, total_s: float) -> Limits:
-        return Limits(total_s=total_s, try_s=min(MAX_TRY_S, self._timeout_s / 2))
 
     def _error(self, fault: Fault) -> NotDone:
         if fault.kind is FaultKind.UNREACHABLE:

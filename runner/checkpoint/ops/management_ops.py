@@ -239,7 +239,7 @@ class Refuse(Struct, frozen=True, tag="refuse"):
 
 
 class ReserveKey(Struct, frozen=True, tag="reserve_key"):
-    """Record under a bulk action's key that it has begun. Its items have keys of their own."""
+    """Record under a bulk action's `start_key` that it has begun. Its items have keys of their own."""
 
     operation: Operation
 

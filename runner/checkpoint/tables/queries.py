@@ -455,6 +455,14 @@ def stored_results(db: sqlite3.Connection, keys: Sequence[str]) -> dict[str, tup
     return {key: (digest, _result_decoder.decode(result)) for key, digest, result in rows}
 
 
+def results_of_same_millisecond(db: sqlite3.Connection, key: str, limit: int) -> list[tuple[str, OpResult]]:
+    """Return up to `limit` keys that have the timestamp of this UUIDv7, each with its stored result."""
+    timestamp = key[:13]
+    query = "SELECT key, result FROM operations WHERE key > ? AND key < ? LIMIT ?"
+    rows = db.execute(query, (timestamp, f"{timestamp}~", limit))
+    return [(found, _result_decoder.decode(result)) for found, result in rows]
+
+
 def _where(
     filters: Mapping[str, str | None], extra_conditions: Iterable[Condition] = ()
 ) -> tuple[str, tuple[object, ...]]:

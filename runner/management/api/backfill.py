@@ -40,6 +40,7 @@ from fencepost.runner.management.api.parameters import bad_request, parse_timest
 from fencepost.runner.management.api.replies import refusal_problem
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
 from fencepost.runner.management.api.restore_wait import retry_after_s
+from fencepost.runner.management.api.stored_refusals import RangeInFuture
 from fencepost.runner.workers.fleet import Fleet
 
 _MAY_REPORT_SUCCESS: Final = (RunState.SUCCEEDED, RunState.QUIESCED, RunState.CANCELLED)
@@ -247,9 +248,8 @@ def _enumerate_occurrences(span: ScheduleRange, schedule: Schedule, now_ms: int)
             if each.at_ms > span.last_ms:
                 break
             if each.at_ms > reached_ms:
-                raise unprocessable(
-                    f"{format_timestamp(each.at_ms)} is not planned yet: {_range_advice(schedule, reached_ms)}"
-                )
+                advice = _range_advice(schedule, reached_ms)
+                raise unprocessable(f"{format_timestamp(each.at_ms)} is not planned yet: {advice}", RangeInFuture)
             if len(times_ms) + len(unplanned) == MAX_WAITING:
                 raise too_many_occurrences(span, each.at_ms)
             if each.skipped is None:
@@ -288,6 +288,6 @@ def too_many_occurrences(span: ScheduleRange, at_ms: int, request_name: str = "o
     return unprocessable(f"{message}: first to {before}, then from {at} to {last}")
 
 
-def unprocessable(message: str) -> Problem:
+def unprocessable(message: str, kind: type[Problem] = Problem) -> Problem:
     """Return a 422 with this message."""
-    return Problem(422, "Unprocessable Content", f"Refused: {message}.", "not_done")
+    return kind(422, "Unprocessable Content", f"Refused: {message}.", "not_done")

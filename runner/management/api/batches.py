@@ -32,6 +32,7 @@ from fencepost.runner.checkpoint.states.completion import is_declared_permanent
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.ids import job_id
+from fencepost.runner.management.api.bulk_start import record_start, require_schedule
 from fencepost.runner.management.api.dependant_backfills import backfills_after_run
 from fencepost.runner.management.api.idempotency_key import operation_of, reject_lost_key
 from fencepost.runner.management.api.permissions import may_access
@@ -44,7 +45,6 @@ from fencepost.runner.management.api.replies import (
     unavailable,
 )
 from fencepost.runner.management.api.rerun_warning import RerunWarnings, rerun_warnings
-from fencepost.runner.management.api.stored_refusals import reserve_key
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.worker.protocol import PERMANENT
 
@@ -103,7 +103,9 @@ def refusal_form(result: OpResult | None) -> RefusalForm | None:
     return RefusalForm(code, str(explain_refusal(code, {})))
 
 
-async def submit_batch(voter: Voter, request: Request, items: Sequence[Item], *, permanent: bool = False) -> Reply:
+async def submit_batch(
+    voter: Voter, request: Request, items: Sequence[Item], schedule: str | None, *, permanent: bool = False
+) -> Reply:
     """Submit a batch and return each result. Foreseen refusals are not submitted, so they store nothing.
 
     Raises:
@@ -116,11 +118,13 @@ async def submit_batch(voter: Voter, request: Request, items: Sequence[Item], *,
             raise unavailable("This voter could not confirm that it still leads")
         check = partial(_known_results, request=operation, ops=ops, principal=principal, permanent=permanent)
         known = await voter.node.read(partial(check, version=voter.node.status().cluster_version))
+        if schedule is not None:
+            await require_schedule(voter, operation, principal, schedule)
         warnings = await voter.node.read(partial(_warnings, voter=voter, ops=ops))
         commands = await voter.node.read(partial(_commands, ops=ops))
         unsent = [index for index in _submission_order(ops) if known[index] is None]
         if unsent:
-            await reserve_key(voter, operation)
+            await record_start(voter, operation)
         submitted = dict(zip(unsent, await submit_all(voter, [ops[index] for index in unsent]), strict=True))
     results = [result or submitted[index] for index, result in enumerate(known)]
     if lost := next((each.reason for each in results if each.reason in LOST_RESULT_CODES), None):

@@ -83,11 +83,25 @@ def result_reply(result: OpResult, model: type, extra_fields: Mapping[str, objec
     """
     if result.kind == "done":
         return json_reply(_typed_response({**result.detail, **extra_fields, "again": result.again}, model))
-    reason = result.reason or result.kind
-    problem = refusal_problem(reason, {**result.detail, "reason": reason, "again": result.again})
-    if reason == OUT_OF_SCOPE:
+    problem = result_problem(result)
+    if result.reason == OUT_OF_SCOPE:
         raise problem
     return Reply(problem.status, problem.body(), CONTENT_TYPE)
+
+
+def result_problem(result: OpResult) -> Problem:
+    """Return the error for a committed refusal."""
+    reason = result.reason or result.kind
+    return refusal_problem(reason, {**result.detail, "reason": reason, "again": result.again})
+
+
+def partly_applied(refusal: OpResult) -> Problem:
+    """Return the error for an apply that was refused after it had pruned. It is final, so it is not a 503."""
+    problem = result_problem(refusal)
+    summary = "Earlier steps of this apply pruned definitions, but the rest was not applied."
+    detail = f"{summary} {problem.detail}"
+    fields = {**problem.fields, "summary": summary}
+    return Problem(CONFLICT, "Outcome Unknown", detail, "unknown", code=problem.code, fields=fields)
 
 
 def _typed_response(fields: dict[str, object], model: type) -> dict[str, object]:
@@ -126,6 +140,8 @@ def _stored_problem(code: str, detail: Mapping[str, object]) -> Problem:
     """Return the error that a `Refuse` stored, with the other members of its result."""
     fields = dict(detail)
     body = msgspec.json.decode(str(fields.pop(STORED_PROBLEM)))
+    if fields.get("again"):  # its cause may be gone, so a caller that waits for that must learn why it goes on
+        body["detail"] += " This refusal is stored under the request's key; use a new key to try again."
     return Problem(body["status"], body["title"], body["detail"], "not_done", code=code, fields=body | fields)
 
 

@@ -24,10 +24,12 @@ from fencepost.cluster.ports import Clock, Randomness
 from fencepost.log import get_logger
 from fencepost.models.consoles import ConsoleForm
 from fencepost.models.jobs import SUBMIT_JOB, SUBMIT_JOBS
+from fencepost.runner.checkpoint.apply.idempotency import start_key
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
 from fencepost.runner.job_quotas import JobQuotas
@@ -48,6 +50,7 @@ from fencepost.runner.management.api.replies import (
     STALE,
     not_applied,
     outcome_unknown,
+    partly_applied,
     require_tables,
     result_reply,
     unavailable,
@@ -276,6 +279,8 @@ class Management:
         log.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
         if result.kind == "refused" and (review := change.review_refusal) is not None:
             result = await self.node.read(lambda db: review(db, result, self.owner.fleet()))
+        if isinstance(op, Apply) and await self._is_partly_applied(operation, result):
+            raise partly_applied(result)
         fields = {**change.extra_fields, **change.result_fields(result.detail), **join_fields}
         if change.warnings is not None and (warnings := change.warnings(result.detail, self.owner.fleet())):
             fields["warnings"] = warnings
@@ -314,6 +319,15 @@ class Management:
         deleted = {"deleted": [*pruned, *result.detail.get("deleted", ())]}
         more = deleted if result.kind == "done" else {"already_pruned": len(pruned)}
         return structs.replace(result, detail=result.detail | more)
+
+    async def _is_partly_applied(self, operation: Operation, result: OpResult) -> bool:
+        """Return whether an apply was refused after this try or an earlier one had pruned definitions."""
+        if result.kind != "refused" or result.reason == "key_reused":
+            return False
+        if "already_pruned" in result.detail:
+            return True
+        start = await self.node.read(lambda db: queries.stored_result(db, start_key(operation.key)))
+        return start is not None and start[1].kind == "done"
 
     def enforce_rate_limit(self, principal: Principal, *, jobs: int = 0) -> int:
         """Charge submitted jobs, or else one change, to a credential; return how many it allows, or raise a 429.

@@ -1,17 +1,18 @@
-"""With a key, a lasting refusal exits with 1. The outcome stays unknown only while an earlier try may have an effect."""
+"""With a key, an unknown name exits with 1. The outcome stays unknown only while an earlier try may have an effect."""
 
 import shlex
+from itertools import count
 
 import pytest
-from msgspec import structs
 
 import fencepost.testing
 from fencepost.cli.shell import Shell
 from fencepost.cluster.errors import NotApplied, NotAppliedReason, OutcomeUnknown
 from fencepost.commands import parser
-from fencepost.errors import Failure, Uncertain
-from fencepost.runner.checkpoint.ops.management_ops import Refuse
-from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
+from fencepost.errors import Exit, Failure, Uncertain
+from fencepost.models.uuid7 import uuid7_ms
+from fencepost.runner.checkpoint.apply.deployment import pruning
+from fencepost.runner.checkpoint.ops.management_ops import Refuse, ReserveKey
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import format_timestamp, uuid7
 from fencepost.stdin.line_commands import Line, LineCommands
@@ -29,19 +30,19 @@ REFUSED_BY_THE_OWNER = {
     "undrain worker9": "no worker 'worker9'",
     f"redeliver --endpoint demo/none --since {PAST}": "endpoint",
 }
-REFUSED_EARLIER = {
-    f"backfill demo/tick --from {NOW} --to {PAST}": "swap them",
+UNKNOWN_SELECTIONS = {
     "rerun --schedule demo/tock": "no schedule 'demo/tock'",
     "cancel --schedule demo/tock": "no schedule 'demo/tock'",
     "resolve --schedule demo/tock --done --because paid": "no schedule 'demo/tock'",
+}
+UNKNOWN_JOBS = {
     "resolve demo/Order-9 --done --because paid": "Order-9",
     "rerun demo/Order-9": "Order-9",
     "cancel demo/Order-9": "Order-9",
     "redeliver demo/Order-9": "Order-9",
-    "notify test demo/tick": "not a notification rule",
 }
-"""While the request is parsed, or in a lookup that precedes it."""
-REFUSED = REFUSED_BY_THE_OWNER | REFUSED_EARLIER
+"""The state machine refuses these, at every cluster version."""
+REFUSED = REFUSED_BY_THE_OWNER | UNKNOWN_SELECTIONS | UNKNOWN_JOBS
 
 
 @pytest.fixture
@@ -77,15 +78,19 @@ def test_a_lasting_refusal_is_not_done_on_every_try(shop, line, message):
 
 
 @pytest.mark.parametrize("line", REFUSED, ids=range(len(REFUSED)))
-@pytest.mark.parametrize("obstacle", ["version 6", "no quorum", "lost leadership"])
+@pytest.mark.parametrize("obstacle", ["no quorum", "lost leadership"])
 def test_a_refusal_that_cannot_be_stored_stays_unknown(shop, monkeypatch, line, obstacle):
     async def fail(_):
         raise NotApplied(NotAppliedReason.NOT_LEADER, "") if obstacle == "no quorum" else OutcomeUnknown("")
 
-    if obstacle == "version 6":
-        shop.live.version = 6
-    else:
-        monkeypatch.setattr(shop.live, "submit", fail)
+    monkeypatch.setattr(shop.live, "submit", fail)
+    with pytest.raises(Uncertain):
+        run_with_key(shop, line)
+
+
+@pytest.mark.parametrize("line", REFUSED_BY_THE_OWNER | UNKNOWN_SELECTIONS, ids=count())
+def test_cluster_version_6_leaves_the_outcome_unknown(shop, line):
+    shop.live.version = 6
     with pytest.raises(Uncertain):
         run_with_key(shop, line)
 
@@ -96,55 +101,125 @@ def test_a_stored_refusal_outlasts_its_cause(shop):
     assert shop.post("/v1/apply", {"schedules": [TICK | {"name": "tock"}]}).status == 200
     again = decoded(shop.post("/v1/backfill", body, shop.key))
     assert (first["status"], first["code"], first["again"]) == (404, "no_such_schedule", False)
-    assert again == first | {"again": True}
+    assert again == first | {"again": True, "detail": again["detail"]}
     assert shop.post("/v1/backfill", body).status == 200
 
 
-def test_an_invalid_definition_is_stored(shop):
-    body = {"schedules": [TICK | {"every_s": None, "cron": "61 * * * *"}]}
-    replies = [decoded(shop.post("/v1/apply", body, shop.key)) for _ in range(2)]
-    assert [(each["status"], each["again"]) for each in replies] == [(422, False), (422, True)]
+def test_a_backfill_whose_range_has_ended_since_says_that_it_needs_a_new_key(shop):
+    body = NAME | {"from": PAST, "to": FUTURE}
+    assert shop.post("/v1/backfill", body, shop.key).status == 422
+    shop.owner.clock.now_ms += 3_600_000
+    assert "use a new key" in decoded(shop.post("/v1/backfill", body, shop.key))["detail"]
 
 
-def test_an_unknown_field_leaves_the_key_for_a_request_without_it(shop):
-    assert shop.post("/v1/trigger", NAME | {"newer": True}, shop.key).status == 400
-    assert shop.post("/v1/trigger", NAME, shop.key).status == 200
+def test_a_corrected_definition_keeps_its_key(shop):
+    assert (
+        shop.post("/v1/apply", {"schedules": [TICK | {"every_s": None, "cron": "61 * * * *"}]}, shop.key).status == 422
+    )
+    assert shop.post("/v1/apply", {"schedules": [TICK]}, shop.key).status == 200
 
 
-def test_a_bulk_action_that_began_stays_unknown_after_its_schedule_is_renamed(shop):
-    run_id = fail_a_run(shop)
-    run_with_key(shop, "rerun --schedule demo/tick")
-    assert queries.run(shop.owner.db, run_id).state.value == "Pending"
+def test_an_invalid_request_is_advised_to_keep_its_key(shop):
+    with pytest.raises(Uncertain, match="correct it and keep the key"):
+        run_with_key(shop, f"backfill demo/tick --from {NOW} --to {PAST}")
+    assert run_with_key(shop, f"backfill demo/tick --from {PAST} --to {PAST}") == Exit.DONE
+
+
+def test_a_bulk_action_and_a_single_change_can_share_a_key(shop):
+    fail_a_run(shop)
+    assert run_with_key(shop, "rerun --schedule demo/tick") == Exit.DONE
+    assert run_with_key(shop, "disable demo/tick") == Exit.DONE
+
+
+@pytest.mark.parametrize("version", [6, 7])
+@pytest.mark.parametrize(("action", "state"), [("rerun", "Pending"), ("cancel", "Cancelled")])
+def test_a_bulk_action_that_began_stays_unknown_after_its_schedule_is_renamed(shop, version, action, state):
+    run_id = fail_a_run(shop) if action == "rerun" else decoded(shop.post("/v1/trigger", NAME))["run_id"]
+    shop.live.version = version
+    run_with_key(shop, f"{action} --schedule demo/tick")
+    assert queries.run(shop.owner.db, run_id).state.value == state
+    shop.live.version = 7
     renamed = TICK | {"name": "tock", "renamed_from": ["tick"]}
     assert shop.post("/v1/apply", {"schedules": [renamed]}).status == 200
     with pytest.raises(Uncertain, match="no schedule 'demo/tick'"):
-        run_with_key(shop, "rerun --schedule demo/tick")
+        run_with_key(shop, f"{action} --schedule demo/tick")
+    resumed = decoded(shop.post(f"/v1/{action}/batch", {"run_ids": [run_id]}, shop.key))
+    assert [each["again"] for each in resumed["results"]] == [True]
 
 
-def test_a_delayed_request_has_no_effect_once_its_key_is_closed(shop):
+def test_a_job_that_was_cancelled_before_the_upgrade_counts_as_a_start(shop):
+    shop.submit("demo/Order-9", delay_ms=60_000)
+    shop.live.version = 6
+    assert shop.post("/v1/cancel/batch", {"jobs": [{"namespace": "demo", "id": "Order-9"}]}, shop.key).status == 200
+    shop.live.version = 7
+    with pytest.raises(Uncertain):
+        run_with_key(shop, "cancel --schedule demo/tock")
+
+
+def test_another_action_of_the_same_millisecond_does_not_count_as_a_start(shop):
+    other_key = uuid7(uuid7_ms(shop.key), shop.random)
+    assert shop.post("/v1/rerun/batch", {"run_ids": [fail_a_run(shop)]}, other_key).status == 200
+    with pytest.raises(Failure):
+        run_with_key(shop, "rerun --schedule demo/tock")
+
+
+@pytest.mark.parametrize(
+    ("line", "path"), [("rerun --schedule demo/tock", "/v1/rerun/batch"), ("rerun demo/Order-9", "/v1/rerun")]
+)
+def test_a_delayed_try_has_no_effect_once_the_refusal_is_stored(shop, line, path):
     run_id = fail_a_run(shop)
-    assert decoded(shop.post("/v1/keys/close", {}, shop.key)) == {"unused": True}
-    for path, body in (("/v1/rerun", {"run_id": run_id}), ("/v1/rerun/batch", {"run_ids": [run_id]})):
-        assert decoded(shop.post(path, body, shop.key))["code"] == "key_reused"
+    with pytest.raises(Failure, match="use a new key"):
+        run_with_key(shop, line)
+    body = {"run_ids": [run_id]} if path.endswith("batch") else {"run_id": run_id}
+    assert decoded(shop.post(path, body, shop.key))["certainty"] == "not_done"
     assert queries.run(shop.owner.db, run_id).state.value == "Failed"
 
 
-def test_closing_a_used_key_keeps_its_result(shop):
-    first = decoded(shop.post("/v1/trigger", NAME, shop.key))
-    assert decoded(shop.post("/v1/keys/close", {}, shop.key, principal=RECOVERY)) == {"unused": False}
-    assert decoded(shop.post("/v1/trigger", NAME, shop.key))["run_id"] == first["run_id"]
-
-
-def test_a_try_that_commits_just_before_the_closing_counts(shop, monkeypatch):
+def test_a_try_that_commits_just_before_the_refusal_counts(shop, monkeypatch):
     submit = shop.live.submit
 
     async def overtaken(op):
         assert isinstance(op, Refuse)
-        shop.live.commit(Trigger(structs.replace(op.operation, digest="earlier"), **NAME))
+        shop.live.commit(ReserveKey(op.operation))
         return await submit(op)
 
     monkeypatch.setattr(shop.live, "submit", overtaken)
-    assert decoded(shop.post("/v1/keys/close", {}, shop.key)) == {"unused": False}
+    with pytest.raises(Uncertain):
+        run_with_key(shop, "rerun --schedule demo/tock")
+
+
+def test_a_rerun_stays_unknown_after_its_job_is_gone(shop):
+    assert shop.post("/v1/rerun", {"run_id": fail_a_run(shop)}, shop.key).status == 200
+    with pytest.raises(Uncertain):
+        run_with_key(shop, "rerun demo/Order-9")
+
+
+def test_another_credential_cannot_refuse_an_action_that_began(shop):
+    assert shop.post("/v1/rerun/batch", {"run_ids": [fail_a_run(shop)]}, shop.key).status == 200
+    body = {"run_ids": [], "outcome": "done", "schedule": "demo/tock"}
+    refusal = decoded(shop.post("/v1/resolve/batch?because=paid", body, shop.key, principal=RECOVERY))
+    assert (refusal["status"], "again" in refusal) == (404, False)
+
+
+def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monkeypatch):
+    monkeypatch.setattr(pruning, "MAX_ROWS", 3)
+    monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 2)
+    for name in "abcde":
+        assert shop.post("/v1/apply?set=old", {"schedules": [TICK | {"name": name}]}).status == 200
+    path = "/v1/apply?set=old&prune=true&namespaces=demo"
+    submit, calls = shop.live.submit, count()
+
+    async def lose_ownership(op):
+        if next(calls) == 1:
+            raise NotApplied(NotAppliedReason.NOT_LEADER)
+        return await submit(op)
+
+    monkeypatch.setattr(shop.live, "submit", lose_ownership)
+    assert shop.post(path, {}, shop.key).status == 503
+    for _ in range(2):  # the second gets the stored refusal
+        refusal = decoded(shop.post(f"{path}&max_deletions=1", {}, shop.key))
+        assert (refusal["status"], refusal["certainty"]) == (409, "unknown")
+    assert decoded(shop.post(f"{path}&max_deletions=1", {}))["certainty"] == "not_done"
 
 
 def test_a_key_from_before_a_restore_is_not_reported_as_unused(shop):

@@ -72,7 +72,6 @@ CHANGES: Final[dict[str, Any]] = {
     "/v1/freeze": {},
     "/v1/unfreeze": {},
     "/v1/clock/accept": {},
-    "/v1/keys/close": {},
     "/v1/clock/rewind": {},
     "/v1/backup": {"voter": "node1", "applied_index": 1},
     "/v1/voters/replace": {"voter": "node1"},

@@ -16,7 +16,7 @@ def test_the_authorization_table_matches_the_purpose_of_each_role() -> None:
     attesting = {("POST", "/v1/attest"), ("POST", "/v1/attest/incarnation"), ("POST", "/v1/attest/host")}
     handing_out = {("POST", f"/v1/credentials/{what}") for what in ("add", "rotate", "revoke", "pools")}
     resolving = {("POST", "/v1/resolve"), ("POST", "/v1/resolve/batch")}
-    assert may["recovery"] & changes == attesting | handing_out | resolving | {("POST", "/v1/keys/close")}
+    assert may["recovery"] & changes == attesting | handing_out | resolving
     assert may["operator"] & changes == changes - attesting - {("POST", "/v1/join")}
     assert may["invited"] == {("POST", "/v1/join"), ("GET", "/v1/owner")}
     assert may["viewer"] < may["recovery"] - changes

@@ -112,6 +112,7 @@ async def test_an_invalid_value_creates_and_cancels_nothing():
 
 
 async def test_invalid_declarations_are_rejected():
+    owner, _, _ = live_cluster()
     container = {"name": "a", "image": "debian", "env": [{"name": "PARAM_DRY", "value": "x"}]}
     for settings, message in [
         ({"command": {"argv": ["true"], "env": {"PARAM_PATH": {"secret": "db"}}}}, "already sets PARAM_PATH"),
@@ -131,7 +132,6 @@ async def test_invalid_declarations_are_rejected():
         ({**COMMAND, "jitter_ms": 1}, "runs only manually"),
         ({**COMMAND, "timezone": "Nowhere"}, "runs only manually"),
     ]:
-        owner, _, _ = live_cluster()
         assert message in decoded(await define(owner, settings))["detail"]
 
 

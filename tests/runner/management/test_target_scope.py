@@ -117,7 +117,6 @@ def test_every_target_kind_and_namespaced_change_is_covered_here():
         "/v1/jobs/reschedule",
         "/v1/cancel/batch",
         "/v1/rerun/batch",
-        "/v1/keys/close",
         "/v1/resolve/batch",
     }
     assert routes == changes_of("", "").keys() | others

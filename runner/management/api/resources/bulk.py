@@ -95,7 +95,10 @@ def post_rerun_batch(request: Request) -> ParsedRequest:
     body = body_without_query(request, RerunBatchBody)
     rerun = partial(Rerun, succeeded=body.succeeded, force=body.force or UNSET, timeout_ms=body.timeout_ms or UNSET)
     ops = [rerun(UNSENT, run_id, current=body.current or UNSET, unless_resolved=True) for run_id in body.run_ids]
-    return OwnerRequest(partial(submit_batch, request=request, items=ops, permanent=body.permanent), is_change=True)
+    return OwnerRequest(
+        partial(submit_batch, request=request, items=ops, schedule=body.schedule, permanent=body.permanent),
+        is_change=True,
+    )
 
 
 @router.post(CANCEL_BATCH)
@@ -105,7 +108,7 @@ def post_cancel_batch(request: Request) -> ParsedRequest:
         CancelJob(UNSENT, job.namespace, job_name(job.id), body.only_pending or UNSET) for job in body.jobs
     ]
     ops += [CancelOp(UNSENT, run_id, body.only_pending or UNSET) for run_id in body.run_ids]
-    return OwnerRequest(partial(submit_batch, request=request, items=ops), is_change=True)
+    return OwnerRequest(partial(submit_batch, request=request, items=ops, schedule=body.schedule), is_change=True)
 
 
 def list_matches(

@@ -1,4 +1,4 @@
-"""The cluster: workers, voter replacement and idempotency keys."""
+"""The cluster: workers and voter replacement."""
 
 import sqlite3
 from difflib import get_close_matches
@@ -11,11 +11,9 @@ from fencepost.models.cluster import (
     REPLACE_VOTER,
     ReplaceBody,
 )
-from fencepost.models.keys import CLOSE_KEY
 from fencepost.models.queries import LIST_WORKERS, NoQuery
 from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.tables import credentials, queries
-from fencepost.runner.management.api.idempotency_key import operation_of
 from fencepost.runner.management.api.parameters import (
     body_without_query,
 )
@@ -25,7 +23,6 @@ from fencepost.runner.management.api.replies import json_reply
 from fencepost.runner.management.api.request_kinds import OwnerRequest, ParsedRequest
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.status import workers_form
-from fencepost.runner.management.api.stored_refusals import close_key
 
 MAX_LISTED: Final = 20
 
@@ -69,9 +66,3 @@ def post_replace_voter(request: Request) -> ParsedRequest:
     return OwnerRequest(
         lambda voter: replace_disk(voter.node, voter.owner, body, request.principal.name), is_change=True
     )
-
-
-@router.post(CLOSE_KEY)
-def post_close_key(request: Request) -> ParsedRequest:
-    body_without_query(request, CLOSE_KEY.body)
-    return OwnerRequest(lambda voter: close_key(voter, operation_of(request)), is_change=True)

@@ -59,7 +59,7 @@ def post_resolve_batch(request: Request) -> ParsedRequest:
     body = body_without_query(request, ResolveBatchBody)
     _require_reason(request)
     ops = [resolve_op(request.principal, run_id, body.outcome, is_bulk=True) for run_id in body.run_ids]
-    return OwnerRequest(partial(submit_batch, request=request, items=ops), is_change=True)
+    return OwnerRequest(partial(submit_batch, request=request, items=ops, schedule=body.schedule), is_change=True)
 
 
 @router.post(RESOLVE_RANGE, preview=RangePreview)
