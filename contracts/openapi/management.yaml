@@ -4925,6 +4925,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/QueuedRuns'
+        freed_pools:
+          description: the full pools with Pending runs in which it freed a slot.
+          type: array
+          items:
+            type: string
     AttestedAttempt:
       description: An attested attempt and its run's new state.
       type: object
@@ -6468,6 +6473,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/QueuedRuns'
+        freed_pools:
+          description: the full pools with Pending runs in which it freed a slot.
+          type: array
+          items:
+            type: string
     IncarnationAttested:
       description: The attested attempts of a lost worker incarnation.
       type: object
@@ -6503,6 +6513,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/QueuedRuns'
+        freed_pools:
+          description: the full pools with Pending runs in which it freed a slot.
+          type: array
+          items:
+            type: string
     Invited:
       description: The credential's scope and the invitation's expiry time.
       type: object
@@ -7750,6 +7765,20 @@ components:
         limit:
           type: integer
           minimum: 0
+    PoolQueue:
+      description: A full pool with Pending runs, in which an Unknown or Cancelling attempt holds a slot. Its attestation
+        frees that.
+      type: object
+      required:
+      - pool
+      - count
+      properties:
+        pool:
+          type: string
+        count:
+          description: the pool's Pending runs in the caller's namespaces, including any that also wait for something
+            else.
+          type: integer
     PoolsChanged:
       description: The worker's credential allows these pools.
       type: object
@@ -9511,6 +9540,9 @@ components:
         queued:
           description: present if it is Unknown or Cancelling, and runs wait for it.
           $ref: '#/components/schemas/QueuedRuns'
+        pool_queue:
+          description: present if it is Unknown or Cancelling, and runs wait for its slot in a full pool.
+          $ref: '#/components/schemas/PoolQueue'
         never_launched:
           description: present if it is Unknown or Quiesced, but its worker's ledger shows that no attempt launched.
           type: boolean
@@ -10416,6 +10448,9 @@ components:
         queued:
           description: present if runs wait for it.
           $ref: '#/components/schemas/QueuedRuns'
+        pool_queue:
+          description: present if runs wait for its slot in a full pool.
+          $ref: '#/components/schemas/PoolQueue'
         never_launched:
           description: present if its worker's ledger shows that no attempt of the run launched.
           type: boolean

@@ -50,7 +50,16 @@ _OMITTED: Final = {
     "resolved_done": "resolved as done",
     "resolved_not_needed": "resolved as not needed",
 }
-_UNLISTED: Final = ("again", "before_creation", "cautions", "created", "dependants", "may_have_run", "queued")
+_UNLISTED: Final = (
+    "again",
+    "before_creation",
+    "cautions",
+    "created",
+    "dependants",
+    "freed_pools",
+    "may_have_run",
+    "queued",
+)
 _MAX_FOLLOW_UPS: Final = 20
 _NOT_CANCELLED: Final = frozenset({"Cancelling", "Succeeded", "Failed", "Quiesced"})
 """The states other than Cancelled that a cancellation returns. A rerun or a rescheduling returns none of them."""
@@ -88,6 +97,8 @@ def _format_fields(result: Result[Struct]) -> Page:
                 f"{plural(queue.count, 'queued run')} of {cell(queue.schedule)} can now start:",
                 *name_runs(queue),
             ]
+        for pool in value.freed_pools or ():
+            lines.append(f"Pending runs of the full pool {cell(pool)} may now start; see `fencepost runs`")
         lines += _follow_up_commands(value)
     if isinstance(value, Triggered) and value.queued_behind:
         withdraw = f"fencepost cancel {value.run_id} --pending"

@@ -125,7 +125,7 @@ def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None, sta
     page: list[Part] = [Table(headings, cells, droppable=("REVISION", "INCARNATION"), empty="No unconfirmed attempts.")]
     if not rows:
         return page
-    if queued := list(preview_queues(row.queued for row in rows)):
+    if queued := list(preview_queues(rows)):
         page += ["", *queued]
     if unlaunched := [row for row in rows if row.never_launched]:
         page += ["", f"{plural(len(unlaunched), 'run')} never launched, and had no effect. Attest, then rerun:"]
@@ -262,8 +262,8 @@ def run(details: ShowForm, recovery_config: str | None = None) -> Page:
     if details.outstanding:
         page += ["", Bad(f"It is required, and outstanding. {details.outstanding.note}".rstrip())]
         page += outstanding_text.commands(details.outstanding)
-    if details.queued:
-        page += ["", *preview_queues([details.queued])]
+    if queued := list(preview_queues([details])):
+        page += ["", *queued]
     for attempt in filter(is_attestable, details.attempts):
         page += ["", f"After verifying that attempt {attempt.n} has stopped:"]
         page += [attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)]

@@ -1,12 +1,12 @@
 """Describes the runs that an attestation lets start, for the CLI and the console."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from msgspec import UnsetType
 
 from fencepost.client.formatting import cell, plural
-from fencepost.models.runs import QueuedRuns
+from fencepost.models.runs import PoolQueue, QueuedRuns, ShowForm, UnknownForm
 
 _ORIGINS: Final = {"scheduled": "due", "backfilled": "backfill or rerun of"}
 
@@ -16,12 +16,22 @@ def distinct_queues(queues: Iterable[QueuedRuns | UnsetType]) -> list[QueuedRuns
     return list({each.schedule: each for each in queues if isinstance(each, QueuedRuns)}.values())
 
 
-def preview_queues(queues: Iterable[QueuedRuns | UnsetType]) -> Iterator[str]:
-    """Yield the lines that name the runs which would start, given the `queued` fields of the attempts to attest."""
-    for queue in distinct_queues(queues):
+def preview_queues(attested: Sequence[ShowForm | UnknownForm]) -> Iterator[str]:
+    """Yield the lines that name or count the runs which would start, given the runs or attempts to attest."""
+    for queue in distinct_queues(each.queued for each in attested):
         runs = f"{plural(queue.count, 'queued run')} of {cell(queue.schedule)}"
         yield f"Attesting lets {runs} start. First cancel any whose work was done by hand:"
         yield from name_runs(queue)
+    for sentence in preview_pools(attested):
+        yield f"{sentence} See `fencepost runs --state Pending`."
+
+
+def preview_pools(attested: Sequence[ShowForm | UnknownForm]) -> Iterator[str]:
+    """Yield a sentence for each full pool in which the attestation frees a slot."""
+    counts = {queue.pool: queue.count for each in attested if isinstance(queue := each.pool_queue, PoolQueue)}
+    for pool, count in counts.items():
+        runs = f"its {plural(count, 'Pending run')}" if count else "Pending runs of other namespaces"
+        yield f"Attesting frees capacity in the full pool {cell(pool)}, so {runs} may start."
 
 
 def name_runs(queue: QueuedRuns) -> Iterator[str]:

@@ -6,8 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from msgspec import UnsetType
-
 from fencepost import deprecated
 from fencepost.cli.parser import Commands, Parser, between, text_argument
 from fencepost.cli.restore_wait import send_after_reports
@@ -32,7 +30,7 @@ from fencepost.models.recovery import (
     AttestHostBody,
     AttestIncarnationBody,
 )
-from fencepost.models.runs import AttemptInFull, QueuedRuns, ShowForm, UnknownForm
+from fencepost.models.runs import AttemptInFull, ShowForm, UnknownForm
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 MAX_STATEMENT_CHARS: Final = 1_024
@@ -199,7 +197,7 @@ def _prepare_for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
         row_revision = row.row_revision
         evidence = "; ".join(row.evidence.splitlines()) or "no evidence recorded"
         line = f"attempt {row.n} of run {run_id} on worker {row.worker} is {row.state}: {evidence}"
-        _confirm_current_revisions(arguments, shell, [line], f"--row-revision {row_revision}", [run.queued])
+        _confirm_current_revisions(arguments, shell, [line], f"--row-revision {row_revision}", [run])
     body = AttestBody(
         run_id=run_id,
         attempt=arguments.attempt,
@@ -218,7 +216,7 @@ def _prepare_for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
     if arguments.rows is None:
         rows = _fetch_unconfirmed(arguments.worker, arguments.incarnation, shell)
         listed, summary = attested_rows(rows), tuple(map(_describe_attempt, rows))
-        _confirm_current_revisions(arguments, shell, summary, _row_options(listed), [row.queued for row in rows])
+        _confirm_current_revisions(arguments, shell, summary, _row_options(listed), rows)
     else:
         listed = tuple(AttestedBody(*row) for row in arguments.rows)
         summary = tuple(f"attempt {row.attempt} of run {row.run_id}" for row in listed)
@@ -269,7 +267,7 @@ def _confirm_host(host: str, shell: Shell) -> tuple[AttestedBody, ...]:
     lines = [
         f"This attestation covers {count} on host {host}, and no pod or remote job that runs elsewhere:",
         *(f"  {cell(_describe_attempt(row))}, worker {cell(row.worker)}" for row in preview.covered),
-        *preview_queues(row.queued for row in preview.covered),
+        *preview_queues(preview.covered),
         *map(cell, preview.warnings),
     ]
     if shell.confirm is None:
@@ -291,7 +289,7 @@ def _repeat_with(arguments: Namespace, listed: Sequence[AttestedBody]) -> Mappin
 
 
 def _confirm_current_revisions(
-    arguments: Namespace, shell: Shell, rows: Sequence[str], options: str, queues: Sequence[QueuedRuns | UnsetType]
+    arguments: Namespace, shell: Shell, rows: Sequence[str], options: str, attested: Sequence[ShowForm | UnknownForm]
 ) -> None:
     """Ask at a terminal whether the current rows are meant. A script gets a warning; the owner still checks evidence.
 
@@ -300,7 +298,7 @@ def _confirm_current_revisions(
         Failure: the answer is no.
     """
     current_rows = "; ".join(cell(row) for row in rows)
-    queued = list(preview_queues(queues))
+    queued = list(preview_queues(attested))
     if shell.confirm is None:
         if queued:
             shell.write("\n".join(queued), None)

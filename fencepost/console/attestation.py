@@ -7,7 +7,7 @@ from typing import Final
 from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.client.lost_hosts import attested_rows, format_row, preview_host
-from fencepost.client.queued_runs import distinct_queues
+from fencepost.client.queued_runs import distinct_queues, preview_pools
 from fencepost.conditions import health
 from fencepost.console.context import PageContext
 from fencepost.models.common import MAX_ATTESTED
@@ -77,7 +77,8 @@ async def load_host(ctx: PageContext) -> Mapping[str, object]:
 def _queued_runs(attested: Sequence[ShowForm | UnknownForm]) -> dict[str, object]:
     """Return the data of `queued_runs.html`: the runs that the attestation lets start."""
     zones = {f"{each.namespace}/{each.schedule}": each.timezone for each in attested}
-    return {"queues": distinct_queues(each.queued for each in attested), "zones": zones}
+    queues = distinct_queues(each.queued for each in attested)
+    return {"queues": queues, "zones": zones, "freed_pools": list(preview_pools(attested))}
 
 
 def _statement(text: str) -> dict[str, str]:

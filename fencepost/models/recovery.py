@@ -97,6 +97,7 @@ class Attested(Decided):
     Attributes:
         attesting_does_not: caveats on the meaning of an attestation.
         queued: the runs that were waiting, and can now start.
+        freed_pools: the full pools with Pending runs in which it freed a slot.
     """
 
     run_id: str
@@ -106,6 +107,7 @@ class Attested(Decided):
     attesting_does_not: list[str]
     skipped: list[SkippedMeanwhile] | UnsetType = UNSET
     queued: list[QueuedRuns] | UnsetType = UNSET
+    freed_pools: list[str] | UnsetType = UNSET
 
 
 class IncarnationAttested(Decided):
@@ -114,6 +116,7 @@ class IncarnationAttested(Decided):
     Attributes:
         attesting_does_not: caveats on the meaning of an attestation.
         queued: the runs that were waiting, and can now start.
+        freed_pools: the full pools with Pending runs in which it freed a slot.
     """
 
     worker: str
@@ -122,6 +125,7 @@ class IncarnationAttested(Decided):
     attesting_does_not: list[str]
     skipped: list[SkippedMeanwhile] | UnsetType = UNSET
     queued: list[QueuedRuns] | UnsetType = UNSET
+    freed_pools: list[str] | UnsetType = UNSET
 
 
 class RetiredIncarnation(Struct):
@@ -139,6 +143,7 @@ class HostAttested(Decided):
         remaining: unconfirmed attempts on a host of this name that the attestation did not list.
         attesting_does_not: caveats on the meaning of an attestation.
         queued: the runs that were waiting, and can now start.
+        freed_pools: the full pools with Pending runs in which it freed a slot.
     """
 
     host: str
@@ -149,6 +154,7 @@ class HostAttested(Decided):
     attesting_does_not: list[str]
     skipped: list[SkippedMeanwhile] | UnsetType = UNSET
     queued: list[QueuedRuns] | UnsetType = UNSET
+    freed_pools: list[str] | UnsetType = UNSET
 
 
 ATTEST: Final = Mutation("/v1/attest", AttestBody, Attested)

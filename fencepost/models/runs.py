@@ -204,6 +204,17 @@ class QueuedRuns(Struct, frozen=True):
     runs: list[QueuedRun]
 
 
+class PoolQueue(Struct, frozen=True):
+    """A full pool with Pending runs, in which an Unknown or Cancelling attempt holds a slot. Its attestation frees that.
+
+    Attributes:
+        count: the pool's Pending runs in the caller's namespaces, including any that also wait for something else.
+    """
+
+    pool: str
+    count: int
+
+
 class UnknownForm(Struct, frozen=True, kw_only=True):
     """An attempt that recovery staff can attest.
 
@@ -221,6 +232,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         restored: it predates a restore, so a later attempt of the run may be running on any host.
         engine: as `kind`, but a task whose start was reported is `in_process` or, if it is isolated, `command`.
         queued: present if runs wait for it.
+        pool_queue: present if runs wait for its slot in a full pool.
         never_launched: present if its worker's ledger shows that no attempt of the run launched.
     """
 
@@ -248,6 +260,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     restored: bool = False
     engine: str | None = None
     queued: QueuedRuns | UnsetType = UNSET
+    pool_queue: PoolQueue | UnsetType = UNSET
     never_launched: bool | UnsetType = UNSET
 
 
@@ -316,6 +329,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
             resolved as done, so that a rerun needs `succeeded`.
         definition_changed: present if its schedule's target, pool, retry policy or `on_unknown` has changed since.
         queued: present if it is Unknown or Cancelling, and runs wait for it.
+        pool_queue: present if it is Unknown or Cancelling, and runs wait for its slot in a full pool.
         dependants: the schedules that a successful rerun would concern; omitted if there are none.
     """
 
@@ -337,6 +351,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     may_be_complete: bool | UnsetType = UNSET
     has_older_events: bool | UnsetType = UNSET
     queued: QueuedRuns | UnsetType = UNSET
+    pool_queue: PoolQueue | UnsetType = UNSET
     never_launched: bool | UnsetType = UNSET
     definition_changed: bool | UnsetType = UNSET
     dependants: list[DependantForm] | UnsetType = UNSET

@@ -386,6 +386,7 @@ async def replays(attestation):
     await site.backfill(-3, -3)
     site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     await site.apply(occurrences.HOURLY | {"cron": "30 * * * *"})
+    await site.post("apply", {"pools": [{"name": "default", "limit": 1}]})
     row = {"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision}
     statement = dict.fromkeys(("attester", "statement", "evidence"), "checked")
     covered = {

@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.states.attempt_guards import permit_expiry_ms
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.evidence import ALIVE, attestation_fact, liveness_detail
 from fencepost.runner.checkpoint.tables import attestable, coverage
+from fencepost.runner.checkpoint.tables.pool_queue import pools_held_up_by
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import format_timestamp
 from fencepost.worker.protocol.kinds import TARGET_KINDS
@@ -47,7 +48,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
     if _is_too_long(op):
         return OpResult("refused", "attestation_too_long")
     run, history = found
-    queued = _queued_behind(commit, [run])
+    queued = _queued_behind(commit, [run]) | _freed_pools(commit, [attempt])
     settled = _quiesce(commit, run, history, op, op.row_revision, attempt)
     if isinstance(settled, Denied):
         detail: dict[str, object] = {"state": attempt.state.value, "row_revision": attempt.revision}
@@ -118,6 +119,7 @@ def _quiesce_listed(commit: Commit, op: _GroupOp) -> dict[str, object]:
     """Quiesce the checked attempts of an attestation; return the fields of the result."""
     attested, runs = [], []
     queued = _queued_behind(commit, filter(None, (commit.cache.run(row.run_id) for row in op.attempts)))
+    queued |= _freed_pools(commit, _listed_attempts(commit, op))
     for row in op.attempts:
         found = run_with_history(commit, row.run_id)
         assert found is not None, "it was listed a moment ago"
@@ -138,6 +140,14 @@ def _queued_behind(commit: Commit, runs: Iterable[Run]) -> dict[str, object]:
         return {}
     by_schedule = {each.schedule: each for run in runs if (each := queued_behind(commit, run))}
     return {"queued": [to_builtins(by_schedule[name]) for name in sorted(by_schedule)]} if by_schedule else {}
+
+
+def _freed_pools(commit: Commit, attempts: Iterable[Attempt]) -> dict[str, object]:
+    """Return the reply's `freed_pools` field. Call it before attesting."""
+    if not commit.has(Feature.UNCERTAIN_HOLDERS):
+        return {}
+    names = pools_held_up_by(commit.tables, attempts)
+    return {"freed_pools": names} if names else {}
 
 
 def _skipped_while_open(commit: Commit, runs: Sequence[Run]) -> dict[str, object]:

@@ -197,7 +197,7 @@ def test_a_rerun_stays_unknown_after_its_job_is_gone(shop):
 def test_another_credential_cannot_refuse_an_action_that_began(shop):
     assert shop.post("/v1/rerun/batch", {"run_ids": [fail_a_run(shop)]}, shop.key).status == 200
     body = {"run_ids": [], "outcome": "done", "schedule": "demo/tock"}
-    refusal = decoded(shop.post("/v1/resolve/batch?because=paid", body, shop.key, principal=RECOVERY))
+    refusal = decoded(shop.post("/v1/resolve/batch", body, shop.key, because="paid", principal=RECOVERY))
     assert (refusal["status"], "again" in refusal) == (404, False)
 
 
@@ -205,8 +205,9 @@ def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monk
     monkeypatch.setattr(pruning, "MAX_ROWS", 3)
     monkeypatch.setattr(pruning, "DELETIONS_PER_STEP", 2)
     for name in "abcde":
-        assert shop.post("/v1/apply?set=old", {"schedules": [TICK | {"name": name}]}).status == 200
-    path = "/v1/apply?set=old&prune=true&namespaces=demo"
+        assert shop.post("/v1/apply", {"schedules": [TICK | {"name": name}]}, source="file", set="old").status == 200
+    prune = {"source": "file", "set": "old", "prune": "true", "namespaces": "demo"}
+    too_few = prune | {"max_deletions": "1"}
     submit, calls = shop.live.submit, count()
 
     async def lose_ownership(op):
@@ -215,11 +216,11 @@ def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monk
         return await submit(op)
 
     monkeypatch.setattr(shop.live, "submit", lose_ownership)
-    assert shop.post(path, {}, shop.key).status == 503
+    assert shop.post("/v1/apply", {}, shop.key, **prune).status == 503
     for _ in range(2):  # the second gets the stored refusal
-        refusal = decoded(shop.post(f"{path}&max_deletions=1", {}, shop.key))
+        refusal = decoded(shop.post("/v1/apply", {}, shop.key, **too_few))
         assert (refusal["status"], refusal["certainty"]) == (409, "unknown")
-    assert decoded(shop.post(f"{path}&max_deletions=1", {}))["certainty"] == "not_done"
+    assert decoded(shop.post("/v1/apply", {}, **too_few))["certainty"] == "not_done"
 
 
 def test_a_key_from_before_a_restore_is_not_reported_as_unused(shop):

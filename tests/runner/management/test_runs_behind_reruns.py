@@ -7,7 +7,8 @@ import pytest
 from fencepost.cli.shell import Shell
 from fencepost.commands import parser
 from fencepost.errors import Failure
-from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, LoseOp
 from fencepost.runner.checkpoint.tables import queries
 from tests.fencepost.console.test_bulk_actions import hidden_fields, submit
 from tests.runner.management.test_queued_reruns import fail
@@ -160,6 +161,43 @@ async def test_the_console_names_the_queued_runs(site):
         await pages.sign_in()
         for dialog in (f"attest?run_id={rerun[0]}&attempt=2&row_revision=1", "attest-host?host=web-1"):
             assert "Attesting lets 2 queued runs of demo/tick start" in await pages.get(f"act/{dialog}")
+
+
+async def unknown_run_in_pool(site, limit):
+    """Return an Unknown attempt in a pool in which two runs of other schedules are Pending."""
+    schedules = [HOURLY | {"name": name, "pool": "bank"} for name in ("tick", "pay", "refund")]
+    assert "schedules" in await site.post(
+        "apply", {"pools": [{"name": "bank", "limit": limit}], "schedules": schedules}
+    )
+    run_id = (await site.post("trigger"))["run_id"]
+    assert site.live.commit(ClaimOp(run_id, 1, "w1", "a", "l", ("bank",), host="web-1")).kind == "claimed"
+    binding = binding_of(queries.head(site.db), queries.run(site.db, run_id), queries.attempts(site.db, run_id)[-1])
+    assert site.live.commit(AdmitOp("w1", binding, "permit")).kind == "granted"
+    for name in ("pay", "refund"):
+        await site.post("trigger", NAME | {"name": name})
+    lose(site, (run_id, 1))
+    site.clock.now_ms += 120_000  # its permit expires
+    return run_id, 1
+
+
+@pytest.mark.parametrize(("limit", "is_full"), [(1, True), (2, False)])
+@pytest.mark.parametrize("target", ["RUN 1 --row-revision REVISION", "--host web-1 --row RUN:1:REVISION"])
+def test_attest_counts_the_runs_that_wait_for_its_pool(site, monkeypatch, limit, is_full, target):
+    run_id, _ = asyncio.run(unknown_run_in_pool(site, limit))
+    for line in ("unknown", f"show {run_id}"):
+        assert ("full pool bank, so its 2 Pending runs may start" in cli(site, line, has_key=False)) == is_full
+    monkeypatch.setattr(incident, "OPERATOR", RECOVERY)
+    target = target.replace("RUN", run_id).replace("REVISION", str(queries.attempts(site.db, run_id)[-1].revision))
+    output = cli(site, f"attest {target} {OPTIONS} --despite-evidence off")
+    assert ("Pending runs of the full pool bank may now start" in output) == is_full
+
+
+async def test_the_console_counts_the_runs_that_wait_for_the_pool(site):
+    run_id, _ = await unknown_run_in_pool(site, 1)
+    async with console((site.owner, site.follower), now_ms=lambda: site.clock.now_ms) as pages:
+        await pages.sign_in()
+        for dialog in (f"attest?run_id={run_id}&attempt=1&row_revision=1", "attest-host?host=web-1"):
+            assert "full pool bank, so its 2 Pending runs may start" in await pages.get(f"act/{dialog}")
 
 
 def test_trigger_reports_that_it_queues(site):

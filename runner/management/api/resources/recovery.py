@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     Operation,
 )
 from fencepost.runner.checkpoint.records import Attempt
+from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.attestable import FIRST_CURSOR, Cursor
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
@@ -40,6 +41,7 @@ from fencepost.runner.management.api.parameters import (
     check_statement,
 )
 from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
+from fencepost.runner.management.api.pool_queues import pool_queues
 from fencepost.runner.management.api.request_kinds import Change, Page, ParsedRequest, Read
 from fencepost.runner.management.api.restore_wait import require_visible_and_reported
 from fencepost.runner.management.api.router import Router
@@ -111,7 +113,7 @@ def list_attestable(
     attempts = list(attestable.iter_attestable(db, after, limit, namespace=principal.namespaces, **filters))
     found: list[UnknownForm] = []
     commit = Commit.read_only(db, 0, VERSION)
-    generation = commit.head.generation
+    generation, queues = commit.head.generation, pool_queues(db, principal, attempts)
     for attempt in attempts:
         if (run := queries.run(db, attempt.run_id)) is None or not may_access(principal, run.namespace):
             continue
@@ -121,6 +123,8 @@ def list_attestable(
         form = unknown_form(run, redacted, since_ms, zones[run.schedule_id], generation)
         if is_reported_unlaunched(attempt) and never_launched(commit.head, queries.attempts(db, run.run_id)):
             form = replace(form, never_launched=True)
+        if holds_capacity(attempt) and not attempt.exempt:
+            form = replace(form, pool_queue=queues.get(attempt.authority, UNSET))
         found.append(replace(form, queued=queued_behind(commit, run) or UNSET))
     return Page(found, _format_cursor(attempts[-1]) if len(attempts) == limit else None)
 

@@ -71,6 +71,7 @@ from fencepost.runner.management.api.permissions import (
     redact_output,
     visible_run,
 )
+from fencepost.runner.management.api.pool_queues import pool_queues
 from fencepost.runner.management.api.request_kinds import (
     Change,
     DeferredChange,
@@ -266,6 +267,7 @@ def show_run(
     if has_earlier_definition(commit, run):
         form = replace(form, definition_changed=True)
     form = replace(form, queued=queued_behind(commit, run) or UNSET)
+    form = replace(form, pool_queue=next(iter(pool_queues(db, principal, attempts).values()), UNSET))
     if run.state in TERMINAL and (dependants := dependants_of_rerun(commit, run)):
         form = replace(form, dependants=dependants)
     return replace(form, restored=True) if is_from_backup(db, queries.head(db), run) else form
