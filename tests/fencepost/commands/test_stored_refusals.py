@@ -2,8 +2,10 @@
 
 import shlex
 from itertools import count
+from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 
 import fencepost.testing
 from fencepost.cli.shell import Shell
@@ -207,20 +209,24 @@ def test_an_apply_that_pruned_before_it_was_refused_is_never_not_done(shop, monk
     for name in "abcde":
         assert shop.post("/v1/apply", {"schedules": [TICK | {"name": name}]}, source="file", set="old").status == 200
     prune = {"source": "file", "set": "old", "prune": "true", "namespaces": "demo"}
-    too_few = prune | {"max_deletions": "1"}
-    submit, calls = shop.live.submit, count()
+    submit = shop.live.submit
 
     async def lose_ownership(op):
-        if next(calls) == 1:
-            raise NotApplied(NotAppliedReason.NOT_LEADER)
+        monkeypatch.setattr(shop.live, "submit", AsyncMock(side_effect=NotApplied(NotAppliedReason.NOT_LEADER)))
         return await submit(op)
+
+    async def overtaken(op):  # as if another deployment had added definitions after the owner's check
+        return await submit(replace(op, pruning=replace(op.pruning, limit=0)) if op.pruning else op)
 
     monkeypatch.setattr(shop.live, "submit", lose_ownership)
     assert shop.post("/v1/apply", {}, shop.key, **prune).status == 503
-    for _ in range(2):  # the second gets the stored refusal
-        refusal = decoded(shop.post("/v1/apply", {}, shop.key, **too_few))
-        assert (refusal["status"], refusal["certainty"]) == (409, "unknown")
-    assert decoded(shop.post("/v1/apply", {}, **too_few))["certainty"] == "not_done"
+    monkeypatch.setattr(shop.live, "submit", overtaken)
+    unstored = decoded(shop.post("/v1/apply", {}, shop.key, **prune, max_deletions="1"))
+    assert (unstored["status"], "again" in unstored) == (409, False)
+    for again in (False, True):
+        stored = decoded(shop.post("/v1/apply", {}, shop.key, **prune))
+        assert (stored["status"], stored["certainty"], stored["again"]) == (409, "unknown", again)
+    assert decoded(shop.post("/v1/apply", {}, **prune))["certainty"] == "not_done"
 
 
 def test_a_key_from_before_a_restore_is_not_reported_as_unused(shop):
