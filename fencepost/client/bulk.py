@@ -171,7 +171,7 @@ def batches(
         run_ids = [each.run.run_id for each in batch if each.run is not None]
         if query["action"] == "rerun":
             options = {name: bool(query.get(name)) for name in ("succeeded", "force", "permanent", "current")}
-            yield RERUN_BATCH.call(RerunBatchBody(run_ids, timeout_ms=timeout_ms, **options))
+            yield RERUN_BATCH.call(RerunBatchBody(run_ids, timeout_ms=timeout_ms, schedule=None, **options))
         elif query["action"] == "resolve":
             assert decision is not None, "a resolution has no default outcome"
             yield RESOLVE_BATCH.call(ResolveBatchBody(run_ids, decision))
