@@ -16,7 +16,8 @@ from typing import BinaryIO, Final, cast
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync
-from fencepost.cluster.storage.page_checksums import PAGE_BYTES, Checksums, PageChecksums, read_page_checksums
+from fencepost.cluster.storage.checksum_file import Checksums
+from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums, read_page_checksums
 from fencepost.cluster.storage.pinned_file import PinnedFile
 from fencepost.cluster.storage.sqlite import CorruptDatabase, open_reader
 

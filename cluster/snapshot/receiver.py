@@ -20,7 +20,7 @@ from fencepost.cluster.snapshot.copy import (
     freeing_in_background,
 )
 from fencepost.cluster.storage import fsync
-from fencepost.cluster.storage.page_checksums import Checksums
+from fencepost.cluster.storage.checksum_file import Checksums
 
 _log = structlog.get_logger("cluster.snapshot")
 

@@ -44,8 +44,8 @@ from fencepost.cluster.storage.checkpoint_db_file import (
     verify_file,
 )
 from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION, PLACEHOLDER_DIGEST
+from fencepost.cluster.storage.checksum_file import Checksums
 from fencepost.cluster.storage.contents import ContentsScan
-from fencepost.cluster.storage.page_checksums import Checksums
 from fencepost.cluster.storage.pinned_file import PinnedFile, Pins
 from fencepost.cluster.storage.sqlite import INCREMENTAL, UNREADABLE, open_reader, open_writer, unusable_file_error
 from fencepost.cluster.storage.trial import PackedResult, Trial, packed_result

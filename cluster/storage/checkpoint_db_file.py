@@ -13,7 +13,8 @@ from typing import Final
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
-from fencepost.cluster.storage.page_checksums import Checksums, PageChecksums
+from fencepost.cluster.storage.checksum_file import Checksums
+from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import UNREADABLE, unusable_file_error
 
 QUARANTINE_FILE: Final = "checkpoint.db.changed"
@@ -50,11 +51,12 @@ def verify_file(
     try:
         checksums = PageChecksums(path)
         is_unverified = not checksums.path.exists()
+        # Before connecting: SQLite copies the WAL when the connection closes, even after an error.
+        checksums.record_commits()
+        checksums.sync()
         with closing(connect()) as db:
             if checkpoint_db_schema.tables_exist(db):
                 checkpoint_db_schema.read_applied_state(path, db, identity)
-            checksums.record_commits()
-            checksums.sync()
             complete, _ = wal.finish(db)
         if not complete:  # another process reads it
             wal.sync_leftover(path)  # its header may be from `wal.restart_unsynced`

@@ -4,36 +4,30 @@ SQLite modifies checkpoint.db only by copying pages from the WAL. Each commit ap
 and these are synced before the pages are copied. At startup, all pages must therefore match one single commit. SQLite
 verifies the WAL itself.
 
-The file has a base record, written at startup or after a WAL checkpoint, then one record per commit. If it is missing or
-corrupt, checkpoint.db cannot be verified and the checksums are regenerated from it.
+The file has a base record, written at startup or after a WAL checkpoint, then one record per commit. Records that a
+power loss took before their sync are computed again from the WAL. If the file is missing or has lost synced records,
+checkpoint.db cannot be verified and the checksums are regenerated from it.
 """
 
-import struct
 import zlib
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import structlog
 
-from fencepost.cluster.storage import fsync
+from fencepost.cluster.storage.checksum_file import ORIGIN, Checksums, ChecksumWriter, Contents, decode, replace_file
 
 PAGE_BYTES: Final = 4096  # SQLite's default
 LOCK_PAGE: Final = (1 << 30) // PAGE_BYTES  # SQLite never writes the page at 1 GiB
 _PAGES_PER_READ: Final = 256  # pages per read
 
 WAL_HEADER: Final = 32
+_SALT: Final = slice(16, 24)  # in the WAL header
 FRAME_HEADER: Final = 24
 FRAME_BYTES: Final = FRAME_HEADER + PAGE_BYTES
-
-_MAGIC: Final = b"FPS1"
-_RECORD: Final = struct.Struct("<II")  # how many numbers follow, and their CRC-32
-
-Checksums: TypeAlias = "array[int]"
-"""Checksums indexed by page. A commit record instead has an `_ORIGIN` header, then (page, checksum) pairs."""
-_ORIGIN: Final = 3  # header integers: the WAL salt (two), and the commit's last frame
 
 _log = structlog.get_logger("cluster.sums")
 
@@ -57,10 +51,16 @@ class PageChecksums:
         self._db, self._wal = path, path.with_name(f"{path.name}-wal")
         self.path = path.with_suffix(".sums")
         self._newest: Checksums = array("I")
-        self._appended_pages, self._unsynced = 0, self.path.exists()  # a process that was killed may not have synced it
+        self._appended_pages = 0
         self._page_count: int | None = None  # as of the last commit read from the WAL
-        newest = self._read_records()[1:][-1:]
+        self._unwritten: list[Checksums] = []  # commits that were read from the WAL, but are not in the file
+        contents = self._read_file()
+        newest = contents.records[1:][-1:]
         self._salt, self._frames = (newest[0][:2].tobytes(), newest[0][2]) if newest else (b"", 0)
+        wal_has_the_rest = bool(newest) and self._salt == self._read_wal_salt()
+        # Appending after a gap would make the file look complete, and a sound database corrupt.
+        can_resume = contents.is_complete or wal_has_the_rest
+        self._writer = ChecksumWriter(self.path, contents) if can_resume else None
 
     def check(self, known: "Checksums | None" = None) -> bool:
         """Return whether all pages are intact, and if so write a new base record.
@@ -89,17 +89,17 @@ class PageChecksums:
         Raises:
             OSError: a file cannot be read or written.
         """
-        first, *commits = self._read_records() or [array("I")]
-        self._newest = first
+        if self._writer is None:
+            self.path.unlink(missing_ok=True)  # the next startup regenerates them
+            return
+        self._newest, *commits = self._read_file().records
         for commit in commits:
             self._apply_commit(commit)
-        if not first:  # the next startup regenerates them
-            self.path.unlink(missing_ok=True)
 
     def matches_file(self) -> bool:
         """Return whether all pages are intact, without writing. Raises `OSError` if a file is unreadable.
 
-        Pages are intact if they match any recorded commit, or if no checksums are recorded.
+        Pages are intact if they match any recorded commit, or if the checksum file is missing or corrupt.
         """
         return self._matches(read_page_checksums(self._db))
 
@@ -112,14 +112,22 @@ class PageChecksums:
         Raises:
             OSError: a file cannot be read.
         """
-        records = self._read_records()
+        contents = self._read_file()
         found = read_page_checksums(copy)
-        return not records or _matches_any_commit(found, *records, *self._read_new_commits(), skip_page=0)
+        is_match = _matches_any_commit(found, contents, self._read_new_commits(), skip_page=0)
+        return is_match or not self._can_prove_corruption(contents)
 
     def _matches(self, found: Checksums) -> bool:
-        """Return whether `found` matches the checksums of a recorded commit; True if none are recorded."""
-        records = self._read_records()
-        return not records or (len(found) >= _declared_pages(self._db) and _matches_any_commit(found, *records))
+        """Return whether `found` matches the checksums of a recorded commit; True if that commit's may be lost."""
+        contents = self._read_file()
+        is_match = len(found) >= _declared_pages(self._db) and _matches_any_commit(found, contents, self._unwritten)
+        return is_match or not self._can_prove_corruption(contents)
+
+    def _can_prove_corruption(self, contents: Contents) -> bool:
+        """Return whether a mismatch is the database's fault; log a warning if it may be the checksum file's."""
+        if not contents.is_complete and self.path.exists():
+            _log.warning("checkpoint.sums is corrupt; using checkpoint.db without verification")
+        return contents.is_complete
 
     def last_commit(self) -> LastCommit:
         """Record new commits, and describe the newest. May raise `OSError`."""
@@ -131,29 +139,28 @@ class PageChecksums:
 
         They are not durable until `sync`. May raise `OSError`.
         """
-        records = []
         for commit in self._read_new_commits():
             self._apply_commit(commit)
             del self._newest[self._page_count :]
-            records.append(_encode_record(commit))
-        if records and self.path.exists():
-            with self.path.open("ab") as file:
-                file.write(b"".join(records))
-            self._unsynced = True
+            self._unwritten.append(commit)
+        if not self.path.exists():
+            self._writer, self._unwritten = None, []
+        elif self._writer is not None:
+            self._writer.append(self._unwritten)
+            self._unwritten = []  # only now, so that the next call repeats a failed write
 
     def _apply_commit(self, commit: Checksums) -> None:
         """Merge a commit record's page checksums into the in-memory table."""
-        pages = commit[_ORIGIN::2]
+        pages = commit[ORIGIN::2]
         self._newest.extend([0] * (max(pages) + 1 - len(self._newest)))
-        for page, checksum in zip(pages, commit[_ORIGIN + 1 :: 2], strict=True):
+        for page, checksum in zip(pages, commit[ORIGIN + 1 :: 2], strict=True):
             self._newest[page] = checksum
         self._appended_pages += len(pages)
 
     def sync(self) -> None:
         """Sync the recorded checksums, from any thread. Required before copying the WAL; may raise `OSError`."""
-        if self._unsynced:
-            self._unsynced = False
-            fsync.sync_file(self.path)
+        if (writer := self._writer) is not None:
+            writer.sync()
 
     def compact(self) -> None:
         """Rewrite the checksum file as one record once it has more appended checksums than the database has pages.
@@ -164,17 +171,23 @@ class PageChecksums:
             self._write_base_record()
 
     def _write_base_record(self) -> None:
-        """Overwrite the file with one record of all current checksums, fsync it and reset the append state."""
-        self.path.write_bytes(_MAGIC + _encode_record(self._newest))  # a torn write reads as no checksums
-        fsync.sync_file(self.path)
-        self._appended_pages, self._unsynced = 0, False
+        """Replace the file with one record of all current checksums, and reset the append state."""
+        self._writer = replace_file(self.path, self._newest)
+        self._appended_pages, self._unwritten = 0, []
+
+    def _read_wal_salt(self) -> bytes:
+        try:
+            with self._wal.open("rb") as wal:
+                return wal.read(WAL_HEADER)[_SALT]
+        except FileNotFoundError:
+            return b""
 
     def _read_new_commits(self) -> Iterator[Checksums]:
         """Yield the page checksums of each new WAL transaction, advancing the stored read position."""
         if not self._wal.exists():
             return
         with self._wal.open("rb") as wal:
-            salt = wal.read(WAL_HEADER)[16:24]
+            salt = wal.read(WAL_HEADER)[_SALT]
             if salt != self._salt:  # SQLite restarted the WAL
                 self._salt, self._frames = salt, 0
             wal.seek(WAL_HEADER + self._frames * FRAME_BYTES)
@@ -191,24 +204,8 @@ class PageChecksums:
                     yield array("I", salt) + array("I", [self._frames]) + _without_pages_from(pages, sums)
                     sums = array("I")
 
-    def _read_records(self) -> Sequence[Checksums]:
-        """Read the base and commit records; empty if the file is missing or, with a logged warning, corrupt."""
-        if not self.path.exists():
-            return ()
-        content, offset, records = self.path.read_bytes(), len(_MAGIC), list[Checksums]()
-        while offset < len(content):
-            head = content[offset : offset + _RECORD.size].ljust(_RECORD.size)
-            count, checksum = _RECORD.unpack(head)
-            body = content[offset + _RECORD.size : offset + _RECORD.size + 4 * count]
-            min_count = _ORIGIN + 2 if records else 1  # power loss can leave zeros, whose checksum is 0
-            if count < min_count or len(body) != 4 * count or zlib.crc32(body) != checksum:
-                break
-            records.append(array("I", body))
-            offset += _RECORD.size + len(body)
-        if offset != len(content) or not content.startswith(_MAGIC):
-            _log.warning("checkpoint.sums is corrupt; using checkpoint.db without verification")
-            return ()
-        return records
+    def _read_file(self) -> Contents:
+        return decode(self.path.read_bytes() if self.path.exists() else b"")
 
 
 def read_page_checksums(path: Path, limit: int | None = None) -> Checksums:
@@ -237,23 +234,22 @@ def _page_checksums(path: Path) -> Iterator[int]:
                 yield zlib.crc32(block[start : start + PAGE_BYTES])
 
 
-def _encode_record(numbers: Checksums) -> bytes:
-    """Encode page checksums behind a header with their count and CRC-32."""
-    body = numbers.tobytes()
-    return _RECORD.pack(len(numbers), zlib.crc32(body)) + body
-
-
-def _matches_any_commit(found: Checksums, first: Checksums, *commits: Checksums, skip_page: int = LOCK_PAGE) -> bool:
-    """Return whether all pages except `skip_page` match the base record or the state after one of the commits.
+def _matches_any_commit(
+    found: Checksums, contents: Contents, later: Iterable[Checksums], skip_page: int = LOCK_PAGE
+) -> bool:
+    """Return whether all pages except `skip_page` match the base record or the state after a recorded or `later` commit.
 
     Recorded pages beyond `found` are ignored, because the file may have shrunk. Its first page holds its length.
     """
+    if not contents.records:
+        return False
+    first, *commits = *contents.records, *later
     mismatched = {page for page, (now, then) in enumerate(zip(found, first, strict=False)) if now != then}
     mismatched.update(range(len(first), len(found)))
     mismatched -= {LOCK_PAGE, skip_page}
     matched = not mismatched
     for commit in commits:
-        for page, checksum in zip(commit[_ORIGIN::2], commit[_ORIGIN + 1 :: 2], strict=True):
+        for page, checksum in zip(commit[ORIGIN::2], commit[ORIGIN + 1 :: 2], strict=True):
             matches = page == skip_page or page >= len(found) or found[page] == checksum
             (mismatched.discard if matches else mismatched.add)(page)
         matched = matched or not mismatched

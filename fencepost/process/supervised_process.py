@@ -168,5 +168,6 @@ def _exit_reason(log: Path) -> str:
     with log.open("rb") as file:
         file.seek(max(0, log.stat().st_size - LOG_TAIL_BYTES))
         last = file.read().decode(errors="replace").rstrip().rpartition("\n")[2]
+    last = last.rpartition("\0")[2]  # a power loss can end the previous process's log with zeros
     reason = full_disk_advice(log.parent) or (last.removeprefix(ERROR_PREFIX) if last.startswith(ERROR_PREFIX) else "")
     return f": {reason}" if reason else ""

@@ -123,6 +123,7 @@ def test_c72_each_step_is_on_disk_before_the_next_begins(
     tmp_path: Path, copy: Copy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log, checkpoint = voter(tmp_path / "late", 5, 8)
+    checkpoint.finish_wal()  # it may compact the checksums, which syncs the folder
     done: list[str] = []
     sync_file, sync_folder, replace, unlink = fsync.sync_file, fsync.sync_folder, Path.replace, Path.unlink
 

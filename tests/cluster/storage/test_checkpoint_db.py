@@ -171,7 +171,7 @@ def test_a_background_wal_copy_includes_only_checksummed_pages(path: Path, monke
     backfill, known = wal.backfill, {crc32(bytes(PAGE_BYTES))}  # a page that is not copied yet may be a hole
 
     def while_the_loop_goes_on(what: Path) -> None:
-        known.update(chain.from_iterable(PageChecksums(path)._read_records()))
+        known.update(chain.from_iterable(PageChecksums(path)._read_file().records))
         store.apply(entry(3, "b"))
         store.commit()
         backfill(what)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cluster.storage import page_checksums, wal
+from fencepost.cluster.storage import fsync, page_checksums, wal
 from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums
 from fencepost.cluster.storage.sqlite import open_writer
 
@@ -112,21 +112,12 @@ def test_a_file_that_is_longer_or_shorter_is_found(file: File) -> None:
 
 def test_corrupt_checksums_cause_no_false_alarm(file: File) -> None:
     file.commit(0)
+    file.sums.sync()
     file.db.close()
     for offset in range(file.sums.path.stat().st_size):
         path = file.killed(f"sum{offset}")
         flip(path.with_suffix(".sums"), offset)
         assert PageChecksums(path).matches_file()
-
-
-def test_checksums_torn_by_power_loss_cause_no_false_alarm(file: File) -> None:
-    file.commit(0)
-    file.db.close()
-    whole = file.sums.path.read_bytes()
-    for n, content in enumerate((b"", whole[:-3], whole + bytes(8), whole + bytes(500), whole[:600] + bytes(64))):
-        path = file.killed(f"left{n}")
-        path.with_suffix(".sums").write_bytes(content)
-        assert started(path)
 
 
 def test_a_torn_wal_causes_no_false_alarm_and_does_not_block_startup(file: File) -> None:
@@ -157,11 +148,11 @@ def test_checksums_left_by_a_killed_process_are_synced_before_the_wal_is_copied(
     synced: list[Path] = []
     file.commit(0)
     path = file.killed("killed")
-    monkeypatch.setattr(page_checksums.fsync, "sync_file", synced.append)
+    monkeypatch.setattr(fsync, "sync_file", synced.append)
     sums = PageChecksums(path)
     sums.record_commits()
     sums.sync()
-    assert synced == [sums.path]
+    assert set(synced) == {sums.path}
 
 
 def test_the_checksum_file_stays_bounded_under_writes(file: File) -> None:

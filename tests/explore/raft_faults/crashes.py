@@ -18,8 +18,10 @@ from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
+from fencepost.cluster.storage.checkpoint_db_file import QUARANTINE_FILE
 from fencepost.cluster.storage.checkpoint_db_schema import PLACEHOLDER_DIGEST
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
+from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.power import Content, torn_write, up_to, write_out
@@ -29,6 +31,7 @@ from tests.explore.raft_faults.recording import (
     CHECKPOINT_WAL,
     RAFT,
     RAFT_WAL,
+    SUMS,
     Event,
     FileSynced,
     FolderSynced,
@@ -47,7 +50,7 @@ BOUNDS = Bounds(every_entries=12, keep_entries=4, keep_bytes=600, piece_bytes=40
 SMALL_DISK_BOUNDS = replace(BOUNDS, piece_bytes=32 << 10, spare_bytes=32 << 10)
 STORED = LogWritten | StateWritten | FileSynced | FolderSynced | Removed | Renamed
 RANDOM_POWER_LOSSES = 2
-"""How many power losses are drawn at each place, beside the least and the most fortunate one."""
+"""How many power losses are drawn at each place, beside the fixed ones."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +85,7 @@ class RecoveryCache:
             folder = self._home / "reopened"
             write_out(image, folder)
             try:
+                _require_corruption_is_detected(folder)
                 self._seen[key.digest()] = self._open(folder, self._identities[voter])
             except (FailStop, Exception) as error:  # noqa: BLE001 - any error would prevent startup
                 self._seen[key.digest()] = repr(error)
@@ -94,6 +98,8 @@ class RecoveryCache:
         try:
             checkpoint = CheckpointStore(folder / CHECKPOINT, identity, AppendMachine(), log.first_index)
             try:
+                is_discarded = (folder / QUARANTINE_FILE).exists()
+                assert is_discarded or not checkpoint.is_corrupt, "a sound checkpoint.db counts as corrupt"
                 recover_stores(log, checkpoint)
                 count = 0 if checkpoint.is_placeholder else max(0, log.commit_index - checkpoint.applied_index)
                 for entry in log.entries_after(checkpoint.applied_index, count):
@@ -103,6 +109,17 @@ class RecoveryCache:
                 checkpoint.close()
         finally:
             log.close()
+
+
+def _require_corruption_is_detected(folder: Path) -> None:
+    """Fail if a crash has left checksums that would accept a changed byte. The files end up unchanged."""
+    path = folder / CHECKPOINT
+    if not (path.exists() and (folder / SUMS).exists()):
+        return  # the database is being created or replaced
+    content = path.read_bytes()
+    path.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+    assert not PageChecksums(path).matches_file(), "a corrupt checkpoint.db would be accepted"
+    path.write_bytes(content)
 
 
 class CrashChecker:
@@ -139,6 +156,7 @@ class CrashChecker:
         """Yield a description and the surviving files for each kind of crash during or after an event."""
         yield "kill -9", now
         yield "power loss of all that is not synced", disk.files.durable()
+        yield "power loss that keeps only lengths", disk.files.lengths_only()
         for _ in range(RANDOM_POWER_LOSSES):
             yield "power loss", disk.files.after_power_loss(self._random)
         match event:
@@ -148,6 +166,8 @@ class CrashChecker:
                 yield from self._torn_commit(before, now, CHECKPOINT_WAL)
             case FileSynced(name=name) if name in {RAFT, CHECKPOINT}:
                 yield from self._torn_checkpoint(before, now, name)
+            case FileSynced(name=name) if name == SUMS and name in before:
+                yield "power loss within it", {**now, SUMS: torn_write(self._random, before[SUMS], now[SUMS])}
             case _:
                 pass
 

@@ -2,7 +2,8 @@
 
 A file system may write pages of different files, and of one file, in any order; only a sync that returned says that
 they are there. So what is lost is drawn for each file on its own: nothing, all, a tail cut at any byte, or any set of
-pages or sectors, which leaves torn frames and holes.
+pages or sectors, which leaves torn frames and holes. A file's length can be durable before its bytes, which then read
+as zeros.
 """
 
 import os
@@ -87,6 +88,11 @@ class Folder:
         """Return the contents after a worst-case power failure."""
         return {name: inode.synced for name, inode in self._states[0].items()}
 
+    def lengths_only(self) -> Content:
+        """Return the contents after a power failure that keeps every file's length, but only its synced bytes."""
+        now = self.now()
+        return {name: inode.synced[: len(now[name])].ljust(len(now[name]), b"\0") for name, inode in self._live.items()}
+
     def after_power_loss(self, random: Random) -> Content:
         """Return the contents after a random power failure."""
         self._rescan()
@@ -151,7 +157,7 @@ def torn_write(random: Random, before: bytes, after: bytes) -> bytes:
     """Return a random partially written state between `before` and `after`."""
     if not after or before == after:
         return random.choice((before, after))  # a file is emptied as a whole, or not at all
-    match random.randrange(5):
+    match random.randrange(6):
         case 0:
             return before
         case 1:
@@ -159,14 +165,19 @@ def torn_write(random: Random, before: bytes, after: bytes) -> bytes:
         case 2:
             return up_to(random.randint(0, len(after)), before, after)
         case 3:
-            return _pieces(random, before, after, PAGE)
-        case _:
-            return _pieces(random, before, after, SECTOR)
+            return zero_filled(random.randint(min(len(before), len(after)), len(after)), after)
+        case kind:
+            return _pieces(random, before, after, PAGE if kind == 4 else SECTOR)
 
 
 def up_to(offset: int, before: bytes, after: bytes) -> bytes:
     """Return the file with only the writes before offset `offset` applied."""
     return after[:offset] + before[offset:]
+
+
+def zero_filled(offset: int, written: bytes) -> bytes:
+    """Return a file whose length is durable, but whose bytes are durable only before `offset`."""
+    return written[:offset].ljust(len(written), b"\0")
 
 
 def _pieces(random: Random, before: bytes, after: bytes, size: int) -> bytes:

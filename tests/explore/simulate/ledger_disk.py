@@ -6,10 +6,11 @@ import sys
 from pathlib import Path
 from random import Random
 
+from tests.explore.raft_faults.power import zero_filled
 from tests.explore.simulate.hosts import CrashInjector, Killed
 from tests.explore.simulate.loop import Incarnation, Loop
 
-WAL_HEADER, FRAME = 32, 24 + 4096
+WAL_HEADER, FRAME_HEADER, FRAME = 32, 24, 24 + 4096
 SYNC_S = (0.0, 0.0002, 0.002, 0.03)
 STALLS = 0.005  # share of the syncs on a disk that stalls
 STALL_S = (0.2, 1.5)
@@ -64,11 +65,14 @@ class LedgerDisk:
         return header[32:40], int.from_bytes(header[16:20], sys.byteorder)
 
     def files_after_power_loss(self) -> dict[str, bytes]:
-        """Return the contents of the ledger's files if the power failed now."""
+        """Return the contents of the ledger's files if the power failed now. The WAL may keep its length."""
         written = self._wal_position()[1]
         kept = self._random.choice((self._durable_frames, self._random.randint(self._durable_frames, written)))
         files = {name: (self._folder / name).read_bytes() for name in ("ledger.db", "ledger.db-wal")}
-        files["ledger.db-wal"] = files["ledger.db-wal"][: WAL_HEADER + kept * FRAME]
+        wal, end = files["ledger.db-wal"], WAL_HEADER + kept * FRAME
+        tail = Random(f"{kept} {written}")  # of its own, so that saved plans draw the same numbers
+        torn = zero_filled(end + tail.randrange(FRAME_HEADER + 1), wal)
+        files["ledger.db-wal"] = tail.choice((wal[:end], torn))
         return files
 
     def close(self) -> None:

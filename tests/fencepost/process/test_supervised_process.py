@@ -25,8 +25,10 @@ def test_a_crash_loop_is_given_up_with_its_reason(tmp_path: Path) -> None:
     assert all("worker exited with code 4, and was restarted" in each for each in messages)
 
 
-def test_a_process_that_reports_a_startup_error_is_not_restarted(tmp_path: Path) -> None:
+@pytest.mark.parametrize("earlier_log", [b"", b"cut off by a power lo\0\0\0"], ids=["new", "zero-filled"])
+def test_a_process_that_reports_a_startup_error_is_not_restarted(tmp_path: Path, earlier_log: bytes) -> None:
     messages = list[str]()
+    (tmp_path / "log").write_bytes(earlier_log)
     process = kept(tmp_path, "echo 'fencepost: the folder is in use' >&2; exit 1", messages, 0.0)
     with pytest.raises(Failure, match="exited with code 1: the folder is in use"):
         wait_for("the end", process.restart_if_exited)

@@ -63,6 +63,7 @@ def test_lines_stored_without_their_position_are_overwritten(tmp_path):
     ("name", "content"),
     [
         ("out", b"on"),
+        ("out", b"on\0\0"),
         ("progress.json", b""),
         ("progress.json", b"\xff\0"),
         ("progress.json", b'{"size": -4}'),

@@ -82,7 +82,8 @@ class LogCopy:
             start, last = folder.read_backward(*key, "out", saved.size, _TAIL_BYTES)
             positions = saved.positions.values()
             is_valid = positions and all(each.count > 0 and is_valid_timestamp(each.newest) for each in positions)
-            if is_valid and start + len(last) == saved.size:
+            is_zero_filled = last.endswith(b"\0")  # a power loss kept the file's length, but not its last bytes
+            if is_valid and start + len(last) == saved.size and not is_zero_filled:
                 self.progress, self._last = saved, last
 
     @property

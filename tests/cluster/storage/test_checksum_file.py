@@ -1,0 +1,210 @@
+"""What a power loss or damage leaves of checkpoint.sums neither condemns a sound database nor hides a corrupt one."""
+
+import shutil
+import struct
+from contextlib import closing
+from itertools import pairwise
+
+import pytest
+from structlog.testing import capture_logs
+
+from fencepost.cluster.entry import Entry
+from fencepost.cluster.errors import FailStop, Unfit
+from fencepost.cluster.storage import checksum_file, fsync
+from fencepost.cluster.storage.checkpoint_db import CheckpointStore
+from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums
+from tests.explore.raft_faults.power import up_to, write_out, zero_filled
+from tests.support.raft import identity
+from tests.support.releases import release_build, run_python
+from tests.support.state_machine import AppendMachine
+
+DB, WAL, SUMS = "checkpoint.db", "checkpoint.db-wal", "checkpoint.sums"
+
+
+def commit(store, text="row"):
+    store.apply(Entry(b"\0" + text.encode(), store.applied_index + 1, 1))
+    store.commit()
+
+
+@pytest.fixture
+def store(tmp_path, monkeypatch):
+    """A store whose database is ahead of its base record, with a page that no later commit writes."""
+    monkeypatch.setattr(fsync, "_sync", lambda *_: None)
+    (tmp_path / "live").mkdir()
+    with closing(CheckpointStore(tmp_path / "live" / DB, identity(), AppendMachine())) as first:
+        commit(first, "x" * 30_000 + "untouched" + "x" * 30_000)
+    with closing(CheckpointStore(first.path, identity(), AppendMachine())) as store:
+        commit(store)
+        commit(store)
+        store.finish_wal()
+        yield store
+
+
+def files_of(store):
+    return {name: store.path.with_name(name).read_bytes() for name in (DB, WAL, SUMS)}
+
+
+def corrupted(files):
+    assert b"untouched" in files[DB]
+    return {**files, DB: files[DB].replace(b"untouched", b"Untouched")}
+
+
+@pytest.fixture
+def write(tmp_path):
+    """Return a function that puts files in an empty folder, and returns the database's path."""
+
+    def write(files):
+        shutil.rmtree(tmp_path / "image", ignore_errors=True)
+        write_out(files, tmp_path / "image")
+        return tmp_path / "image" / DB
+
+    return write
+
+
+def start(path):
+    """Open the store; return whether it is corrupt, and the number of warnings."""
+    with capture_logs() as logs, closing(CheckpointStore(path, identity(), AppendMachine())) as store:
+        return store.is_corrupt, len(logs)
+
+
+def as_earlier_release(sums):
+    """Remove the two 28-byte records of the synced length, which follow the base record."""
+    end = 12 + 4 * struct.unpack_from("<I", sums, 4)[0]
+    return sums[:end] + sums[end + 56 :]
+
+
+TAILS = {
+    "lost": lambda synced, _: synced,
+    "zeros": lambda synced, written: zero_filled(len(synced), written),
+    "torn header": lambda synced, written: written[: len(synced) + 3],
+    "torn record": lambda _, written: written[:-3],
+    "torn, then zeros": lambda _, written: zero_filled(len(written) - 9, written),
+    "hole": lambda synced, written: synced + bytes(12) + written[len(synced) + 12 :],
+}
+
+
+@pytest.mark.parametrize("tail", TAILS)
+@pytest.mark.parametrize("wal", ["kept", "zeros", "missing"])
+def test_an_unsynced_tail_causes_no_false_alarm_and_no_lost_check(store, write, tail, wal):
+    synced = files_of(store)[SUMS]
+    commit(store)
+    commit(store)
+    files = files_of(store)
+    files[SUMS] = TAILS[tail](synced, files[SUMS])
+    if wal == "zeros":
+        files[WAL] = zero_filled(0, files[WAL])
+    elif wal == "missing":
+        del files[WAL]
+    assert start(write(files)) == (False, 0)
+    path = write(corrupted(files))
+    assert [start(path), start(path)] == [(True, 0), (True, 0)]
+
+
+@pytest.mark.slow
+def test_damage_to_the_checksums_alone_never_condemns_the_database(store, write):
+    files = files_of(store)
+    sums, path = files[SUMS], write(files)
+    for at in range(len(sums)):
+        flipped = sums[:at] + bytes([sums[at] ^ 16]) + sums[at + 1 :]
+        for damaged in (flipped, sums[:at], zero_filled(at, sums), up_to(at, sums, bytes(at))):
+            path.with_name(SUMS).write_bytes(damaged)
+            assert PageChecksums(path).matches_file(), at
+
+
+def test_lost_synced_records_are_reported_once_and_regenerated(store, write):
+    files = files_of(store)
+    path = write({**files, SUMS: zero_filled(len(files[SUMS]) - 9, files[SUMS])})
+    assert start(path) == (False, 1)
+    path.write_bytes(path.read_bytes().replace(b"untouched", b"Untouched"))
+    assert start(path) == (True, 0)
+
+
+def test_commits_are_not_appended_after_lost_records(store, write):
+    commit(store, "y" * PAGE_BYTES * 2)
+    store.copy_wal()
+    lost = len(files_of(store)[SUMS])
+    assert store.restart_wal()
+    for _ in range(4):
+        commit(store)
+    files = files_of(store)
+    assert start(write({**files, SUMS: files[SUMS][: lost - 1]})) == (False, 1)
+
+
+def test_a_file_that_is_cut_short_while_in_use_does_not_condemn_the_database(store):
+    path = store.path.with_name(SUMS)
+    before = path.read_bytes()
+    commit(store, "y" * PAGE_BYTES * 2)
+    path.write_bytes(before)
+    commit(store)
+    store.close()
+    assert start(store.path) == (False, 1)
+
+
+def test_a_power_loss_during_a_sync_keeps_the_check(store, write, monkeypatch):
+    states = [files_of(store)[SUMS]]
+    commit(store)
+    files = corrupted(files_of(store))
+    with monkeypatch.context() as patch:
+        patch.setattr(fsync, "sync_file", lambda path: states.append(path.read_bytes()))
+        store.copy_wal()
+    assert len(states) > 1
+    path = write(files)
+    for synced, written in pairwise(states):
+        for at in range(len(written)):
+            path.with_name(SUMS).write_bytes(up_to(at, synced, written))
+            assert not PageChecksums(path).matches_file(), at
+
+
+def test_a_refused_startup_does_not_copy_unrecorded_commits(store, write):
+    synced = files_of(store)[SUMS]
+    commit(store)
+    path = write({**files_of(store), SUMS: synced + bytes(40)})
+    with pytest.raises(Unfit):
+        CheckpointStore(path, identity(cluster_id="another"), AppendMachine())
+    assert start(path) == (False, 0)
+
+
+def test_checksums_that_failed_to_be_written_are_written_on_close(store, monkeypatch):
+    def fail(*_):
+        raise OSError(28, "No space left on device")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(checksum_file.ChecksumWriter, "append", fail)
+        with pytest.raises(FailStop):
+            commit(store)
+    store.close()
+    assert start(store.path) == (False, 0)
+
+
+def test_a_file_of_an_earlier_release_is_verified(store, write):
+    files = files_of(store)
+    files[SUMS] = as_earlier_release(files[SUMS])
+    assert [start(write(files)), start(write(corrupted(files)))] == [(False, 0), (True, 0)]
+
+
+def test_a_torn_tail_left_by_an_earlier_release_keeps_the_check(store, write):
+    commit(store)
+    recorded = len(files_of(store)[SUMS])
+    commit(store)
+    files = files_of(store)
+    files[SUMS] = as_earlier_release(zero_filled(recorded, files[SUMS])) + bytes(500)
+    assert [start(write(files)), start(write(corrupted(files)))] == [(False, 0), (True, 0)]
+
+
+def test_a_lone_base_record_of_an_earlier_release_causes_no_warning(store, write):
+    store.close()
+    with closing(CheckpointStore(store.path, identity(), AppendMachine())) as again:
+        base = as_earlier_release(files_of(again)[SUMS])
+        commit(again)
+        assert start(write({**files_of(again), SUMS: base})) == (False, 0)
+
+
+@pytest.mark.slow
+def test_the_previous_release_verifies_with_our_checksums(store, write):
+    script = (
+        "import pathlib, sys; from fencepost.cluster.storage.page_checksums import PageChecksums;"
+        "print(PageChecksums(pathlib.Path(sys.argv[1])).matches_file())"
+    )
+    files = files_of(store)
+    printed = [run_python(release_build(), "-c", script, write(each)).stdout for each in (files, corrupted(files))]
+    assert printed == ["True\n", "False\n"]
