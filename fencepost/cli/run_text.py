@@ -3,6 +3,7 @@
 `recovery_config` is the path to print in attest commands, or None for a placeholder.
 """
 
+import json
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -37,6 +38,7 @@ from fencepost.client.records import (
 from fencepost.models.cluster import StatusForm
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.definitions import RetryBody
+from fencepost.models.jobs import JobForm
 from fencepost.models.recovery_advice import RecoveryAdvice
 from fencepost.models.resolutions import DONE
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
@@ -244,9 +246,9 @@ def _repeat_warning(details: ShowForm) -> str:
     return f"The work is or may be complete, so only `fencepost {command}` repeats it."
 
 
-def run(details: ShowForm, recovery_config: str | None = None) -> Page:
+def run(details: ShowForm, recovery_config: str | None = None, job: JobForm | None = None) -> Page:
     """Format a run's state, any uncertainty, and its attempts with their evidence, output and `attest` commands."""
-    page: list[Part] = [Table((), list(_properties(details)))]
+    page: list[Part] = [Table((), list(_properties(details, job)))]
     if details.waits_for:
         page += ["", f"Waiting for: {details.waits_for}"]
     page += _duplicate_warnings(details)
@@ -276,9 +278,13 @@ def _evidence_text(attempt: AttemptInFull) -> str:
     return "\n".join(" ".join(line.split()) for line in lines) or attempt.evidence
 
 
-def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
+def _properties(details: ShowForm, job: JobForm | None) -> Iterator[tuple[str, object]]:
     """Yield the (label, value) rows that summarize a run."""
     yield "schedule", schedule_of(details)
+    if job is not None and job.task is not None:
+        yield "task", job.task
+    if job is not None and job.call is not None:  # the server omits it for a caller who may not read arguments
+        yield "arguments", Verbatim(json.dumps(job.call.args, ensure_ascii=False))
     yield "run", Verbatim(details.run_id)
     yield "state", _styled_state(details)
     if notes := "; ".join(_notes(details)):

@@ -13,9 +13,9 @@ from fencepost.client import api
 from fencepost.client.records import is_of_job
 from fencepost.client.results import UnexpectedResponse
 from fencepost.errors import Exit, Failure, Forbidden, NoResponse
-from fencepost.models.jobs import AMBIGUOUS_NAME, JOB_HAS_NO_RUN
+from fencepost.models.jobs import AMBIGUOUS_NAME, JOB_HAS_NO_RUN, JobForm
 from fencepost.models.runs import ShowForm
-from fencepost.runner.ids import NAME, SCHEDULE_PREFIX
+from fencepost.runner.ids import NAME, SCHEDULE_PREFIX, job_id
 from fencepost.schedules.file_text import file_text
 
 
@@ -53,7 +53,20 @@ def _show(arguments: Namespace, shell: Shell) -> Exit:
             if no_run is not None and no_run.code == error.code == "no_such_schedule":
                 raise no_run from None  # it also mentions jobs
             raise
-    return shell.show(arguments, run, partial(run_text.run, recovery_config=shell.recovery_config()))
+    job = None if arguments.json else _read_job_of(run.value, shell)
+    return shell.show(arguments, run, partial(run_text.run, recovery_config=shell.recovery_config(), job=job))
+
+
+def _read_job_of(run: ShowForm, shell: Shell) -> JobForm | None:
+    """Fetch the one-off job that a run belongs to, for its task and arguments; None if there is none to show."""
+    if not is_of_job(run) or run.endpoint:
+        return None
+    try:
+        job = shell.client.read(api.job(namespace=run.namespace, id=job_id(run.schedule))).value
+    except Failure as error:
+        shell.warn(f"cannot read the job's task and arguments: {error}")
+        return None
+    return job if job.run_id == run.run_id else None  # the ID of an expired job may have been used again
 
 
 def _show_definition(arguments: Namespace, shell: Shell, name: str, latest: ShowForm | None) -> Exit:

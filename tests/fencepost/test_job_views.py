@@ -12,6 +12,7 @@ from fencepost.errors import InputError
 from tests.support import incident
 from tests.support.console import console
 from tests.support.jobs import submit
+from tests.support.management import VIEWER
 
 
 def test_cli_finds_jobs_by_the_callers_id():
@@ -27,6 +28,19 @@ def test_cli_finds_jobs_by_the_callers_id():
     )
     assert (fields["task"], json.loads(fields["args"])) == ("charge", {"order": 42, "currency": "EUR"})
     assert "call" not in fields
+
+
+def test_show_of_a_jobs_run_has_its_task_and_the_arguments_that_the_caller_may_read(monkeypatch):
+    driver = incident.build_incident()
+    run_id = submit(driver, "Order/42 b", namespace="ops").detail["run_id"]
+    owner, _ = incident.voters(driver.db)
+    for name in (run_id, "ops/Order/42 b"):
+        fields = dict(line.split(maxsplit=1) for line in incident.cli_output(owner, ["show", name]).splitlines()[:3])
+        assert (fields["task"], json.loads(fields["arguments"])) == ("charge", {"order": 42, "currency": "EUR"})
+    monkeypatch.setattr(incident, "OPERATOR", VIEWER)
+    for_viewer = incident.cli_output(owner, ["show", run_id])
+    assert "charge" in for_viewer
+    assert "EUR" not in for_viewer
 
 
 def test_why_of_a_job_shows_its_state():
