@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import Final
 from urllib.parse import urlencode
 
@@ -22,14 +23,24 @@ async def jobs(ctx: PageContext) -> Mapping[str, object]:
     """Load the table of tasks and one page of jobs, newest first. Voters before 0.5 can only list them by ID."""
     filters = {name: value for name in FILTERS if (value := ctx.param(name))}
     call = api.jobs(after=ctx.param("after"), limit=ROWS).with_query(**selection_filter(filters))
+    # Jobs that are due next week would otherwise fill the first page. A search, and the tab Scheduled, include them.
+    is_search = bool(filters.keys() - {"namespace", "task", "in", "state"})
+    is_overview = not is_search and "state" not in filters
+    if is_overview:
+        until = ctx.now + timedelta(minutes=2)  # whole minutes, so that the query can be cached
+        newest_first = call.with_query(order="newest", until=f"{until:%Y-%m-%dT%H:%M:00Z}")
+    else:
+        newest_first = call.with_query(order="newest")
     newest, table = await asyncio.gather(
-        ctx.search(call.with_query(order="newest"), "after", fresh_s=FRESH_S), _load_task_table(ctx, filters)
+        ctx.search(newest_first, "after", fresh_s=FRESH_S), _load_task_table(ctx, filters)
     )
     is_by_id = newest.code == "bad_request"
     return {
         **table,
         "fetched": await ctx.search(call, "after", fresh_s=FRESH_S) if is_by_id else newest,
         "order": "by ID" if is_by_id else "newest first",
+        "hides_later": is_overview and not is_by_id,
+        "first_tab": "All" if is_search or is_by_id else "Recent",
         "chosen": filters,
         "may_be_open": filters.get("state") in {None, SCHEDULED, *CANCELLABLE},
         "may_run_again": filters.get("state") in RERUNNABLE,

@@ -88,6 +88,12 @@ async def test_a_job_is_found_by_its_id_also_before_it_is_due(site):
         assert not expected or ("No schedule has" not in page and "Unavailable." not in page), typed
 
 
+async def test_the_list_opens_on_recent_and_running_jobs(site):
+    opened = [each.removeprefix("./") for each in links(await site.get("jobs"))]
+    assert {job_path("running"), job_path("done")} <= {*opened}
+    assert job_path("Order-43") not in opened  # it is due in half an hour
+
+
 async def test_evidence_is_shown_as_text_and_hidden_from_viewers(site):
     paths = [job_path("Order-42"), await run_path(site, "Order-42")]
     for path in paths:
